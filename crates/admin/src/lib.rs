@@ -4,6 +4,7 @@
 //! [`mqadmin`] finds and runs a command of [`commands`]. All parts use the small RocketMQ client in
 //! [`client`], and all work with Java's name server and broker too.
 
+pub mod changes;
 pub mod client;
 mod command;
 mod commands;

@@ -23,6 +23,7 @@ use skua_store::{Store, is_lmq};
 
 use crate::address_warnings::AddressWarnings;
 use crate::after_loss::{self, OldOffsets};
+use crate::audit_log::AuditLog;
 use crate::client::{Consumers, Producers, PulledSubscriptions};
 use crate::cold_data::{self, ColdData};
 use crate::consumer_offsets::{self, ConsumerOffsets};
@@ -120,6 +121,7 @@ pub struct Broker {
     pub(crate) transactions: Transactions,
     pub(crate) counters: Counters,
     pub(crate) users: Users,
+    pub(crate) audit_log: AuditLog,
     /// Access control. The caller asks it before each request. Handlers ask it about records that
     /// they find.
     pub(crate) door: Arc<Door>,
@@ -250,6 +252,7 @@ impl Broker {
             deadlines: Arc::default(),
             offsets_file,
             light_offsets_file,
+            audit_log: AuditLog::new(store.config_files()),
             store,
             role: Arc::new(RoleState::new(role)),
             replicas,
@@ -338,7 +341,6 @@ impl Broker {
         self.outside.save_settings(&settings)?;
         self.store.set_retention(retention_rules(&settings.store));
         self.store.set_read_ahead(settings.store.data_read_ahead_enable);
-        tracing::info!(?changes, "configuration changed by request");
         self.settings.store(Arc::new(settings));
         version.bump(now);
         Ok(())

@@ -81,6 +81,11 @@ impl ColdData {
         Ok(())
     }
 
+    /// The thresholds that operators have set, by group.
+    pub fn configured(&self) -> &BTreeMap<String, i64> {
+        &self.configured
+    }
+
     pub fn unset(&mut self, group: &str) {
         self.configured.remove(group);
     }

@@ -6,6 +6,7 @@
 
 mod address_warnings;
 mod after_loss;
+mod audit_log;
 pub mod broker;
 pub mod client;
 mod cold_data;

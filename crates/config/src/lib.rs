@@ -17,8 +17,9 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 
 pub use environment::Environment;
+pub use nearest::nearest;
 pub use properties::Properties;
-pub use settings::{ConfigError, Editor, Role, Settings, Warning};
+pub use settings::{ConfigError, Editor, HIDDEN, Role, Settings, Warning, is_secret};
 pub use table::{
     AuthConfig, BrokerConfig, ByRequest, ClientConfig, ClientLibraryConfig, ControllerConfig,
     Effect, Key, NamesrvConfig, ProxyConfig, ServerConfig, StoreConfig, TlsConfig,

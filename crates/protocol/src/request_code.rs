@@ -543,6 +543,8 @@ requests! {
     GetAllHeld = 770004, "SKUA_GET_ALL_HELD", Broker, Reads, Cluster(&[Get]), FromBrokers;
     /// Skua only: a name server asks a broker who signed a request. Needs no account.
     Vouch = 770005, "SKUA_VOUCH", Broker, Reads, Known;
+    /// Skua only: the audit log. It shows users and rules, so it needs the right to read them.
+    GetChanges = 770006, "SKUA_GET_CHANGES", Broker, Reads, Users(&[Get]);
 }
 
 #[cfg(test)]

@@ -61,6 +61,36 @@ impl ConfigFiles {
         self.replace(name, |new| self.disk.write_private(new, content))
     }
 
+    /// Appends lines to a file that only its owner can read, and makes them durable. A file that
+    /// would get longer than `len_max` becomes the backup first. Calls for one file must not overlap.
+    pub fn append_lines(&self, name: &str, lines: &[u8], len_max: u64) -> DiskResult<()> {
+        let path = self.dir.join(name);
+        match self.disk.open(&path) {
+            Ok(file) if file.len() + (lines.len() as u64) < len_max => {
+                // A crash may have left half a line.
+                let (end, mut last) = (file.len(), [b'\n']);
+                if end > 0 {
+                    file.read_at(&mut last, end - 1)?;
+                }
+                let lines = [if last == [b'\n'] { &b""[..] } else { b"\n" }, lines].concat();
+                file.set_len(end + lines.len() as u64)?;
+                file.write_at(&lines, end)?;
+                return file.sync();
+            }
+            Ok(_) => self.disk.rename(&path, &self.dir.join(format!("{name}.bak")))?,
+            Err(cause) if cause.is_not_found() => {}
+            Err(cause) => return Err(cause),
+        }
+        self.disk.write_private(&path, lines)?;
+        self.disk.sync_dir(&self.dir)
+    }
+
+    /// The lines of [`append_lines`](Self::append_lines) that are still kept, the oldest first.
+    pub fn read_lines(&self, name: &str) -> DiskResult<Vec<u8>> {
+        let parts = [self.read_backup(name)?, self.disk.read_whole(&self.dir.join(name))?];
+        Ok(parts.map(Option::unwrap_or_default).join(&b'\n'))
+    }
+
     fn replace(&self, name: &str, write: impl FnOnce(&Path) -> DiskResult<()>) -> DiskResult<()> {
         // This comes first: `content` exists already, so it cannot depend on records that are
         // appended later.

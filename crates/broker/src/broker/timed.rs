@@ -114,6 +114,9 @@ impl Broker {
         next = earlier(next, self.save_offsets_due(now));
         next = earlier(next, self.sample_due(now));
         next = earlier(next, lock(&self.cold_data).run_due(&self.cold_rules(), now));
+        if self.audit_log.has_unsaved() {
+            self.audit_log.save();
+        }
         if let Some(at) = next {
             self.next_due.fetch_min(at.0, Ordering::SeqCst);
         }
@@ -195,6 +198,7 @@ impl Broker {
         self.pop.notifications.shutdown();
         self.lite.polls.shutdown();
         self.transactions.shutdown(self, now);
+        self.audit_log.save();
         let saved = [
             ("filters of consumers", self.filters.save(span_ms, now)),
             ("topics", self.topics.save()),

@@ -31,7 +31,6 @@ pub fn create_user(call: &Call<'_>, request: Command) -> Answer {
     let name = named(header.username.as_deref())?;
     let info: UserInfo = body(&request)?;
     users.change(|book| book.create_user(name, &info, request.fields.get(ACCESS_KEY)))?;
-    tracing::info!(user = name, "user created by request");
     Ok(Command::success())
 }
 
@@ -41,7 +40,6 @@ pub fn update_user(call: &Call<'_>, request: Command) -> Answer {
     let name = named(header.username.as_deref())?;
     let info: UserInfo = body(&request)?;
     users.change(|book| book.update_user(name, &info, request.fields.get(ACCESS_KEY)))?;
-    tracing::info!(user = name, "user changed by request");
     Ok(Command::success())
 }
 
@@ -50,7 +48,6 @@ pub fn delete_user(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthDeleteUser = request.header()?;
     let name = header.username.as_deref().unwrap_or_default();
     users.change(|book| book.delete_user(name, request.fields.get(ACCESS_KEY)))?;
-    tracing::info!(user = name, "user deleted by request");
     Ok(Command::success())
 }
 
@@ -103,7 +100,6 @@ pub fn update_acl(call: &Call<'_>, request: Command) -> Answer {
 fn put_acl(users: &Users, subject: Option<&str>, request: &Command) -> Answer {
     let acl: AclInfo = body(request)?;
     users.change(|book| book.put_acl(subject, &acl))?;
-    tracing::info!(subject, "access rules changed by request");
     Ok(Command::success())
 }
 
@@ -114,7 +110,6 @@ pub fn delete_acl(call: &Call<'_>, request: Command) -> Answer {
     let kind = header.policy_type.as_deref().and_then(PolicyType::from_name);
     let resource = header.resource.as_deref().and_then(Resource::parse);
     users.change(|book| book.delete_acl(subject, kind, resource.as_ref()))?;
-    tracing::info!(subject, "access rules deleted by request");
     Ok(Command::success())
 }
 

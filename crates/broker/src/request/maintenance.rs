@@ -23,7 +23,6 @@ pub fn set_cold_data(call: &Call<'_>, request: Command) -> Answer {
         match text.trim().parse() {
             Ok(bytes) => {
                 cold.set(group, bytes).map_err(|error| RequestError::Other(error.to_string()))?;
-                tracing::info!(group, bytes, "threshold for cold data set");
             }
             Err(_) => tracing::warn!(group, text, "threshold for cold data is no number"),
         }
@@ -35,7 +34,6 @@ pub fn unset_cold_data(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let group = String::from_utf8_lossy(&request.body);
     lock(&broker.cold_data).unset(&group);
-    tracing::info!(%group, "threshold for cold data removed");
     Ok(Command::success())
 }
 

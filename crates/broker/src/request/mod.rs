@@ -5,6 +5,7 @@ mod agreed;
 #[cfg(test)]
 mod allocations;
 mod assignment;
+mod audit;
 mod auth;
 mod clean;
 mod client;

@@ -263,7 +263,6 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
     broker.save_offsets()?;
     broker.mark_pops(Mark { topic, group: Some(group), queue: marked }, now)?;
     drop(guards);
-    tracing::info!(group, topic, ?body, "consumer offsets reset");
     Ok(Command::success().with_body(body.to_json()))
 }
 

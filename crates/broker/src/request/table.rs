@@ -5,6 +5,7 @@ use skua_protocol::service::Outcome;
 use skua_protocol::{Command, RequestCode, served};
 
 use super::agreed::{is_of_ordered_pop, is_ordered_pop, may_be_of_ordered_pop};
+use super::audit::{self, Subject};
 use super::{
     Answer, Call, ack, assignment, auth, clean, client, config, group, ha, lite, lock, maintenance,
     notification, offset, pop, pull, query, recall, reply, runtime, send, send_back, static_topic,
@@ -20,6 +21,9 @@ pub struct Row {
     pub served_by: ServedBy,
     pub agrees: Agrees,
     pub share: Share,
+    /// The subject for the audit log, in brackets in the table. `handler` records its changes.
+    #[cfg(test)]
+    pub audit: Option<Subject>,
     /// The queue that the request is about, if a static topic may have it on another broker.
     pub queue: Option<LogicalQueue>,
 }
@@ -120,13 +124,21 @@ impl IntoOutcome for Answer {
 macro_rules! table {
     ($(
         $code:ident => $handler:path, $runs:ident, $served_by:ident, $agrees:expr, $share:ident
-        $(, $queue:expr)?;
+        $([$subject:ident])? $(, $queue:expr)?;
     )+) => {
         served! {
             /// The row of a request; `None` if a broker does not serve it.
             Broker: pub fn row -> Row;
             $($code => Row {
-                handler: |call, request| $handler(call, request).into_outcome(),
+                handler: |call, request| {
+                    let handler = |call: &Call<'_>, request| $handler(call, request).into_outcome();
+                    first!(
+                        $(audit::record(Subject::$subject, handler, call, request),)?
+                        handler(call, request)
+                    )
+                },
+                #[cfg(test)]
+                audit: first!($(Some(Subject::$subject),)? None),
                 runs: Runs::$runs,
                 served_by: ServedBy::$served_by,
                 agrees: $agrees,
@@ -165,7 +177,7 @@ table! {
     PeekMessage => notification::peek, Blocking, Anyone, Nothing, Consumes;
     PopRollback => pop::rollback, Here, Anyone, Nothing, Counted;
     QueryAssignment => assignment::query, Here, Anyone, Nothing, Counted;
-    SetMessageRequestMode => assignment::set_mode, Blocking, Anyone, Nothing, Counted;
+    SetMessageRequestMode => assignment::set_mode, Blocking, Anyone, Nothing, Counted [RequestMode];
     GetAllMessageRequestMode => assignment::all_modes, Here, Anyone, Progress, Counted;
 
     ConsumerSendMsgBack => send_back::send_back, Blocking, Master, Log, Counted;
@@ -194,8 +206,8 @@ table! {
     GetEarliestMsgStoreTime => offset::earliest_time, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", FirstTime);
     GetAllConsumerOffset => offset::all, Here, Anyone, CopiedTable, Counted;
     GetAllDelayOffset => offset::all_delay, Here, Anyone, Progress, Counted;
-    InvokeBrokerToResetOffset => offset::reset, Blocking, Anyone, Tables, Counted;
-    CloneGroupOffset => offset::clone_group, Blocking, Anyone, Tables, Counted;
+    InvokeBrokerToResetOffset => offset::reset, Blocking, Anyone, Tables, Counted [Offsets];
+    CloneGroupOffset => offset::clone_group, Blocking, Anyone, Tables, Counted [ClonedOffsets];
     QueryCorrectionOffset => offset::correction, Blocking, Anyone, Nothing, Counted;
 
     InvokeBrokerToGetConsumerStatus => to_client::status, Here, Anyone, Nothing, Counted;
@@ -214,47 +226,48 @@ table! {
     LockBatchMq => lock::take, Here, Master, QueueLocks, Vital;
     UnlockBatchMq => lock::give_back, Here, Master, Tables, Vital;
 
-    UpdateAndCreateTopic => topic::update, Blocking, Master, Tables, Counted;
-    UpdateAndCreateTopicList => topic::update_list, Blocking, Master, Tables, Counted;
-    UpdateAndCreateStaticTopic => static_topic::update, Blocking, Anyone, Nothing, Counted;
-    DeleteTopicInBroker => topic::delete, Blocking, Master, Tables, Counted;
+    UpdateAndCreateTopic => topic::update, Blocking, Master, Tables, Counted [Topic];
+    UpdateAndCreateTopicList => topic::update_list, Blocking, Master, Tables, Counted [TopicList];
+    UpdateAndCreateStaticTopic => static_topic::update, Blocking, Anyone, Nothing, Counted [Topic];
+    DeleteTopicInBroker => topic::delete, Blocking, Master, Tables, Counted [Topic];
     GetTopicConfig => topic::get, Here, Anyone, Nothing, Counted;
     GetAllTopicConfig => topic::get_all, Here, Anyone, CopiedTable, Counted;
     GetSystemTopicListFromBroker => topic::system_list, Here, Anyone, Nothing, Counted;
     QueryTopicConsumeByWho => topic::consumed_by, Here, Anyone, Nothing, Counted;
     QueryTopicsByConsumer => topic::of_consumer, Here, Anyone, Nothing, Counted;
 
-    UpdateAndCreateSubscriptionGroup => group::update, Blocking, Master, Tables, Counted;
-    UpdateAndCreateSubscriptionGroupList => group::update_list, Blocking, Master, Tables, Counted;
-    DeleteSubscriptionGroup => group::delete, Blocking, Master, Tables, Counted;
+    UpdateAndCreateSubscriptionGroup => group::update, Blocking, Master, Tables, Counted [Group];
+    UpdateAndCreateSubscriptionGroupList => group::update_list, Blocking, Master, Tables, Counted [GroupList];
+    DeleteSubscriptionGroup => group::delete, Blocking, Master, Tables, Counted [NamedGroup];
     GetSubscriptionGroupConfig => group::get, Blocking, Anyone, Nothing, Counted;
     GetAllSubscriptionGroupConfig => group::get_all, Here, Anyone, CopiedTable, Counted;
-    UpdateAndGetGroupForbidden => group::forbidden, Blocking, Anyone, Tables, Counted;
+    UpdateAndGetGroupForbidden => group::forbidden, Blocking, Anyone, Tables, Counted [Readable];
     QuerySubscriptionByConsumer => group::subscription, Here, Anyone, Nothing, Counted;
 
-    UpdateBrokerConfig => config::update, Blocking, Anyone, Nothing, Vital;
+    UpdateBrokerConfig => config::update, Blocking, Anyone, Nothing, Vital [Configuration];
     GetBrokerConfig => config::get, Here, Anyone, Nothing, Counted;
 
     ExchangeBrokerHaInfo => ha::exchange, Here, Anyone, Nothing, Counted;
     GetBrokerHaStatus => ha::status, Here, Anyone, Nothing, Counted;
-    ResetMasterFlushOffset => ha::reset_flushed, Blocking, Anyone, Nothing, Counted;
+    ResetMasterFlushOffset => ha::reset_flushed, Blocking, Anyone, Nothing, Counted [Files];
     GetAllHeld => ha::all_held, Here, Anyone, CopiedTable, Counted;
-    RaftControl => ha::raft_control, Here, Anyone, Nothing, Counted;
-    HandOver => ha::hand_over, Here, Anyone, Nothing, Counted;
+    RaftControl => ha::raft_control, Here, Anyone, Nothing, Counted [Roles];
+    HandOver => ha::hand_over, Here, Anyone, Nothing, Counted [Roles];
     Vouch => ha::vouch, Here, Anyone, Nothing, Counted;
-    TakeOver => ha::take_over, Here, Anyone, Nothing, Counted;
+    TakeOver => ha::take_over, Here, Anyone, Nothing, Counted [Roles];
 
-    DeleteExpiredCommitLog => clean::expired_commit_log, Blocking, Anyone, Nothing, Counted;
-    CleanExpiredConsumeQueue => clean::expired_consume_queues, Blocking, Anyone, Nothing, Counted;
-    CleanUnusedTopic => clean::unused_topics, Blocking, Anyone, Nothing, Counted;
-    UpdateColdDataFlowCtrConfig => maintenance::set_cold_data, Here, Anyone, Nothing, Counted;
-    RemoveColdDataFlowCtrConfig => maintenance::unset_cold_data, Here, Anyone, Nothing, Counted;
+    DeleteExpiredCommitLog => clean::expired_commit_log, Blocking, Anyone, Nothing, Counted [Files];
+    CleanExpiredConsumeQueue => clean::expired_consume_queues, Blocking, Anyone, Nothing, Counted [Files];
+    CleanUnusedTopic => clean::unused_topics, Blocking, Anyone, Nothing, Counted [Files];
+    UpdateColdDataFlowCtrConfig => maintenance::set_cold_data, Blocking, Anyone, Nothing, Counted [ColdData];
+    RemoveColdDataFlowCtrConfig => maintenance::unset_cold_data, Blocking, Anyone, Nothing, Counted [ColdData];
     GetColdDataFlowCtrInfo => maintenance::cold_data, Here, Anyone, Nothing, Counted;
-    SetCommitLogReadMode => maintenance::set_read_mode, Blocking, Anyone, Nothing, Counted;
+    SetCommitLogReadMode => maintenance::set_read_mode, Blocking, Anyone, Nothing, Counted [Configuration];
     CheckRocksDbCqWriteProgress => maintenance::check_rocksdb, Here, Anyone, Nothing, Counted;
     ExportRocksDbConfigToJson => maintenance::export_rocksdb, Here, Anyone, Nothing, Counted;
     NotifyMinBrokerIdChange => maintenance::min_broker_id, Here, Anyone, Nothing, Counted;
 
+    GetChanges => audit::newest, Blocking, Anyone, Nothing, Counted;
     GetBrokerRuntimeInfo => runtime::info, Blocking, Anyone, Nothing, Counted;
 
     GetTopicStatsInfo => stats::topic, Blocking, Anyone, Nothing, Counted;
@@ -267,12 +280,12 @@ table! {
     QueryMessage => query::by_key, Blocking, Anyone, Nothing, Counted;
     ViewMessageById => query::view, Blocking, Anyone, Nothing, Counted;
 
-    AuthCreateUser => auth::create_user, Blocking, Anyone, Nothing, Counted;
-    AuthUpdateUser => auth::update_user, Blocking, Anyone, Nothing, Counted;
-    AuthDeleteUser => auth::delete_user, Blocking, Anyone, Nothing, Counted;
-    AuthCreateAcl => auth::create_acl, Blocking, Anyone, Nothing, Counted;
-    AuthUpdateAcl => auth::update_acl, Blocking, Anyone, Nothing, Counted;
-    AuthDeleteAcl => auth::delete_acl, Blocking, Anyone, Nothing, Counted;
+    AuthCreateUser => auth::create_user, Blocking, Anyone, Nothing, Counted [User];
+    AuthUpdateUser => auth::update_user, Blocking, Anyone, Nothing, Counted [User];
+    AuthDeleteUser => auth::delete_user, Blocking, Anyone, Nothing, Counted [User];
+    AuthCreateAcl => auth::create_acl, Blocking, Anyone, Nothing, Counted [Rules];
+    AuthUpdateAcl => auth::update_acl, Blocking, Anyone, Nothing, Counted [Rules];
+    AuthDeleteAcl => auth::delete_acl, Blocking, Anyone, Nothing, Counted [Rules];
     AuthGetUser => auth::get_user, Here, Anyone, Nothing, Counted;
     AuthListUser => auth::list_users, Here, Anyone, Nothing, Counted;
     AuthGetAcl => auth::get_acl, Here, Anyone, Nothing, Counted;

@@ -71,6 +71,16 @@ const SECRETS: [&str; 6] = [
     "tlsKeyPassword",
 ];
 
+/// The text that is shown in place of a secret.
+pub const HIDDEN: &str = "(hidden)";
+
+/// Whether the value of a key may contain a password. Also judges keys that Skua does not know.
+pub fn is_secret(key: &str) -> bool {
+    let words = ["passw", "secret", "credential", "token", "socksproxy"];
+    let key = key.to_ascii_lowercase();
+    SECRETS.iter().chain(&words).any(|word| key.contains(&word.to_ascii_lowercase()))
+}
+
 impl Settings {
     /// True if `key` was given in its correct spelling. Java ignores misspelled keys, so a
     /// misspelled key may have had no effect for years. It must not change existing files.

@@ -6,6 +6,7 @@
 //! and do not implement `Serialize`.
 
 mod auth;
+mod change;
 mod client;
 mod group;
 mod ha;
@@ -22,6 +23,7 @@ mod topic;
 mod version;
 
 pub use auth::*;
+pub use change::*;
 pub use client::*;
 pub use group::*;
 pub use ha::*;

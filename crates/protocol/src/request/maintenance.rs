@@ -1,10 +1,15 @@
-//! Maintenance of a broker (60, 61, 306, 316, 329, 354, 355, 2001 to 2004, 5001).
+//! Maintenance of a broker (60, 61, 306, 316, 329, 354, 355, 2001 to 2004, 5001, 770006).
 
 use bytestring::ByteString;
 
 use super::headers;
 
 headers! {
+    /// The answer's body is a list of [`Change`](crate::body::Change), the newest first.
+    request GetChanges => () {
+        count: i32,
+    }
+
     /// The answer's body is seven 64-bit integers: last read time, last timer log position, last
     /// timer queue offset, the master's timer queue offset, and a data version's state version,
     /// timestamp and counter (Java: `TimerCheckpoint`).

@@ -47,7 +47,7 @@ fn all_headers() -> Vec<Headers> {
         GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetAllTopicListFromNameServer,
         GetBrokerClusterInfo, GetBrokerConfig, GetBrokerConsumeStats, GetBrokerEpochCache,
         GetBrokerHaStatus, GetBrokerLiteInfo, GetBrokerMemberGroup, GetBrokerRuntimeInfo,
-        GetColdDataFlowCtrInfo, GetConsumeStats, GetConsumerConnectionList,
+        GetChanges, GetColdDataFlowCtrInfo, GetConsumeStats, GetConsumerConnectionList,
         GetConsumerListByGroup, GetConsumerRunningInfo, GetConsumerStatusFromClient,
         GetControllerConfig, GetEarliestMsgStoreTime, GetHasUnitSubTopicList,
         GetHasUnitSubUnunitTopicList, GetKvConfig, GetKvListByNamespace, GetLiteClientInfo,

@@ -1,0 +1,22 @@
+//! Reads the audit log of brokers: who changed what, and when.
+
+use skua_protocol::ResponseCode;
+pub use skua_protocol::body::Change;
+use skua_protocol::request::GetChanges;
+
+use crate::client::Cluster;
+use crate::failure::Failure;
+
+/// The newest `count` changes of the broker at `addr`, the newest first. A change has `time`
+/// (milliseconds, `i64`) and the texts `user`, `address`, `action`, `target`, `old` and `new`.
+///
+/// Ask slaves too, because each broker has only the changes that it made itself.
+pub async fn newest(cluster: &Cluster, addr: &str, count: usize) -> Result<Vec<Change>, Failure> {
+    let count = i32::try_from(count).unwrap_or(i32::MAX);
+    match cluster.broker(addr, &GetChanges { count }).await {
+        Err(failure) if failure.is_code(ResponseCode::RequestCodeNotSupported) => {
+            Err(Failure::other(format!("the broker at {addr} has no audit log")))
+        }
+        answer => answer?.json(),
+    }
+}

@@ -1,0 +1,148 @@
+//! Writes administrative changes to the audit log, and reads the log (770006).
+//!
+//! Handlers need no code for this. A row of the table names the [`Subject`] of its request. This
+//! module compares the subject's values before and after the handler, so an entry shows the real
+//! effect of a request.
+
+mod target;
+
+use std::sync::Arc;
+
+use skua_protocol::body::{Change, RaftStatus};
+use skua_protocol::request::{GetChanges, RaftControl};
+use skua_protocol::service::Outcome;
+use skua_protocol::{Command, RequestCode, ResponseCode, json};
+
+use super::error::RequestError;
+use super::{Answer, Call, sender};
+use crate::broker::Broker;
+use crate::role::Role;
+pub use target::Subject;
+use target::{Target, Values};
+
+type Handler = fn(&Call<'_>, Command) -> Outcome;
+
+pub fn newest(call: &Call<'_>, request: Command) -> Answer {
+    let GetChanges { count } = request.header()?;
+    let count = usize::try_from(count).map_err(|_| RequestError::Parameter {
+        name: "count",
+        value: count.to_string(),
+        accepted: "a number from 0",
+    })?;
+    let changes = call.broker.audit_log.newest(count);
+    let changes = changes.map_err(|error| RequestError::Other(error.to_string()))?;
+    Ok(Command::success().with_body(json::to_vec(&changes)))
+}
+
+/// Runs a handler and records its changes. Waits for the disk, except for [`Subject::Roles`].
+pub fn record(subject: Subject, handler: Handler, call: &Call<'_>, request: Command) -> Outcome {
+    let broker = call.broker;
+    let entry = Change {
+        time: call.now.0,
+        user: broker.door.user_of(&request).unwrap_or_default().to_owned(),
+        address: sender(&**call.peer, &request).to_string(),
+        ..Change::default()
+    };
+    if subject == Subject::Roles {
+        return record_roles(entry, handler, call, request);
+    }
+    let targets = subject.targets(call, &request);
+    let locks = broker.audit_log.lock_targets(&targets);
+    let before: Vec<Values> = targets.iter().map(|target| target.values(broker)).collect();
+    let outcome = handler(call, request);
+    let is_done =
+        matches!(&outcome, Outcome::Reply(answer) if answer.code == ResponseCode::Success as i32);
+    for (target, old) in targets.iter().zip(before) {
+        let new = target.values(broker);
+        let is_recorded = match target {
+            // Consumers move offsets too, and a clean-up has no values.
+            Target::Offsets(..) | Target::Files(_) => is_done,
+            // A request that fails may have done a part of its work.
+            _ => old != new,
+        };
+        if is_recorded {
+            let (action, name) = target.title(broker, &old, &new);
+            let is_secret = |key: &str| target.is_secret(key);
+            let (old, new) = (differing(&old, &new, is_secret), differing(&new, &old, is_secret));
+            broker.audit_log.add(Change { action, target: name, old, new, ..entry.clone() });
+        }
+    }
+    drop(locks);
+    broker.audit_log.save();
+    outcome
+}
+
+/// The text of all `values` that are different in `other`.
+fn differing(values: &Values, other: &Values, is_secret: impl Fn(&str) -> bool) -> String {
+    let changed = values.iter().filter(|(key, value)| other.get(*key) != Some(value));
+    let texts = changed.map(|(key, value)| match is_secret(key) {
+        true => format!("{key}={}", skua_config::HIDDEN),
+        false => format!("{key}={value}"),
+    });
+    texts.collect::<Vec<_>>().join(", ")
+}
+
+/// Changes of roles and members take long, and their handlers do all work in a future.
+fn record_roles(entry: Change, handler: Handler, call: &Call<'_>, request: Command) -> Outcome {
+    let action = match (call.code, request.fields.get("action")) {
+        (RequestCode::HandOver, _) => "hand over master",
+        (RequestCode::TakeOver, _) => "take over master",
+        (_, Some("transfer")) => "transfer leader",
+        (_, Some("add")) => "add member",
+        (_, Some("remove")) => "remove member",
+        _ => return handler(call, request),
+    };
+    let work = match handler(call, request) {
+        Outcome::Later(work) => work,
+        refused => return refused,
+    };
+    let broker = call.broker.clone();
+    let entry = Change { action: action.to_owned(), target: broker.name().to_owned(), ..entry };
+    Outcome::Later(Box::pin(async move {
+        let old = roles(&broker).await;
+        let new = "unknown, because the sender did not wait for the answer".to_owned();
+        let mut begun = Begun { broker, entry: Some(Change { new, ..entry.clone() }) };
+        let answer = work.await;
+        let new = roles(&begun.broker).await;
+        begun.entry = (old != new).then(|| Change {
+            old: differing(&old, &new, |_| false),
+            new: differing(&new, &old, |_| false),
+            ..entry
+        });
+        answer
+    }))
+}
+
+/// Adds its entry when it is dropped, so that a sender cannot avoid the log by hanging up.
+struct Begun {
+    broker: Arc<Broker>,
+    entry: Option<Change>,
+}
+
+impl Drop for Begun {
+    fn drop(&mut self) {
+        if let Some(entry) = self.entry.take() {
+            self.broker.audit_log.add(entry);
+            self.broker.wake_at(self.broker.latest_time());
+        }
+    }
+}
+
+/// The leader and the members of the broker's group; without a group, the broker's own role.
+async fn roles(broker: &Broker) -> Values {
+    if !broker.store.has_gate() {
+        let role = if broker.role() == Role::Master { "master" } else { "slave" };
+        return [(broker.address(), role.to_owned())].into();
+    }
+    let asked = RaftControl { action: "status".into(), id: None, address: None };
+    let body = broker.outside().raft_control(asked).await.unwrap_or_default();
+    let status: RaftStatus = json::from_trusted(&body).unwrap_or_default();
+    let members = status
+        .members
+        .into_iter()
+        .map(|member| (member.id, member.address + if member.votes { "" } else { " (no vote)" }));
+    members.chain(status.leader.map(|leader| ("leader".to_owned(), leader))).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,206 @@
+//! The things that administrative requests change, and their values as text.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use skua_protocol::body::{
+    AclInfo, MessageRequestModeConfig, SubscriptionGroupConfig, SubscriptionGroupConfigList,
+    TopicConfigList,
+};
+use skua_protocol::{Command, RequestCode, json};
+
+use super::Call;
+use crate::broker::Broker;
+use crate::swap_map::lock;
+
+/// The values of a target by name. Empty if the target does not exist.
+pub type Values = BTreeMap<String, String>;
+
+/// The kind of thing that a request changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Subject {
+    Topic,
+    TopicList,
+    Group,
+    GroupList,
+    NamedGroup,
+    Offsets,
+    ClonedOffsets,
+    Readable,
+    RequestMode,
+    User,
+    Rules,
+    Configuration,
+    ColdData,
+    Files,
+    Roles,
+}
+
+/// One thing that a request may change. Pairs of names are a group and a topic.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Target {
+    Topic(String),
+    Group(String),
+    Offsets(String, String),
+    Subscription(String, String),
+    User(String),
+    Rules(String),
+    Configuration,
+    ColdData,
+    /// Work on the store's files, with the action's name.
+    Files(&'static str),
+}
+
+/// The handler refuses a body that cannot be read, so nothing changes then.
+fn body<T: DeserializeOwned + Default>(request: &Command) -> T {
+    json::from_slice(&request.body).unwrap_or_default()
+}
+
+impl Subject {
+    pub fn targets(self, call: &Call<'_>, request: &Command) -> Vec<Target> {
+        let field = |name| request.fields.get(name).unwrap_or_default().to_owned();
+        let mut targets = match self {
+            Self::Topic => vec![Target::Topic(field("topic"))],
+            Self::TopicList => {
+                let topics = body::<TopicConfigList>(request).topic_config_list.into_iter();
+                topics.map(|topic| Target::Topic(topic.topic_name)).collect()
+            }
+            Self::Group => vec![Target::Group(body::<SubscriptionGroupConfig>(request).group_name)],
+            Self::GroupList => {
+                let groups = body::<SubscriptionGroupConfigList>(request).group_config_list;
+                groups.into_iter().map(|group| Target::Group(group.group_name)).collect()
+            }
+            Self::NamedGroup => vec![Target::Group(field("groupName"))],
+            Self::Offsets => vec![Target::Offsets(field("group"), field("topic"))],
+            Self::ClonedOffsets => {
+                let (only, to) = (field("topic"), crate::names::shown(&field("destGroup")));
+                let mut topics = call.broker.offsets.topics_of(&field("srcGroup"));
+                topics.retain(|topic| only.is_empty() || *topic == only);
+                topics.into_iter().map(|topic| Target::Offsets(to.clone(), topic)).collect()
+            }
+            Self::Readable => vec![Target::Subscription(field("group"), field("topic"))],
+            Self::RequestMode => {
+                let mode: MessageRequestModeConfig = body(request);
+                vec![Target::Subscription(mode.consumer_group, mode.topic)]
+            }
+            Self::User => vec![Target::User(field("username"))],
+            Self::Rules => {
+                let subjects = [Some(field("subject")), body::<AclInfo>(request).subject];
+                subjects.into_iter().flatten().map(Target::Rules).collect()
+            }
+            Self::Configuration => vec![Target::Configuration],
+            Self::ColdData => vec![Target::ColdData],
+            Self::Files => vec![Target::Files(match call.code {
+                RequestCode::DeleteExpiredCommitLog => "delete expired commit log",
+                RequestCode::CleanExpiredConsumeQueue => "delete expired consume queues",
+                RequestCode::CleanUnusedTopic => "delete unused queues",
+                RequestCode::ResetMasterFlushOffset => "reset master flush offset",
+                other => other.name(),
+            })],
+            Self::Roles => Vec::new(),
+        };
+        targets.sort();
+        targets.dedup();
+        targets
+    }
+}
+
+impl Target {
+    pub fn values(&self, broker: &Broker) -> Values {
+        let mut values = Values::new();
+        match self {
+            Self::Topic(name) => {
+                add(&mut values, "", broker.topics.get(name).as_ref().map(|topic| &topic.config));
+                add(&mut values, "mapping", broker.static_topics.get(name).as_deref());
+                values.remove("topicName");
+            }
+            Self::Group(name) => {
+                add(&mut values, "", broker.groups.get(name).as_deref());
+                values.remove("groupName");
+            }
+            Self::Offsets(group, topic) => {
+                for (queue, offset) in broker.offsets.committed_queues(group, topic) {
+                    add(&mut values, &format!("queue {queue}"), offset);
+                }
+            }
+            Self::Subscription(group, topic) => {
+                add(&mut values, "readable", broker.groups.may_read(group, topic));
+                add(&mut values, "", broker.pop.modes.get(topic, group));
+            }
+            Self::User(name) => {
+                let book = broker.book().load();
+                add(&mut values, "", book.user(name).map(|user| user.info_with_password()));
+                values.remove("username");
+            }
+            Self::Rules(subject) => {
+                let acl = broker.book().load().acl(Some(subject)).ok().flatten();
+                for policy in acl.unwrap_or_default().policies {
+                    let kind = policy.policy_type.filter(|kind| kind != "Custom");
+                    let kind = kind.map(|kind| format!(" ({kind})")).unwrap_or_default();
+                    for entry in policy.entries {
+                        let decision = entry.decision.unwrap_or_default();
+                        let mut rule = format!("{decision} {}", entry.actions.join("+"));
+                        if !entry.source_ips.is_empty() {
+                            rule += &format!(" from {}", entry.source_ips.join("+"));
+                        }
+                        values.insert(entry.resource.unwrap_or_default() + &kind, rule);
+                    }
+                }
+            }
+            Self::Configuration => {
+                let settings = broker.settings();
+                values = settings.pairs();
+                // `pairs` leaves out the keys of access control and TLS.
+                values.extend(settings.changes().map(|(key, value)| (key.into(), value.into())));
+            }
+            Self::ColdData => add(&mut values, "", lock(&broker.cold_data).configured()),
+            Self::Files(_) => {}
+        }
+        values
+    }
+
+    pub fn is_secret(&self, key: &str) -> bool {
+        matches!(self, Self::User(_) | Self::Configuration) && skua_config::is_secret(key)
+    }
+
+    /// The action and the target of an entry.
+    pub fn title(&self, broker: &Broker, old: &Values, new: &Values) -> (String, String) {
+        let verb = match (old.is_empty(), new.is_empty()) {
+            (true, _) => "create",
+            (_, true) => "delete",
+            _ => "change",
+        };
+        match self {
+            Self::Topic(name) => (format!("{verb} topic"), name.clone()),
+            Self::Group(name) => (format!("{verb} group"), name.clone()),
+            Self::User(name) => (format!("{verb} user"), name.clone()),
+            Self::Rules(subject) => (format!("{verb} rules"), subject.clone()),
+            Self::Offsets(group, topic) => ("reset offsets".into(), format!("{group}@{topic}")),
+            Self::Subscription(group, topic) => {
+                ("change subscription".into(), format!("{group}@{topic}"))
+            }
+            Self::Configuration => ("change configuration".into(), broker.name().into()),
+            Self::ColdData => ("change cold data limits".into(), broker.name().into()),
+            Self::Files(action) => ((*action).into(), broker.name().into()),
+        }
+    }
+}
+
+/// Adds a value. The members of an object are added one by one, as `name.member`.
+fn add(values: &mut Values, name: &str, value: impl Serialize) {
+    let text = match serde_json::to_value(value).unwrap_or_default() {
+        Value::Null => return,
+        Value::Object(members) => {
+            let dot = if name.is_empty() { "" } else { "." };
+            for (member, value) in members {
+                add(values, &format!("{name}{dot}{member}"), value);
+            }
+            return;
+        }
+        Value::String(text) => text,
+        other => other.to_string(),
+    };
+    values.insert(name.to_owned(), text);
+}

@@ -1,0 +1,22 @@
+//! The audit log of a broker. Only Skua has it.
+
+use serde::{Deserialize, Serialize};
+
+/// One administrative change. The texts have no control characters and no passwords.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    /// Milliseconds since 1970.
+    pub time: i64,
+    /// Empty if the broker does not check users.
+    pub user: String,
+    /// The address that the request came from.
+    pub address: String,
+    /// For example `create topic` or `reset offsets`.
+    pub action: String,
+    /// The name of the topic, group, user or broker; `group@topic` for offsets.
+    pub target: String,
+    /// The changed values before the change, as `name=value, name=value`.
+    pub old: String,
+    /// The changed values after the change.
+    pub new: String,
+}
