@@ -1,6 +1,7 @@
 //! One member of the group.
 
 mod copy;
+mod diverged;
 mod lead;
 mod lost_leader;
 mod lost_store;
@@ -122,6 +123,8 @@ pub struct Group {
     /// The member that said that this member was removed from the group. While set, this member
     /// does not try to become the leader.
     removed_by: Option<PeerId>,
+    /// A leader lacks entries that this member has committed.
+    diverged: bool,
     /// An error of a method that could not return it. The next tick returns it.
     failed: Option<GroupError>,
     state_before_call: Arc<std::sync::Mutex<StateBeforeCall>>,
@@ -350,6 +353,7 @@ impl Group {
             transferring: self.transferring(),
             successor,
             removed_by: self.removed_by,
+            diverged: self.diverged,
             troubles: self.troubles.iter().map(|(id, what)| (PeerId(*id), what.clone())).collect(),
         }
     }

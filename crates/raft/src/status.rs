@@ -60,6 +60,9 @@ pub struct Status {
     /// The member that said that this member was removed from the group. This member no longer
     /// takes part.
     pub removed_by: Option<PeerId>,
+    /// The leader lacks entries that this member has committed. The member can follow only with an
+    /// empty store.
+    pub diverged: bool,
     /// Problems with other members, by member.
     pub troubles: Vec<(PeerId, String)>,
 }

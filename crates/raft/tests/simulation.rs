@@ -91,10 +91,7 @@ impl Run {
             let is_idle = status.is_some_and(|status| !status.suspect && status.copying.is_none());
             is_idle && node.paused_until < since && node.started < since && !node.faults.no_space
         };
-        // A known open problem: a member that was just added may keep more than all others, and
-        // then follows nobody (seed 40825 without the condition on changes).
-        let can_tell =
-            !self.cluster.expires && self.changes == 0 && self.cluster.nodes.values().all(is_well);
+        let can_tell = !self.cluster.expires && self.cluster.nodes.values().all(is_well);
         if self.cluster.sync || can_tell {
             self.cluster.crash_all();
         }

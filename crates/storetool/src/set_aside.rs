@@ -13,6 +13,8 @@ use crate::{Failure, Locate, Outcome, StoreLocation, open};
 const STAYS: [&str; 2] = ["lock", "config"];
 /// These tables are moved, too, because they say how far the timer has read the log.
 const OF_THE_LOG: [&str; 2] = ["timercheck", "timermetrics"];
+/// A member of a group keeps only its users, because its other tables follow from the log.
+const USERS: &str = "auth.json";
 const ASIDE: &str = "aside-";
 /// This file marks a store that a slave will set aside at its next start. It is moved last.
 pub const REFILL_MARK: &str = "refill";
@@ -36,6 +38,11 @@ pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outco
 /// The name of the folder for a store that is set aside now.
 pub fn aside_name() -> String {
     format!("{ASIDE}{}", now().0)
+}
+
+/// True for the store of a member of a group, also if a part of it is in the folder `name` already.
+pub fn is_of_member(root: &Path, name: &str) -> bool {
+    root.join("raft").exists() || root.join(name).join("raft").exists()
 }
 
 /// Moves a store into the folder `name` in its root. Commit log folders that are outside the root
@@ -65,12 +72,13 @@ pub fn move_aside(
             moves.push((entry.path(), aside.join(file)));
         }
     }
-    for table in OF_THE_LOG {
-        for file in [table.to_owned(), format!("{table}.bak")] {
-            let path = root.join("config").join(&file);
-            if path.exists() {
-                moves.push((path, aside.join("config").join(file)));
-            }
+    let (config, is_member) = (root.join("config"), is_of_member(root, name));
+    named(&config, fs::create_dir_all(&config))?;
+    for entry in named(&config, fs::read_dir(&config))? {
+        let file = named(&config, entry)?.file_name().to_string_lossy().into_owned();
+        let table = file.trim_end_matches(".bak");
+        if OF_THE_LOG.contains(&table) || is_member && table.ends_with(".json") && table != USERS {
+            moves.push((config.join(&file), aside.join("config").join(file)));
         }
     }
     let more = options.commit_log_more.iter().chain(&options.commit_log_read_only);
@@ -82,7 +90,8 @@ pub fn move_aside(
         }
     }
     named(&aside, fs::create_dir_all(aside.join("config")))?;
-    let settle = || [root, &aside].into_iter().try_for_each(|folder| RealDisk.sync_dir(folder));
+    let settle =
+        || [root, &config, &aside].into_iter().try_for_each(|folder| RealDisk.sync_dir(folder));
     for (from, to) in &moves {
         named(from, fs::rename(from, to))?;
         moved(from, to)?;

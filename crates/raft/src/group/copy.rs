@@ -72,6 +72,9 @@ impl Group {
     }
 
     pub(super) fn take_offer(&mut self, head: &Head, offer: Offer) -> Result<(), GroupError> {
+        if self.contradicts_committed(&offer.message)? {
+            return Ok(());
+        }
         let raft = &self.node.raft;
         let metadata = offer.message.get_snapshot().get_metadata();
         let is_member = offer.members.ids().any(|id| id == self.options.id.0);

@@ -186,6 +186,7 @@ impl Group {
             ticks: 0,
             leader_heard: Millis(0),
             removed_by: None,
+            diverged: false,
             failed: None,
             state_before_call: Arc::default(),
         };

@@ -250,18 +250,6 @@ impl Group {
         Ok(())
     }
 
-    /// True if the message changes no committed entry.
-    fn keeps_committed(&self, message: &Message) -> Result<bool, GroupError> {
-        let log = self.log.lock();
-        let committed = self.node.raft.raft_log.committed;
-        for entry in message.entries.iter().take_while(|entry| entry.index <= committed) {
-            if log.index.term(entry.index)?.is_some_and(|term| term != entry.term) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
     /// True if this answer to a heartbeat is one too many for this tick. The library sends entries
     /// after each answer from a member that lags. A member that was frozen sends hundreds of
     /// answers at once. It would get the same megabyte hundreds of times, and the others would get
@@ -336,9 +324,7 @@ impl Group {
                 }
             }
         }
-        if kind == MsgAppend && !self.keeps_committed(&message)? {
-            let what = "it would change committed entries";
-            self.trouble(message.from, what.to_owned());
+        if self.contradicts_committed(&message)? {
             return Ok(());
         }
         if kind == MsgHeartbeatResponse && self.is_surplus_answer(&message) {

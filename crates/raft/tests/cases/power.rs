@@ -1,7 +1,7 @@
 //! All members lose their power at once.
 
 use crate::cluster::Cluster;
-use crate::elected;
+use crate::{elected, elected_within};
 
 /// In practice, checkpoints are rare, so nothing may depend on them.
 #[test]
@@ -20,4 +20,33 @@ fn a_group_keeps_what_was_flushed_before_all_members_lost_their_power() {
         }
         cluster.heal_and_check(&[1, 2, 3]);
     }
+}
+
+#[test]
+fn a_member_with_messages_that_the_majority_has_lost_joins_again() {
+    let mut new_stores = 0;
+    for seed in 1200..1206 {
+        let mut cluster = Cluster::new(seed, 3, false);
+        cluster.checkpoints = false;
+        cluster.start_all();
+        let old = elected(&mut cluster);
+        for _ in 0..40 {
+            cluster.send(old);
+            cluster.run(10);
+        }
+        // Only the leader gets its last messages to the disk, and it stays away.
+        let node = cluster.nodes.get_mut(&old).expect("a member");
+        node.run(|life| life.group.close());
+        node.is_wanted = false;
+        cluster.crash_all();
+        let new = elected_within(&mut cluster, 150_000);
+        // The new log is shorter than the old one in some runs, and longer in others.
+        for _ in 0..seed % 2 * 60 {
+            cluster.send(new);
+            cluster.run(10);
+        }
+        cluster.heal_and_check(&[1, 2, 3]);
+        new_stores += cluster.new_stores;
+    }
+    assert!(new_stores >= 2, "only {new_stores} majorities lost a message");
 }

@@ -71,6 +71,10 @@ pub struct Cluster {
     pub checkpoints: bool,
     /// The length of the committed log at earlier times.
     agreed: VecDeque<(i64, u64)>,
+    /// True if a majority may have lost committed entries.
+    may_diverge: bool,
+    /// The number of stores that were replaced for this reason.
+    pub new_stores: u64,
     /// Reads of bytes that were only on the disk.
     pub cold_reads: u64,
     /// The members' stores, as sources for the repair of damaged logs.
@@ -102,6 +106,8 @@ impl Cluster {
             expires: false,
             checkpoints: true,
             agreed: VecDeque::new(),
+            may_diverge: false,
+            new_stores: 0,
             cold_reads: 0,
             copies: Copies::default(),
         }
@@ -186,6 +192,7 @@ impl Cluster {
         if !self.sync {
             self.truth.forget_after(durable);
             self.agreed.clear();
+            self.may_diverge = true;
         }
     }
 
@@ -221,6 +228,11 @@ impl Cluster {
         let Some(life) = &mut node.life else { return };
         let effects = life.group.effects();
         let status = life.group.status();
+        if status.diverged {
+            assert!(self.may_diverge, "n{id} has diverged, but no majority has lost entries");
+            self.new_stores += 1;
+            return self.lose_store(id, false);
+        }
         self.truth.vote(id, status.term, status.vote);
         node.says_whole(status.whole, self.now);
         for effect in effects {

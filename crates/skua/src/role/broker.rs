@@ -89,6 +89,8 @@ impl BrokerRole {
         };
 
         let mut store_options = store_options(&settings)?;
+        let is_slave = settings.store.broker_role == BrokerRoleKey::Slave && group.is_none();
+        refill::set_aside_at_start(&store_options, is_slave, group.is_some())?;
         let mut copies = None;
         if let Some(group) = &group {
             let hint =
@@ -100,8 +102,6 @@ impl BrokerRole {
             store_options.other_copies = Some(others.source());
             copies = Some(others);
         }
-        let is_slave = settings.store.broker_role == BrokerRoleKey::Slave && group.is_none();
-        refill::set_aside_at_start(&store_options, is_slave)?;
         let root = store_options.root.clone();
         let ends_at = refill::truncation_at_start(&root, is_slave)?;
         store_options.ends_at = ends_at;
@@ -275,9 +275,10 @@ impl BrokerRole {
 
     /// Returns when the process must restart, because the store must be replaced or truncated.
     pub async fn wants_restart(&self) {
-        match &self.replication {
-            Some(replication) => replication.wants_restart().await,
-            None => std::future::pending().await,
+        match (&self.replication, &self.raft) {
+            (Some(replication), _) => replication.wants_restart().await,
+            (None, Some(raft)) => raft.wants_restart().await,
+            (None, None) => std::future::pending().await,
         }
     }
 

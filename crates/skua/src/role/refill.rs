@@ -1,5 +1,5 @@
-//! Replaces or truncates the store of a slave whose log cannot be continued. A file in the store's
-//! root requests this, and the next start does it. So a crash in between does no harm.
+//! Replaces or truncates the store of a slave or member whose log cannot be continued. A file in
+//! the store's root requests this, and the next start does it. So a crash in between does no harm.
 
 use std::fs;
 use std::io;
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use skua_store::{Disk, RealDisk, StoreOptions};
-use skua_storetool::{aside_name, move_aside};
+use skua_storetool::{aside_name, is_of_member, move_aside};
 
 /// The file that requests a new store. It has the folder for the old store, and the cause.
 use skua_storetool::REFILL_MARK as MARK;
@@ -71,8 +71,12 @@ pub fn truncation_done(root: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Sets the store of a slave aside if that was requested.
-pub fn set_aside_at_start(options: &StoreOptions, is_slave: bool) -> anyhow::Result<()> {
+/// Sets the store of a slave or member aside if that was requested.
+pub fn set_aside_at_start(
+    options: &StoreOptions,
+    is_slave: bool,
+    is_member: bool,
+) -> anyhow::Result<()> {
     let root = &options.root;
     let mark = root.join(MARK);
     let asked = match fs::read_to_string(&mark) {
@@ -80,12 +84,12 @@ pub fn set_aside_at_start(options: &StoreOptions, is_slave: bool) -> anyhow::Res
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error).with_context(|| mark.display().to_string()),
     };
-    if !is_slave {
+    let (name, why) = asked.trim_end().split_once('\n').unwrap_or((asked.trim_end(), ""));
+    if !(is_slave || is_member && is_of_member(root, name)) {
         // The broker's role has changed since, and its log is the valid one now.
         tracing::warn!(file = %mark.display(), "this broker is no longer a slave, so its store is kept");
         return fs::remove_file(&mark).with_context(|| mark.display().to_string());
     }
-    let (name, why) = asked.trim_end().split_once('\n').unwrap_or((asked.trim_end(), ""));
     let aside = move_aside(options, name, &mut |_, _| Ok(()))
         .with_context(|| format!("setting the store aside, as {} asks for", mark.display()))?;
     tracing::warn!(kept = %aside.display(), why, "the store was set aside, and the new one copies the master's log");

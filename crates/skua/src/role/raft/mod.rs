@@ -5,6 +5,7 @@
 mod combiner;
 mod control;
 pub mod copies;
+mod diverged;
 mod entry;
 mod member;
 mod net;
@@ -22,7 +23,7 @@ use skua_config::Settings;
 use skua_raft::{Group, GroupOptions, Role};
 use skua_remoting::{BindOptions, Listener};
 use skua_store::{RealDisk, Store};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
 use super::outside::OutboundCalls;
@@ -35,6 +36,7 @@ use net::PeerNetwork;
 pub struct Raft {
     handle: Handle,
     control: Arc<Control>,
+    restart: Arc<Notify>,
     tasks: Vec<JoinHandle<()>>,
     thread: thread::JoinHandle<()>,
 }
@@ -64,7 +66,7 @@ impl Raft {
         let net = PeerNetwork::new(options.id, address, own, copies.tls.clone(), copies);
         let tick = Duration::from_millis(options.tick_ms);
         let known = options.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
-        let (id, group_hash) = (options.id, options.group_hash());
+        let (id, group_hash, syncs) = (options.id, options.group_hash(), options.sync);
         let disk = Arc::new(RealDisk);
         let opened = store.clone();
         let group =
@@ -83,8 +85,22 @@ impl Raft {
         let control = Arc::new(Control::new(broker, handle.clone(), preferred));
         tasks.push(tokio::spawn(control.clone().move_to_preferred()));
         tasks.push(tokio::spawn(control.clone().hand_over_without_space()));
+        let restart = Arc::<Notify>::default();
+        let replacing = diverged::replace_store(
+            handle.clone(),
+            store.clone(),
+            settings,
+            syncs,
+            restart.clone(),
+        );
+        tasks.push(tokio::spawn(replacing));
         let thread = thread::Builder::new().name("raft".into()).spawn(move || member.run())?;
-        Ok(Self { handle, control, tasks, thread })
+        Ok(Self { handle, control, restart, tasks, thread })
+    }
+
+    /// Returns when the process must restart, because the store must be replaced.
+    pub async fn wants_restart(&self) {
+        self.restart.notified().await;
     }
 
     pub fn control(&self) -> Arc<Control> {

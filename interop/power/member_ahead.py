@@ -1,0 +1,43 @@
+"""Two members of a group lose acknowledged messages in a power cut and go on without the third,
+which still has them. The third must join again, keep these messages in a folder, and forget the
+offsets that belong to them. Only ASYNC_FLUSH can lose them."""
+
+from cluster import *
+
+verdict, group = Verdict(), Cluster("group", mib=256, stalls=(0, 1, 2))
+lost, later = ([f"{name}{n}" for n in range(20)] for name in ("lost", "later"))
+old = group.brokers[group.leader()]
+others = [broker for broker in group.brokers if broker is not old]
+client = old.client()
+client.make_topic("T")
+client.make_group("G")
+client.make_user("ann")
+for broker in others:
+    broker.stall()
+for body in lost:
+    client.send("T", body)
+client.commit("T", len(lost))
+cut_power(*others)
+# Killed later, because it notes with its next tick which entries are committed.
+wait(lambda: group.master() is None, 5)
+old.kill()
+start(*others)
+
+client = group.client()
+client.make_topic("T")
+client.make_group("G")
+verdict.say(lost[-1] not in client.bodies("T"), "the majority has lost messages")
+for body in later:
+    client.send("T", body)
+# After a loss, a commit counts only if the group has pulled again.
+client.pull("T", 0, 0)
+client.commit("T", 1)
+old.launch()
+verdict.say(group.whole(30), "the third member follows again", group.ends())
+verdict.all_there(later, lambda: old.client().bodies("T"), "it has the new messages", 5)
+offsets = lambda: old.client().call(43)[2].replace(b'"', b"")
+verdict.say(wait(lambda: b"T@G:{0:1}" in offsets(), 10), "it has the new offsets", offsets())
+verdict.say(old.client().user_exists("ann"), "it keeps its users")
+kept = b"".join(file.read_bytes() for file in old.store.glob("aside-*/commitlog/*"))
+verdict.say(lost[-1].encode() in kept, "the lost messages are in a folder")
+verdict.end()
