@@ -42,7 +42,7 @@ pub fn deny(
 
 impl Broker {
     /// Returns the bytes of a record that the handler found by an offset or an id. The sender of
-    /// `request` needs the right to the record's real topic. `None` if the record cannot be read.
+    /// `request` needs the right to the record's real topic. `None` if there is no such message.
     pub(crate) fn open_record(
         &self,
         peer: &dyn Peer,
@@ -50,6 +50,9 @@ impl Broker {
         found: UncheckedRecord,
         now: Millis,
     ) -> Result<Option<Bytes>, RequestError> {
+        if !self.store.has_written(&found)? {
+            return Ok(None);
+        }
         if !self.door.is_shut() {
             return Ok(Some(found.for_broker()));
         }

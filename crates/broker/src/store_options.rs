@@ -10,6 +10,7 @@ use skua_store::{
 };
 
 use crate::delay::{DelayLevelError, parse_levels};
+use crate::deleted_topics::{self, Deletions};
 use crate::retention::retention_rules;
 use crate::topic_table::batch_topics;
 
@@ -88,6 +89,7 @@ pub fn store_options(
             positive(store.mapped_file_size_consume_queue_ext),
         ),
         compaction_interval_ms: i64::from(store.compaction_schedule_internal),
+        deleted_topics: found_deletions(disk, &store.store_path_root_dir).unwrap_or_default(),
         batch_topics: found_batch_topics(disk, &store.store_path_root_dir),
         batch_queue_file_size: file_size(
             "mapperFileSizeBatchConsumeQueue",
@@ -153,6 +155,12 @@ fn found_batch_topics(disk: &dyn Disk, root: &str) -> Vec<String> {
     let backup = file.with_extension("json.bak");
     let contents = [file, backup].into_iter().filter_map(|path| disk.read_whole(&path).ok()?);
     contents.flat_map(|content| batch_topics(&content)).collect()
+}
+
+/// Topics that were deleted. Recovery must not bring their messages back.
+fn found_deletions(disk: &dyn Disk, root: &str) -> Option<Deletions> {
+    let file = PathBuf::from(root).join("config").join(deleted_topics::FILE);
+    skua_protocol::json::from_trusted(&disk.read_whole(&file).ok()??).ok()
 }
 
 /// Java's counts and sizes are signed. Negative values mean 0.

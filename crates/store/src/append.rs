@@ -1,7 +1,6 @@
 //! Storing messages. They are encoded first, so that the append lock is held only for the copy.
 
 use std::cell::{Cell, RefCell};
-use std::path::Path;
 use std::sync::Arc;
 
 use skua_protocol::properties::{
@@ -13,8 +12,8 @@ use skua_protocol::{Millis, PhysicalOffset, QueueOffset};
 
 use crate::Store;
 use crate::commit_log::{AppendPart, Appended, ExpectedOffset};
-use crate::consume_queue::{Queue, has_place, inner_messages, is_storable_topic};
-use crate::disk::{DiskError, lock};
+use crate::consume_queue::{Queue, check_storable, has_place, inner_messages, is_storable_topic};
+use crate::disk::lock;
 use crate::error::AppendError;
 use crate::gate::Epoch;
 use crate::multi_dispatch::{self, LMQ_QUEUE_ID, is_lmq};
@@ -200,11 +199,7 @@ impl Store {
     }
 
     fn check(&self, record: &NewRecord<'_>) -> Result<(), AppendError> {
-        if !is_storable_topic(record.topic) {
-            let cause = std::io::Error::from(std::io::ErrorKind::InvalidFilename);
-            let topic = Path::new(record.topic);
-            return Err(AppendError::Queue(DiskError::new("name a directory", topic, cause)));
-        }
+        check_storable(record.topic).map_err(AppendError::Queue)?;
         if let Some(zeros) = torn::forbidden_zeros(record.properties) {
             return Err(AppendError::Zeros(zeros));
         }
@@ -212,13 +207,18 @@ impl Store {
     }
 
     /// Appends the encoded record to `buffer`, without queue offsets that the store did not assign.
-    /// Dispatch would believe them, and fill the other queues with blank entries up to there.
+    /// Dispatch would believe them, and fill the other queues with blank entries up to there. A
+    /// slave would take the topic for one with batch queues.
     fn encode_sent(&self, record: &NewRecord<'_>, buffer: &mut Vec<u8>) -> Result<(), AppendError> {
         let given = Properties::new(record.properties);
-        if !self.options.multi_dispatch.dispatch || given.get(INNER_MULTI_QUEUE_OFFSET).is_none() {
+        let has_offsets = (self.options.multi_dispatch.dispatch
+            && given.get(INNER_MULTI_QUEUE_OFFSET).is_some())
+            || (record.sys_flag & FLAG_INNER_BATCH != 0 && given.get(INNER_BASE).is_some());
+        if !has_offsets {
             return self.encode(record, buffer);
         }
         let mut editor = PropertiesEditor::from(given);
+        editor.remove(INNER_BASE);
         editor.remove(INNER_MULTI_QUEUE_OFFSET);
         let properties = editor.encode();
         self.encode(&NewRecord { properties: properties.as_bytes(), ..*record }, buffer)
@@ -332,7 +332,7 @@ impl Store {
         loop {
             let PropertyOffsets { value, own, more } = next_offsets()?;
             let mut editor = PropertiesEditor::from(Properties::new(record.properties));
-            editor.remove(name);
+            editor.remove(INNER_BASE);
             editor.remove(INNER_MULTI_QUEUE_OFFSET);
             let mut properties = editor.encode().into_bytes();
             properties::append(&mut properties, name, &value);

@@ -42,7 +42,7 @@ mod walk;
 pub use append::{Receipt, note_appends};
 pub use commit_log::{Fetched, Healed, OtherCopies};
 pub use config_files::ConfigFiles;
-pub use consume_queue::Entry;
+pub use consume_queue::{Entry, is_storable_topic};
 pub use disk::{Disk, DiskError, RealDisk, WriteBy};
 pub use dispatch::{Arrival, BitMap, SCHEDULE_TOPIC};
 pub use error::{

@@ -5,7 +5,9 @@
 //! with `%LMQ%` are light queues: topics with one queue that nobody has to create.
 
 use skua_protocol::QueueId;
-use skua_protocol::names::{LMQ_PREFIX, RETRY_PREFIX, SCHEDULE_TOPIC, SYSTEM_TOPIC_PREFIX};
+use skua_protocol::names::{
+    CHECK_MAX_TIME_TOPIC, HALF_TOPIC, LMQ_PREFIX, RETRY_PREFIX, SCHEDULE_TOPIC, SYSTEM_TOPIC_PREFIX,
+};
 use skua_protocol::properties::{INNER_MULTI_DISPATCH, INNER_MULTI_QUEUE_OFFSET};
 use skua_protocol::record::{NewRecord, Record};
 
@@ -32,6 +34,8 @@ impl MultiDispatch {
     pub(crate) fn gives_offsets(self, record: &NewRecord<'_>) -> bool {
         self.lmq
             && allows(record.topic)
+            // Unlike with Java, consumers get no message whose transaction is not committed.
+            && ![HALF_TOPIC, CHECK_MAX_TIME_TOPIC].contains(&record.topic)
             && skua_protocol::properties::Properties::new(record.properties)
                 .get(INNER_MULTI_DISPATCH)
                 .is_some_and(|names| !names.trim().is_empty())

@@ -173,6 +173,9 @@ pub struct StoreOptions {
     pub compaction_interval_ms: i64,
     /// Topics with batch queues, in addition to those that already have such files.
     pub batch_topics: Vec<String>,
+    /// By topic, the end of the log at its last deletion. Recovery gives earlier records of the topic
+    /// no queue entries.
+    pub deleted_topics: std::collections::BTreeMap<String, u64>,
     /// Bytes of a batch queue file (`mapperFileSizeBatchConsumeQueue`), rounded to whole entries.
     pub batch_queue_file_size: FileSize,
     /// Size of the index files; `None` for a store without an index (`messageIndexEnable`).
@@ -251,6 +254,7 @@ impl StoreOptions {
             extension_file_size: FileSize::AsFound { otherwise: 48 << 20 },
             compaction_interval_ms: 900_000,
             batch_topics: Vec::new(),
+            deleted_topics: Default::default(),
             batch_queue_file_size: FileSize::AsFound { otherwise: 300_000 * 46 },
             index: None,
             is_copy: false,

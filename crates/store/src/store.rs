@@ -14,7 +14,7 @@ use crate::checkpoint::{Checkpoint, CheckpointFile};
 use crate::commit_log::CommitLog;
 use crate::compaction::Compaction;
 use crate::config_files::ConfigFiles;
-use crate::consume_queue::{Queues, is_storable_topic};
+use crate::consume_queue::{Queues, check_storable};
 use crate::disk::{Disk, DiskError, DiskLock, DiskResult, Space, lock};
 use crate::dispatch::{Arrival, BitMap, Dispatcher};
 use crate::error::{Failure, FlushError, OpenError, ReadError};
@@ -316,9 +316,6 @@ impl Store {
     /// Like [`max_offset`](Self::max_offset), but returns 0 for a queue without messages, and an
     /// error if the queue cannot be read.
     pub fn end_of_queue(&self, topic: &str, queue_id: QueueId) -> DiskResult<QueueOffset> {
-        if !is_storable_topic(topic) {
-            return Ok(QueueOffset(0));
-        }
         Ok(QueueOffset(self.queues.find(topic, queue_id)?.max()))
     }
 
@@ -369,7 +366,8 @@ impl Store {
     /// Like [`appended_record_at`](Self::appended_record_at), but does not copy and does not read
     /// the disk. Returns `None` if the record is not among the newest, which are mapped.
     pub fn hot_record(&self, offset: PhysicalOffset) -> Option<UncheckedRecord> {
-        self.log.hot_record(offset.0).map(UncheckedRecord::new)
+        let found = UncheckedRecord::new(self.log.hot_record(offset.0)?);
+        self.is_in_place(&found, crate::disk::Wait::Never).ok()?.then_some(found)
     }
 
     /// Turns read-ahead on or off for records that are not in the page cache
@@ -397,6 +395,7 @@ impl Store {
     /// created again, its queue offsets start at 0. Returns the end of the log at the deletion: later
     /// records belong to a new topic of the same name.
     pub fn delete_topic(&self, topic: &str) -> DiskResult<PhysicalOffset> {
+        check_storable(topic)?;
         let (end, ..) = {
             // A round of dispatch would create the files again.
             let _dispatcher = lock(&self.dispatcher);

@@ -338,9 +338,7 @@ impl Broker {
                 }
                 Ok(())
             }
-            Err(error @ (AppendError::TooLarge { .. } | AppendError::Record(_))) => {
-                Err(Refused::ForEver(error.to_string()))
-            }
+            Err(error) if error.is_of_the_message() => Err(Refused::ForEver(error.to_string())),
             Err(error) => Err(Refused::ForNow(error.to_string())),
         }
     }

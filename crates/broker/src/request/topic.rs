@@ -103,6 +103,10 @@ pub fn delete(call: &Call<'_>, request: Command) -> Answer {
     if topic.trim().is_empty() {
         return Err(RequestError::BlankTopic);
     }
+    if !skua_store::is_storable_topic(topic) {
+        let (value, accepted) = (topic.to_owned(), "the name of a topic");
+        return Err(RequestError::Parameter { name: "topic", value, accepted });
+    }
     check_not_system(broker, topic)?;
     let mut topics = vec![topic.to_owned()];
     if broker.settings().broker.clear_retry_topic_when_delete_topic {

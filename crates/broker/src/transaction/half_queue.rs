@@ -351,8 +351,10 @@ impl HalfQueue {
                 false => NextAction::Leave,
             },
             // Java: a message whose time is in the future, by the sender's clock, is asked about at
-            // once.
-            None if (0..=rules.timeout_ms).contains(&age) => NextAction::Wait,
+            // once. The broker's clock limits the wait, because all later messages wait, too.
+            None if age >= 0 && age.max(now.since(half.stored)) <= rules.timeout_ms => {
+                NextAction::Wait
+            }
             _ => NextAction::Ask { checks: half.checks.unwrap_or(0).saturating_add(1) },
         }
     }

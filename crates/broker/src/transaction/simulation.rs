@@ -168,8 +168,8 @@ impl Queues for Log {
         Half { place: message.place as u64, ..message.half }
     }
 
-    fn can_be_copied(&self, _: &Message) -> bool {
-        true
+    fn is_for_ever(_: &Self::Error) -> bool {
+        false
     }
 
     fn put_back(

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use skua_protocol::message_id::offset_id;
-use skua_protocol::properties::{self, PROPERTIES_LEN_MAX, PropertiesEditor};
+use skua_protocol::properties::{self, PropertiesEditor};
 use skua_protocol::record::{
     self, FLAG_TRANSACTION_COMMIT, FLAG_TRANSACTION_MASK, NewRecord, Record, RecordError,
 };
@@ -290,8 +290,8 @@ impl Queues for StoredQueues<'_> {
         }
     }
 
-    fn can_be_copied(&self, message: &HalfMessage) -> bool {
-        message.record().properties().encoded().len() + COPY_ROOM <= PROPERTIES_LEN_MAX
+    fn is_for_ever(error: &WorkError) -> bool {
+        matches!(error, WorkError::Append(error) if error.is_of_the_message())
     }
 
     fn put_back(

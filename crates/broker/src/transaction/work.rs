@@ -51,8 +51,8 @@ pub trait Queues {
     fn committed_since(&self, half: &Self::Message) -> Result<Vec<Committed>, Self::Error>;
     fn half(&self, message: &Self::Message) -> Half;
 
-    /// Whether there is room for the properties that a copy has in addition.
-    fn can_be_copied(&self, message: &Self::Message) -> bool;
+    /// Whether the message itself causes this error, so that it can never be stored again.
+    fn is_for_ever(error: &Self::Error) -> bool;
     /// Stores a half message again, with the number of `checks`. Without that number, it gets the
     /// offset of its first record.
     fn put_back(
@@ -215,33 +215,43 @@ fn work_on<Q: Queues>(
     rules: &Rules,
 ) -> Result<Turn, Q::Error> {
     let half = queues.half(message);
-    match queue.next_action(offset, &half, round.started, now, rules) {
+    // One message must not keep the producers of all others from being asked.
+    let pass_over = |error| {
+        if !Q::is_for_ever(&error) {
+            return Err(error);
+        }
+        tracing::warn!(offset, %error, "a half message is passed over, because its copy cannot be stored");
+        Ok(())
+    };
+    let checks = match queue.next_action(offset, &half, round.started, now, rules) {
         NextAction::Wait => return Ok(Turn::Done),
-        NextAction::Leave => queue.leave(offset, &half),
-        // One message must not keep the producers of all others from being asked.
-        NextAction::GiveUp(_) | NextAction::PutBack | NextAction::Ask { .. }
-            if !queues.can_be_copied(message) =>
-        {
-            tracing::warn!(
-                offset,
-                "a half message is passed over, because its properties leave no room for those of a copy"
-            );
-            queue.finish(offset);
+        NextAction::Leave => {
+            queue.leave(offset, &half);
+            return Ok(Turn::GoOn);
         }
-        NextAction::Superseded => queue.finish(offset),
+        NextAction::Superseded => {
+            queue.finish(offset);
+            return Ok(Turn::GoOn);
+        }
         NextAction::GiveUp(why) => {
-            queues.give_up(message, why, now)?;
+            queues.give_up(message, why, now).or_else(pass_over)?;
             queue.finish(offset);
+            return Ok(Turn::GoOn);
         }
-        NextAction::PutBack => {
-            let copy = queues.put_back(message, None, now)?;
-            queue.moved(offset, half.identity, copy.queue_offset);
-        }
-        NextAction::Ask { checks } => {
-            let copy = queues.put_back(message, Some(checks), now)?;
+        NextAction::PutBack => None,
+        NextAction::Ask { checks } => Some(checks),
+    };
+    match queues.put_back(message, checks, now) {
+        Ok(copy) => {
             queue.moved(offset, half.identity, copy.queue_offset);
             drop(queue);
-            queues.ask(message, checks, copy);
+            if let Some(checks) = checks {
+                queues.ask(message, checks, copy);
+            }
+        }
+        Err(error) => {
+            pass_over(error)?;
+            queue.finish(offset);
         }
     }
     Ok(Turn::GoOn)

@@ -63,7 +63,7 @@ impl Store {
     }
 
     fn compaction_dir(&self, topic: &str) -> PathBuf {
-        self.options.root.join("compaction").join(topic)
+        crate::consume_queue::topic_folder(&self.options.root.join("compaction"), topic)
     }
 
     /// Deletes the compacted files of a deleted topic.

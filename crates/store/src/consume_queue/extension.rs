@@ -83,7 +83,7 @@ fn place_of(tags_code: i64) -> Option<u64> {
 
 impl Queues {
     pub(super) fn extension_dir(&self, topic: &str) -> PathBuf {
-        self.extension_dir.join(topic)
+        super::topic_folder(&self.extension_dir, topic)
     }
 
     fn extension_path(&self, queue: &Queue, base: u64) -> PathBuf {

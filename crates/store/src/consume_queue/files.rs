@@ -26,7 +26,7 @@ impl Queues {
     }
 
     pub(super) fn topic_dir(&self, topic: &str, is_batch: bool) -> PathBuf {
-        (if is_batch { &self.batch_dir } else { &self.dir }).join(topic)
+        super::topic_folder(if is_batch { &self.batch_dir } else { &self.dir }, topic)
     }
 
     /// Returns the length of each of the queue's files in bytes.

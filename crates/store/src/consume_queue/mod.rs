@@ -137,6 +137,7 @@ impl Queues {
             "mappedFileSizeConsumeQueueExt",
         )?;
         let file_system = disk.file_system(&options.root)?;
+        let deleted = options.deleted_topics.iter();
         Ok(Self {
             disk,
             log,
@@ -160,8 +161,8 @@ impl Queues {
             rewriting: AtomicBool::new(false),
             noting_gaps: AtomicBool::new(false),
             gap: AtomicBool::new(false),
-            deleted: Mutex::default(),
-            any_deleted: AtomicBool::new(false),
+            deleted: Mutex::new(deleted.map(|(topic, end)| (Arc::from(&**topic), *end)).collect()),
+            any_deleted: AtomicBool::new(!options.deleted_topics.is_empty()),
             unrepairable: Mutex::default(),
             dirty: Mutex::default(),
             file_system,
@@ -195,6 +196,8 @@ impl Queues {
     pub(crate) fn recovered(&self) -> DiskResult<()> {
         self.recovering.store(false, Ordering::SeqCst);
         self.rewriting.store(false, Ordering::SeqCst);
+        // A deletion after the end of a truncated log must not hide new records.
+        self.forget_deleted(u64::MAX);
         for queue in self.loaded() {
             self.trim(&queue)?;
         }
@@ -290,15 +293,28 @@ impl Queues {
     /// Returns the queue for a reader. A light queue that does not exist is not kept in memory,
     /// because clients can ask for any name.
     pub(crate) fn find(&self, topic: &str, id: QueueId) -> DiskResult<Arc<Queue>> {
-        if is_lmq(topic) && self.get_loaded(topic, id).is_none() {
-            let storable = is_storable_topic(topic);
-            if !storable || self.disk.list(&self.topic_dir(topic, false))?.is_empty() {
-                let queue = Queue::new(topic.into(), id, NO_OWNER, false);
-                queue.set_loaded(true);
-                return Ok(Arc::new(queue));
-            }
+        if let Some(queue) = self.get_loaded(topic, id) {
+            return Ok(queue);
+        }
+        if !is_storable_topic(topic)
+            || is_lmq(topic) && self.disk.list(&self.topic_dir(topic, false))?.is_empty()
+        {
+            let queue = Queue::new(topic.into(), id, NO_OWNER, false);
+            queue.set_loaded(true);
+            return Ok(Arc::new(queue));
         }
         self.get(topic, id)
+    }
+
+    /// Returns the queue, loaded, if it is in memory or has files.
+    pub(crate) fn existing(&self, topic: &str, id: QueueId) -> DiskResult<Option<Arc<Queue>>> {
+        let dir = || self.topic_dir(topic, self.is_batch(topic)).join(id.to_string());
+        match self.get_loaded(topic, id) {
+            None if is_storable_topic(topic) && !self.disk.list(&dir())?.is_empty() => {
+                self.get(topic, id).map(Some)
+            }
+            loaded => Ok(loaded),
+        }
     }
 
     /// Returns the queue if it is loaded.
@@ -448,8 +464,22 @@ pub(crate) fn has_place(sys_flag: i32) -> bool {
 }
 
 /// Returns true if the topic can be the name of a directory.
-pub(crate) fn is_storable_topic(topic: &str) -> bool {
+pub fn is_storable_topic(topic: &str) -> bool {
     !topic.is_empty() && topic != "." && topic != ".." && !topic.contains(['/', '\0'])
+}
+
+/// The folder of a topic in `parent`. Names come from clients, so every such path is made here. A
+/// name that would lead out of `parent` gives a path that no file system accepts.
+pub(crate) fn topic_folder(parent: &Path, topic: &str) -> PathBuf {
+    parent.join(if is_storable_topic(topic) { topic } else { "\0" })
+}
+
+/// Returns an error if the topic cannot be the name of a directory.
+pub(crate) fn check_storable(topic: &str) -> DiskResult<()> {
+    if is_storable_topic(topic) {
+        return Ok(());
+    }
+    Err(DiskError::new("name a directory", Path::new(topic), std::io::ErrorKind::InvalidFilename))
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ impl Send<'_> {
         if given.get(properties::TRAN_MSG).is_some_and(|half| half.eq_ignore_ascii_case("true")) {
             return Err(RequestError::HalfBatch.into());
         }
-        let mut sys_flag = header.sys_flag;
+        let mut sys_flag = header.sys_flag & !FLAG_INNER_BATCH;
         if topic.config.topic_filter_type == TopicFilterType::MultiTag {
             sys_flag |= FLAG_MULTI_TAGS;
         }
