@@ -3,6 +3,8 @@ is closed."""
 from kit import *
 
 COUNT, SIZE = int(os.environ.get("COUNT", "30")), 15 * MIB
+# Otherwise the allocator keeps freed frames for later, about 100 MiB of them.
+os.environ["MALLOC_MMAP_THRESHOLD_"] = str(MIB)
 server = Server()
 with server:
     Conn().topic("T")
@@ -13,6 +15,5 @@ with server:
     conn.close()
     time.sleep(3)
     kept = server.rss() - before
-    # The memory allocator may keep some memory, but not more with every pull.
-    verdict(kept < 200 * MIB, f"last answer: {answer}",
+    verdict(kept < 100 * MIB, f"last answer: {answer}",
             f"{COUNT} pulls of {SIZE // MIB} MiB, connection closed: {kept // MIB} MiB more than before")

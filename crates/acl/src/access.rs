@@ -21,7 +21,7 @@ use skua_protocol::names::{
     CHECK_MAX_TIME_TOPIC, CHECKPOINT_TOPIC, DLQ_PREFIX, LITE_PREFIX, OFFSET_MOVED_TOPIC,
     REPLY_SUFFIX, RETRY_PREFIX, SCHEDULE_TOPIC, SELF_TEST_TOPIC, SYSTEM_TOPIC_PREFIX, TRACE_TOPIC,
 };
-use skua_protocol::properties::{REAL_TOPIC, RETRY_TOPIC};
+use skua_protocol::properties::{ORIGIN_GROUP, REAL_TOPIC, RETRY_TOPIC};
 use skua_protocol::record::Record;
 use skua_protocol::right::{Body, Named, Right};
 use skua_protocol::{Command, RequestCode, json};
@@ -30,8 +30,6 @@ use crate::resource::{Action, ResourceType};
 
 /// The attribute in which a group that consumes lite topics names their parent topic.
 const LITE_BIND_TOPIC: &str = "lite.bind.topic";
-/// The property with the group that has returned a popped message.
-const ORIGIN_GROUP: &str = "ORIGIN_GROUP";
 
 /// Prefixes of topics in which the broker keeps messages of all users.
 const SYSTEM_PREFIXES: [&str; 2] = [SYSTEM_TOPIC_PREFIX, "RMQ_SYS_"];
@@ -57,7 +55,7 @@ impl Access {
     }
 
     /// A group, with the name from the request.
-    fn own_group(name: &str, actions: &'static [Action]) -> Self {
+    pub(crate) fn own_group(name: &str, actions: &'static [Action]) -> Self {
         Self { kind: ResourceType::Group, name: name.to_owned(), actions }
     }
 

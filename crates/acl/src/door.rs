@@ -310,6 +310,17 @@ impl Door {
         self.allow(user, &[Access::topic_or_group(topic, &[Action::Pub])], from)
     }
 
+    /// Checks that an authenticated user has the right to one of the `actions` on `group`.
+    pub fn check_group(
+        &self,
+        user: Option<&str>,
+        from: IpAddr,
+        group: &str,
+        actions: &'static [Action],
+    ) -> Result<(), Refusal> {
+        self.allow(user, &[Access::own_group(group, actions)], from)
+    }
+
     /// Returns true if a super user or an administrator of ACL 1.0 has signed the request.
     pub fn is_super(&self, request: &Command) -> bool {
         let Some(name) = request.fields.get(ACCESS_KEY) else { return false };

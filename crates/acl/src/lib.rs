@@ -27,5 +27,5 @@ pub use door::{
 pub use ip::{Network, NetworkError};
 pub use resource::{Action, Pattern, Resource, ResourceType};
 pub use sign::{ACCESS_KEY, SIGNATURE, SigningKey};
-pub use trials::{Trials, Turn};
+pub use trials::{Trials, Turn, Wait};
 pub use voucher::{Statement, Voucher};

@@ -3,11 +3,15 @@
 //! A connection that sent a wrong signature is suspect until it closes. Requests of all suspect
 //! connections from one address wait in one queue. If an address opens many connections to try
 //! passwords, its new connections are suspect from the start.
+//!
+//! Honest clients may share that address. So the first requests of a new connection pass the queue, and
+//! a connection that has shown a user's password does not wait when it names this user.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
+use std::time::Duration;
 
 use skua_protocol::Millis;
 use skua_protocol::service::ConnectionId;
@@ -25,20 +29,63 @@ const ADDRESSES_MAX: usize = 16_384;
 /// Limits for waiting requests and the bytes of their bodies.
 const WAITING_MAX: usize = 32_768;
 const WAITING_BYTES_MAX: usize = 64 << 20;
+/// The longest wait. Requests that are cancelled make a queue longer, too.
+const WAIT_MS_MAX: u64 = 60_000;
+/// Requests of a new connection that pass the queue of its address.
+const FIRST_REQUESTS: u8 = 4;
+/// Users that one connection can prove.
+const PROVED_MAX: usize = 64;
 
 /// The time when the signature of a request may be checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub enum Turn {
     Now,
-    /// After this number of milliseconds. The caller then calls [`Trials::begins`].
-    In(u64),
+    After(Wait),
     /// Too many requests wait already.
     Never,
+}
+
+/// A place in a queue. The request counts as waiting until this is dropped.
+#[derive(Debug)]
+pub struct Wait {
+    ms: u64,
+    len: usize,
+    all: Arc<Waiting>,
+}
+
+impl Wait {
+    pub fn time(&self) -> Duration {
+        Duration::from_millis(self.ms)
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        self.all.requests.fetch_sub(1, Relaxed);
+        self.all.bytes.fetch_sub(self.len, Relaxed);
+    }
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    requests: AtomicUsize,
+    bytes: AtomicUsize,
+}
+
+/// A suspect connection.
+#[derive(Debug, Default)]
+struct Suspect {
+    has_failed: bool,
+    requests: u8,
+    /// Users with a right signature since the last wrong one.
+    proved: Vec<Box<str>>,
 }
 
 #[derive(Debug, Default)]
 struct Line {
     next_us: i64,
+    /// The next turn for the first requests of new connections.
+    next_first_us: i64,
     touched: Millis,
     /// The number of connections that have sent a wrong signature.
     tried: u32,
@@ -48,7 +95,7 @@ struct Line {
 
 #[derive(Debug, Default)]
 struct State {
-    connections: HashSet<ConnectionId>,
+    connections: HashMap<ConnectionId, Suspect>,
     lines: HashMap<IpAddr, Line>,
     swept: Millis,
 }
@@ -58,8 +105,7 @@ pub struct Trials {
     state: RwLock<State>,
     /// The number of suspect connections and addresses. If it is 0, nobody needs the lock.
     suspects: AtomicUsize,
-    waiting: AtomicUsize,
-    waiting_bytes: AtomicUsize,
+    waiting: Arc<Waiting>,
 }
 
 /// Returns the network of an IPv6 address, because one customer has all its addresses.
@@ -71,9 +117,17 @@ fn network(address: IpAddr) -> IpAddr {
 }
 
 impl State {
-    fn is_suspect(&self, connection: ConnectionId, address: IpAddr) -> bool {
-        let after = || self.lines.get(&network(address)).and_then(|line| line.suspect_after);
-        self.connections.contains(&connection) || after().is_some_and(|after| connection > after)
+    fn is_suspect<'a>(
+        &self,
+        connection: ConnectionId,
+        address: IpAddr,
+        user: impl FnOnce() -> Option<&'a str>,
+    ) -> bool {
+        if let Some(suspect) = self.connections.get(&connection) {
+            return user().is_none_or(|user| suspect.proved.iter().all(|proved| **proved != *user));
+        }
+        let after = self.lines.get(&network(address)).and_then(|line| line.suspect_after);
+        after.is_some_and(|after| connection > after)
     }
 
     fn line(&mut self, address: IpAddr, now: Millis) -> &mut Line {
@@ -100,44 +154,66 @@ impl Trials {
         self.suspects.store(state.connections.len() + state.lines.len(), Relaxed);
     }
 
+    /// Returns true if a request has to wait for its [`turn`](Self::turn). `user` returns the user whose
+    /// password will be checked.
+    pub fn is_suspect<'a>(
+        &self,
+        connection: ConnectionId,
+        from: IpAddr,
+        user: impl FnOnce() -> Option<&'a str>,
+    ) -> bool {
+        let state = || self.state.read().unwrap_or_else(PoisonError::into_inner);
+        self.suspects.load(Relaxed) > 0 && state().is_suspect(connection, from, user)
+    }
+
     /// Returns when the request may be checked. The caller keeps its `len` bytes until then.
     pub fn turn(&self, connection: ConnectionId, from: IpAddr, len: usize, now: Millis) -> Turn {
-        if self.suspects.load(Relaxed) == 0 {
+        if !self.is_suspect(connection, from, || None) {
             return Turn::Now;
         }
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
-        if !state.is_suspect(connection, from) {
-            return Turn::Now;
-        }
-        drop(state);
         let mut state = self.change();
+        let suspect = state.connections.entry(connection).or_default();
+        suspect.requests = suspect.requests.saturating_add(1);
+        let is_first = !suspect.has_failed && suspect.requests <= FIRST_REQUESTS;
+        self.count(&state);
         let now_us = now.0.saturating_mul(1000);
         let line = state.line(from, now);
-        let at = line.next_us.max(now_us);
-        let wait_ms = u64::try_from((at - now_us) / 1000).unwrap_or(0);
-        if wait_ms > 0 {
-            let waiting = self.waiting.fetch_add(1, Relaxed);
-            let bytes = self.waiting_bytes.fetch_add(len, Relaxed);
-            if waiting >= WAITING_MAX || bytes.saturating_add(len) > WAITING_BYTES_MAX {
-                self.begins(len);
+        let at = if is_first { line.next_first_us } else { line.next_us }.max(now_us);
+        let ms = u64::try_from((at - now_us) / 1000).unwrap_or(0);
+        let mut turn = Turn::Now;
+        if ms > 0 {
+            let requests = self.waiting.requests.fetch_add(1, Relaxed);
+            let bytes = self.waiting.bytes.fetch_add(len, Relaxed).saturating_add(len);
+            turn = Turn::After(Wait { ms, len, all: self.waiting.clone() });
+            if requests >= WAITING_MAX && !is_first || bytes > WAITING_BYTES_MAX || ms > WAIT_MS_MAX
+            {
                 return Turn::Never;
             }
         }
-        line.next_us = at + GAP_US;
-        self.count(&state);
-        if wait_ms > 0 { Turn::In(wait_ms) } else { Turn::Now }
+        if is_first {
+            line.next_first_us = at + GAP_US;
+        }
+        // A request that passes the queue uses up a turn there, so that the rate stays the same.
+        line.next_us = line.next_us.max(now_us) + GAP_US;
+        turn
     }
 
-    /// Call this when a request has waited long enough.
-    pub fn begins(&self, len: usize) {
-        self.waiting.fetch_sub(1, Relaxed);
-        self.waiting_bytes.fetch_sub(len, Relaxed);
+    /// Records that a suspect connection has sent a right signature of `user`.
+    pub fn passed(&self, connection: ConnectionId, user: &str) {
+        if let Some(Suspect { proved, .. }) = self.change().connections.get_mut(&connection)
+            && proved.len() < PROVED_MAX
+            && proved.iter().all(|proved| **proved != *user)
+        {
+            proved.push(user.into());
+        }
     }
 
     /// Records that the connection has sent a wrong signature.
     pub fn failed(&self, connection: ConnectionId, from: IpAddr, now: Millis) {
         let mut state = self.change();
-        if state.connections.insert(connection) {
+        let suspect = state.connections.entry(connection).or_default();
+        suspect.proved.clear();
+        if !std::mem::replace(&mut suspect.has_failed, true) {
             let line = state.line(from, now);
             line.tried += 1;
             if line.tried >= CONNECTIONS_TRIED_MAX {
@@ -171,20 +247,23 @@ mod tests {
     fn who_tries_passwords_waits_and_others_of_the_address_do_not() {
         let trials = Trials::default();
         let turn = |id| trials.turn(connection(id), HERE, 10, NOW);
-        assert_eq!(turn(1), Turn::Now);
+        assert!(matches!(turn(1), Turn::Now));
         trials.failed(connection(1), HERE, NOW);
         let waits = (0..1000).map(|_| match turn(1) {
-            Turn::In(ms) => ms,
+            Turn::After(wait) => wait.ms,
             other => panic!("{other:?}"),
         });
         let first = trials.turn(connection(1), HERE, 10, NOW);
-        assert_eq!(first, Turn::Now, "a client that is wrong now and then is not slowed down");
+        assert!(
+            matches!(first, Turn::Now),
+            "a client that is wrong now and then is not slowed down"
+        );
         let last = waits.reduce(|_, next| next).expect("a thousand");
         assert!((1500..1700).contains(&last), "{last} ms for a thousand");
-        assert_eq!(turn(2), Turn::Now, "another client of the same address");
-        (0..1000).for_each(|_| trials.begins(10));
+        assert!(matches!(turn(2), Turn::Now), "another client of the same address");
+        assert_eq!(trials.waiting.bytes.load(Relaxed), 0, "cancelled requests count no longer");
         trials.closed(connection(1));
-        assert_eq!(turn(1), Turn::Now);
+        assert!(matches!(turn(1), Turn::Now));
     }
 
     #[test]
@@ -197,11 +276,11 @@ mod tests {
         let turn = |id, now| trials.turn(connection(id), HERE, 0, now);
         turn(300, NOW);
         turn(301, NOW);
-        assert!(matches!(turn(302, NOW), Turn::In(_)), "a new connection of this address");
-        assert_eq!(turn(5, NOW), Turn::Now, "one that was there before");
+        assert!(matches!(turn(302, NOW), Turn::After(_)), "a new connection of this address");
+        assert!(matches!(turn(5, NOW), Turn::Now), "one that was there before");
         let later = NOW.plus(2 * FORGET_MS);
         trials.failed(connection(400), HERE, later);
-        assert_eq!(turn(401, later), Turn::Now, "it is over");
+        assert!(matches!(turn(401, later), Turn::Now), "it is over");
     }
 
     #[test]
@@ -209,11 +288,28 @@ mod tests {
         let trials = Trials::default();
         trials.failed(connection(1), HERE, NOW);
         let turns = (0..WAITING_MAX + 10).map(|_| trials.turn(connection(1), HERE, 0, NOW));
-        assert!(turns.filter(|turn| *turn == Turn::Never).count() > 0);
+        let turns: Vec<_> = turns.collect();
+        assert!(matches!(turns.last(), Some(Turn::Never)));
         for id in 0..ADDRESSES_MAX as u32 + 100 {
             trials.failed(connection(u64::from(id) + 2), IpAddr::V4(id.into()), NOW);
         }
         let state = trials.state.read().expect("nobody panicked");
         assert!(state.lines.len() <= ADDRESSES_MAX + 1);
+    }
+
+    #[test]
+    fn a_new_client_at_a_suspect_address_waits_only_until_it_shows_its_password() {
+        let trials = Trials::default();
+        (1..100).for_each(|id| trials.failed(connection(id), HERE, NOW));
+        let turn = |id| trials.turn(connection(id), HERE, 0, NOW);
+        let _queue: Vec<_> = (0..WAITING_MAX + 10).map(|_| turn(1)).collect();
+        assert!(matches!(turn(200), Turn::Now));
+        assert!(matches!(turn(201), Turn::After(wait) if wait.ms < 5));
+        let is_suspect = |user| trials.is_suspect(connection(200), HERE, || Some(user));
+        trials.passed(connection(200), "ann");
+        assert!(!is_suspect("ann"));
+        assert!(is_suspect("admin"), "an account does not help to guess another one");
+        trials.failed(connection(200), HERE, NOW);
+        assert!(is_suspect("ann") && matches!(turn(200), Turn::Never));
     }
 }

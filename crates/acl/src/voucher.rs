@@ -11,7 +11,7 @@ use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
 use crate::credentials::Credentials;
 
-/// Makes guessing the secret slow, because strangers can get the public key.
+/// Makes guessing the secret slow for someone who has seen the public key.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
 
 /// A broker's answer to the question who signed a request.

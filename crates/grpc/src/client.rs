@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll};
 
 use prost::Message as _;
 use skua_protocol::body::{
     ConsumeDirectlyResult, ConsumeResult, ConsumerRunningInfo, MessageQueue, PopProcessQueueInfo,
 };
 use skua_protocol::command::Language;
-use skua_protocol::pushes::{Outbox, Pushes};
+use skua_protocol::pushes::{Outbox, Pushes, Recipient};
 use skua_protocol::record::Message as Stored;
 use skua_protocol::request::{
     CheckTransactionState, GetConsumerRunningInfo, NotifyUnsubscribeLite,
@@ -101,37 +102,78 @@ impl Stream {
     }
 }
 
-/// Counts the bytes that wait on a telemetry stream.
+/// The commands that wait on a telemetry stream, and their bytes.
 pub struct Room {
+    commands: Mutex<mpsc::Receiver<Said>>,
+    holder: Holder,
     bytes: AtomicUsize,
     outbox: Outbox,
 }
 
+impl Recipient for Room {
+    fn owner(&self) -> Holder {
+        self.holder.clone()
+    }
+
+    fn give_way(&self) {
+        self.close();
+    }
+}
+
 impl Room {
-    pub fn new(all: &Arc<Pushes>, client: &Arc<Client>) -> Arc<Self> {
-        let client: Weak<Client> = Arc::downgrade(client);
-        Arc::new(Self { bytes: AtomicUsize::new(0), outbox: Outbox::new(all, client) })
+    pub fn new(all: &Arc<Pushes>, client: &Client, commands: mpsc::Receiver<Said>) -> Arc<Self> {
+        Arc::new_cyclic(|room: &Weak<Self>| Self {
+            commands: Mutex::new(commands),
+            holder: client.holder(),
+            bytes: AtomicUsize::new(0),
+            outbox: Outbox::new(all, room.clone()),
+        })
+    }
+
+    fn commands(&self) -> MutexGuard<'_, mpsc::Receiver<Said>> {
+        self.commands.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The next command for the client.
+    pub fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<Said>> {
+        let said = self.commands().poll_recv(context);
+        if said.is_pending() {
+            self.clear();
+        }
+        said
+    }
+
+    /// Ends the stream and drops its commands. A client that lives opens a new stream.
+    pub fn close(&self) {
+        let mut commands = self.commands();
+        commands.close();
+        while commands.try_recv().is_ok() {}
+        drop(commands);
+        self.clear();
     }
 
     /// Counts a command for `client`. The caller holds no lock of a client, because others may have to give
     /// way.
     pub fn take(&self, client: &Client, command: &TelemetryCommand) -> Result<(), PeerError> {
+        if self.commands().is_closed() {
+            return Err(PeerError::Closed);
+        }
         let (len, waiting) = (command.encoded_len(), self.bytes.load(Relaxed));
         if waiting > 0 && waiting + len > COMMAND_BYTES_MAX {
             let limit = COMMAND_BYTES_MAX as u64;
             return Err(PeerError::Full { what: "bytes for one client", limit });
         }
-        let gone = self.outbox.add(client.holder(), len as u64, client.shell.now())?;
+        let gone = self.outbox.add(self.owner(), len as u64, client.shell.now())?;
         if let Some(first) = gone.first() {
-            tracing::warn!(closed = gone.len(), holder = ?first.holder(), "clients lose their connections, because they do not read what the server sends them");
-            gone.iter().for_each(|client| client.close());
+            tracing::warn!(closed = gone.len(), holder = ?first.owner(), "clients lose their connections, because they do not read what the server sends them");
+            gone.iter().for_each(|client| client.give_way());
         }
         self.bytes.fetch_add(len, Relaxed);
         Ok(())
     }
 
     /// The client has read everything, or its stream has ended.
-    pub fn clear(&self) {
+    fn clear(&self) {
         if self.bytes.swap(0, Relaxed) > 0 {
             self.outbox.clear();
         }
@@ -540,5 +582,20 @@ mod tests {
         let client = Client::new(&caller("in the morning"), 0, Arc::new(Still));
         client.called(&caller("in the evening"), Millis(1));
         assert_eq!(client.signed().as_deref(), Some(&signed("in the evening")));
+    }
+
+    #[test]
+    fn a_client_that_gives_way_loses_its_commands_at_once() {
+        let all = Arc::new(Pushes::new(1000));
+        let [deaf, other] = ["eve", "ann"].map(|user| {
+            let client = Client::new(&tests::caller(Some(user)), 0, Arc::new(Still));
+            let (sender, commands) = mpsc::channel(COMMANDS_MAX);
+            let room = Room::new(&all, &client, commands);
+            client.opened(Stream::new(sender, room.clone()));
+            let long = PrintThreadStackTraceCommand { nonce: "7".repeat(900) };
+            assert_eq!(client.tell(Told::PrintThreadStackTraceCommand(long)), Ok(()));
+            room
+        });
+        assert_eq!((deaf.commands().len(), other.commands().len()), (0, 1));
     }
 }

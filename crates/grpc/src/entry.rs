@@ -9,7 +9,7 @@ use tonic::codegen::http::{self, HeaderMap, HeaderValue};
 
 use crate::client::Signed;
 use crate::codec::method_at;
-use crate::front::Front;
+use crate::front::{Front, Gate};
 use crate::proto::HeartbeatResponse;
 use crate::proto::messaging_service_server::SERVICE_NAME;
 use crate::refusal::Refusal;
@@ -22,27 +22,45 @@ const HEALTH: &str = "grpc.health.v1.Health";
 #[derive(Clone, Debug)]
 pub(crate) struct Admitted(pub Option<Arc<Signed>>);
 
+fn service_of<B>(call: &http::Request<B>) -> &str {
+    call.uri().path().split('/').nth(1).unwrap_or_default()
+}
+
 impl Front {
-    /// Checks the signature of a call. Returns the answer if the call is refused.
-    pub async fn admit<B>(&self, call: &mut http::Request<B>) -> Option<http::Response<Body>> {
-        let service = call.uri().path().split('/').nth(1).unwrap_or_default();
-        let (is_messaging, is_health) = (service == SERVICE_NAME, service == HEALTH);
-        let signed = signed(call.headers()).map(Arc::new);
-        if let Some(gate) = self.gate.as_ref().filter(|_| !is_health) {
+    /// The gate that checks this call.
+    fn gate_of<B>(&self, call: &http::Request<B>) -> Option<&Arc<dyn Gate>> {
+        self.gate.as_ref().filter(|_| service_of(call) != HEALTH)
+    }
+
+    /// The user whose password [`admit`](Self::admit) checks for this call.
+    pub fn user_of<'a, B>(&self, call: &'a http::Request<B>) -> Option<&'a str> {
+        self.gate_of(call)?;
+        let (user, _) = signer(call.headers().get("authorization")?.to_str().ok()?);
+        (!user.is_empty()).then_some(user)
+    }
+
+    /// Checks the signature of a call.
+    pub async fn admit<B>(&self, call: &mut http::Request<B>) -> Result<(), Refusal> {
+        let mut admitted = None;
+        if let Some(gate) = self.gate_of(call) {
+            admitted = signed(call.headers()).map(Arc::new);
             let ends = call.extensions().get::<Ends>();
             let from = ends.map_or(SocketAddr::from(([0; 4], 0)), |ends| ends.remote);
-            if let Err(refusal) = gate.authenticate(signed.as_ref(), from).await {
-                if let Some(method) = method_at(call.uri().path()).filter(|_| is_messaging) {
-                    self.calls.count(method, refusal.code as i32, 0);
-                }
-                return Some(match is_messaging {
-                    true => refused(refusal),
-                    false => tonic::Status::unauthenticated(refusal.message).into_http(),
-                });
-            }
+            gate.authenticate(admitted.as_ref(), from).await?;
         }
-        call.extensions_mut().insert(Admitted(signed.filter(|_| self.gate.is_some())));
-        None
+        call.extensions_mut().insert(Admitted(admitted));
+        Ok(())
+    }
+
+    /// The answer to a call that is not admitted.
+    pub fn refuse<B>(&self, call: &http::Request<B>, refusal: Refusal) -> http::Response<Body> {
+        if service_of(call) != SERVICE_NAME {
+            return tonic::Status::unauthenticated(refusal.message).into_http();
+        }
+        if let Some(method) = method_at(call.uri().path()) {
+            self.calls.count(method, refusal.code as i32, 0);
+        }
+        refused(refusal)
     }
 }
 

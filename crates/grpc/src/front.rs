@@ -39,6 +39,8 @@ const STREAM_GONE_MS: i64 = 10_000;
 const SILENT_MS: i64 = 120_000;
 /// The invisible time of a message in work is extended this long before it ends.
 const RENEW_AHEAD_MS: i64 = 60_000;
+/// Seconds between two checks whether the user of a client still exists.
+const USER_CHECKED_EVERY: u64 = 4;
 
 /// The runtime around the front, which has no clock and starts nothing itself.
 pub trait Shell: Send + Sync + 'static {
@@ -56,6 +58,12 @@ pub trait Gate: Send + Sync + 'static {
         signed: Option<&Arc<Signed>>,
         from: SocketAddr,
     ) -> BoxFuture<Result<(), Refusal>>;
+
+    /// Checks a signature that was right earlier, because its user may be gone. A proxy leaves this to the
+    /// brokers.
+    fn check_signature(&self, _signed: Option<&Signed>, _from: IpAddr) -> Result<(), Refusal> {
+        Ok(())
+    }
 
     /// Whether the user may send this request to a broker.
     fn authorize(
@@ -162,6 +170,31 @@ impl Front {
             ..PopMessage::default()
         };
         self.check_right(caller, &Command::request(&pop))
+    }
+
+    /// Whether the caller may still have the messages that it has waited for.
+    pub(crate) fn check_after_wait(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        group: &str,
+    ) -> Result<(), Refusal> {
+        let Some(gate) = &self.gate else { return Ok(()) };
+        gate.check_signature(caller.signed.as_deref(), caller.addr.ip())?;
+        self.check_consumer(caller, topic, group)
+    }
+
+    /// Returns true if the client's user is gone or has another password. The clients take turns.
+    fn has_lost_user(&self, client: &Client, now: Millis) -> bool {
+        let Some(gate) = &self.gate else { return false };
+        (client.id().0 + now.0.unsigned_abs() / 1000).is_multiple_of(USER_CHECKED_EVERY)
+            && gate.check_signature(client.signed().as_deref(), client.remote_addr().ip()).is_err()
+    }
+
+    /// Whether the client has the right to a request that the endpoint makes for it.
+    fn check_client(&self, client: &Client, request: &Command) -> Result<(), Refusal> {
+        let Some(gate) = &self.gate else { return Ok(()) };
+        gate.authorize(client.signed().as_deref(), request, client.remote_addr().ip())
     }
 
     fn identify(&self, client: &Client, request: Command) -> Command {
@@ -332,9 +365,7 @@ impl Front {
             old => old,
         };
         let request = Command::request(&GetSubscriptionGroupConfig { group: name.into() });
-        if let Some(gate) = &self.gate {
-            gate.authorize(client.signed().as_deref(), &request, client.remote_addr().ip())?;
-        }
+        self.check_client(client, &request)?;
         let answer = self.ask_for(client, To::Any, request).await;
         if let Err(refusal) = Refusal::check(&answer) {
             return match known {
@@ -485,7 +516,7 @@ impl Front {
         };
         for client in clients {
             client.expire_calls(now);
-            if client.is_gone(now, STREAM_GONE_MS, SILENT_MS) {
+            if client.is_gone(now, STREAM_GONE_MS, SILENT_MS) || self.has_lost_user(&client, now) {
                 tracing::info!(client_id = %client.client_id, "gRPC client is gone");
                 client.close();
                 self.end(&client).await;
@@ -494,6 +525,10 @@ impl Front {
             for (first, held) in client.ending(now, RENEW_AHEAD_MS) {
                 let invisible_ms = held.handle.invisible_ms.max(2 * RENEW_AHEAD_MS);
                 let request = Command::request(&change(&held, invisible_ms, true));
+                if self.check_client(&client, &request).is_err() {
+                    client.release(&first);
+                    continue;
+                }
                 let to = To::Named(&held.handle.broker);
                 let answer = self.ask_for(&client, to, request).await;
                 match changed_handle(&held.handle, &answer) {

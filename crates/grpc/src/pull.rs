@@ -86,6 +86,7 @@ impl Front {
             ..PullMessage::default()
         };
         let answer = self.call(caller, &client, to, Command::request(&pull)).await?;
+        self.check_after_wait(caller, &pull.topic, &pull.consumer_group)?;
         let code = ResponseCode::from_i32(answer.code);
         let status = match code {
             Some(ResponseCode::Success) => ok(),

@@ -149,7 +149,20 @@ impl Front {
         let pop = Arc::new(pop);
         let answer = self.popped(&client, &pop, outcome).await;
         let messages = self.messages(&pop, &answer)?;
+        if !messages.is_empty()
+            && let Err(refusal) = self.check_after_wait(caller, &pop.topic, &pop.group)
+        {
+            self.give_back_unseen(&client, &pop, messages).await;
+            return Err(refusal);
+        }
         Ok(self.delivery(client, &pop, messages, answer.body.len()).await)
+    }
+
+    async fn give_back_unseen(&self, client: &Client, pop: &Pop, messages: Vec<(Stored, Handle)>) {
+        for (stored, handle) in messages {
+            let lite = stored.property(skua_protocol::properties::LITE_TOPIC);
+            self.give_back(client, &pop.held(handle, lite, Millis(0)), true).await;
+        }
     }
 
     /// The answer to a pop. If the client is gone before it is there, its messages are given back.
@@ -182,10 +195,7 @@ impl Front {
             if let Err(Outcome::Reply(answer)) = send.send(outcome)
                 && let Ok(messages) = front.messages(&pop, &answer)
             {
-                for (_, handle) in messages {
-                    let held = pop.held(handle, None, Millis(0));
-                    front.give_back(&client, &held, true).await;
-                }
+                front.give_back_unseen(&client, &pop, messages).await;
             }
         }));
         match receive.await {

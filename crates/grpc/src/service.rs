@@ -225,32 +225,29 @@ impl MessagingService for Messaging {
         &self,
         request: Request<Streaming<TelemetryCommand>>,
     ) -> Result<Response<Self::TelemetryStream>, tonic::Status> {
-        let (outgoing, stream) = mpsc::channel(COMMANDS_MAX);
-        let mut room = None;
         let caller = self.caller(request.metadata(), request.extensions());
-        match caller.and_then(|caller| Ok((self.0.client(&caller)?, caller))) {
-            Ok((client, caller)) => {
-                let counted = Room::new(&self.0.options.pushes, &client);
-                room = Some(counted.clone());
-                let number = client.opened(ToClient::new(outgoing.clone(), counted.clone()));
-                let told = Conversation {
-                    front: self.0.clone(),
-                    client,
-                    number,
-                    caller,
-                    outgoing: outgoing.downgrade(),
-                    room: counted,
-                };
-                // The answer's headers go out at once: some clients say nothing before they come.
-                self.0.shell.spawn(Box::pin(told.listen(request.into_inner())));
-            }
+        let (client, caller) = match caller.and_then(|caller| Ok((self.0.client(&caller)?, caller)))
+        {
+            Ok(known) => known,
             Err(refusal) => {
                 let refused = TelemetryCommand { status: Some(refusal.into()), command: None };
-                // There is room for it.
-                let _ = outgoing.try_send(Ok(refused));
+                return Ok(Response::new(Box::pin(Ready([refused].into()))));
             }
-        }
-        Ok(Response::new(Box::pin(Commands { stream, room })))
+        };
+        let (outgoing, commands) = mpsc::channel(COMMANDS_MAX);
+        let room = Room::new(&self.0.options.pushes, &client, commands);
+        let number = client.opened(ToClient::new(outgoing.clone(), room.clone()));
+        let told = Conversation {
+            front: self.0.clone(),
+            client,
+            number,
+            caller,
+            outgoing: outgoing.downgrade(),
+            room: room.clone(),
+        };
+        // The answer's headers go out at once: some clients say nothing before they come.
+        self.0.shell.spawn(Box::pin(told.listen(request.into_inner())));
+        Ok(Response::new(Box::pin(Commands(room))))
     }
 }
 
@@ -340,30 +337,19 @@ fn keeping<T>(contents: T, kept: Kept) -> Response<T> {
 }
 
 /// A stream of commands for a client.
-struct Commands {
-    stream: mpsc::Receiver<Said>,
-    /// Counts what was told since the client last had read everything.
-    room: Option<Arc<Room>>,
-}
+struct Commands(Arc<Room>);
 
 impl Drop for Commands {
     fn drop(&mut self) {
-        self.stream.close();
-        if let Some(room) = &self.room {
-            room.clear();
-        }
+        self.0.close();
     }
 }
 
 impl Stream for Commands {
-    type Item = Result<TelemetryCommand, tonic::Status>;
+    type Item = Said;
 
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let said = self.stream.poll_recv(context);
-        if let (Poll::Pending, Some(room)) = (&said, &self.room) {
-            room.clear();
-        }
-        said
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Said>> {
+        self.0.poll_next(context)
     }
 }
 

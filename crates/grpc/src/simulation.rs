@@ -25,7 +25,7 @@ use skua_seeds::Random;
 use tokio::sync::mpsc;
 
 use crate::brokers::OneBroker;
-use crate::client::{COMMANDS_MAX, Caller, Client, Room, Said, Stream};
+use crate::client::{COMMANDS_MAX, Caller, Client, Room, Stream};
 use crate::front::tests::options;
 use crate::front::{Front, Shell};
 use crate::handle::Handle;
@@ -221,7 +221,7 @@ struct Work {
 struct Consumer {
     caller: Caller,
     /// Its telemetry stream at the endpoint that runs now: what the server sends there, and its number.
-    stream: Option<(Arc<Client>, u64, mpsc::Receiver<Said>)>,
+    stream: Option<(Arc<Client>, u64, Arc<Room>)>,
     work: Vec<Work>,
     /// Its last call, and when its stream ended.
     called_at: i64,
@@ -304,8 +304,8 @@ impl Run {
         let (sender, stream) = mpsc::channel(COMMANDS_MAX);
         let caller = &self.consumers[at].caller;
         let client = self.front.client(caller).expect("there is room");
-        let room = Room::new(&self.front.options.pushes, &client);
-        let number = client.opened(Stream::new(sender, room));
+        let room = Room::new(&self.front.options.pushes, &client, stream);
+        let number = client.opened(Stream::new(sender, room.clone()));
         let subscription = Subscription { group: named("G"), ..Subscription::default() };
         let settings = Settings {
             client_type: Some(ClientType::PushConsumer as i32),
@@ -316,7 +316,7 @@ impl Run {
         let answer = self.front.told(&client, told).now_or_never().expect("at once");
         assert!(answer.expect("good settings").is_some());
         let consumer = &mut self.consumers[at];
-        consumer.stream = Some((client, number, stream));
+        consumer.stream = Some((client, number, room));
         consumer.stream_gone = None;
     }
 
@@ -324,9 +324,10 @@ impl Run {
     fn reconnect(&mut self) {
         for at in 0..CONSUMERS {
             let stream = self.consumers[at].stream.as_mut();
-            if stream
-                .is_some_and(|(_, _, stream)| matches!(stream.recv().now_or_never(), Some(None)))
-            {
+            if stream.is_some_and(|(_, _, room)| {
+                let next = std::future::poll_fn(|context| room.poll_next(context));
+                matches!(next.now_or_never(), Some(None))
+            }) {
                 self.consumers[at].stream = None;
                 self.connect(at);
             }

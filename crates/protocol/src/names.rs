@@ -49,7 +49,7 @@ pub const SYSTEM_GROUPS: [&str; 8] = [
 
 const TOPIC_LEN_MAX: usize = 127;
 /// Retry and dead letter topics are named after groups, with a prefix.
-const PREFIXED_TOPIC_LEN_MAX: usize = 255;
+pub const PREFIXED_TOPIC_LEN_MAX: usize = 255;
 const GROUP_LEN_MAX: usize = 120;
 
 pub fn retry_topic(group: &str) -> String {

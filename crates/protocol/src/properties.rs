@@ -35,6 +35,7 @@ names! {
     /// Delay level, from 1.
     DELAY = "DELAY";
     RETRY_TOPIC = "RETRY_TOPIC";
+    ORIGIN_GROUP = "ORIGIN_GROUP";
     REAL_TOPIC = "REAL_TOPIC";
     REAL_QID = "REAL_QID";
     TRAN_MSG = "TRAN_MSG";

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use crate::service::{ConnectionId, Peer, PeerError};
+use crate::service::{ConnectionId, PeerError};
 use crate::share::{Holder, Part, give_way, room};
 use crate::units::Millis;
 
@@ -18,6 +18,13 @@ const WAITING_MAX: u64 = 128 << 20;
 const STILL_MS: i64 = 1_000;
 /// How soon clients are looked through again after none gave way.
 const LOOK_AGAIN_MS: i64 = 100;
+
+/// A connection or a stream on which bytes wait for a client.
+pub trait Recipient: Send + Sync {
+    fn owner(&self) -> Holder;
+    /// Ends the connection or stream. Its bytes must be freed at once, because they count no longer.
+    fn give_way(&self);
+}
 
 /// The bytes that wait for all clients of a server, whatever protocol they use.
 pub struct Pushes {
@@ -35,7 +42,7 @@ struct Table {
 }
 
 struct Waiting {
-    peer: Weak<dyn Peer>,
+    peer: Weak<dyn Recipient>,
     holder: Holder,
     bytes: u64,
     /// When the client last took some of them.
@@ -89,7 +96,7 @@ impl Table {
         max: u64,
         by: &Holder,
         now: Millis,
-    ) -> Result<Vec<Arc<dyn Peer>>, PeerError> {
+    ) -> Result<Vec<Arc<dyn Recipient>>, PeerError> {
         let full = PeerError::Full { what: "bytes for all clients", limit: max };
         let is_recent = |at: &Millis| (0..LOOK_AGAIN_MS).contains(&now.since(*at));
         if self.refused.as_ref().is_some_and(|(at, most)| is_recent(at) && most == by) {
@@ -118,16 +125,16 @@ impl Table {
 pub struct Outbox {
     all: Arc<Pushes>,
     id: ConnectionId,
-    peer: Weak<dyn Peer>,
+    peer: Weak<dyn Recipient>,
 }
 
 impl Outbox {
-    pub fn new(all: &Arc<Pushes>, peer: Weak<dyn Peer>) -> Self {
+    pub fn new(all: &Arc<Pushes>, peer: Weak<dyn Recipient>) -> Self {
         Self { all: all.clone(), id: ConnectionId::next(), peer }
     }
 
     /// Counts `len` more bytes for this client of `holder`. Returns the clients that had to give way. The
-    /// caller closes their connections, and must not hold a lock of a client when it does.
+    /// caller calls [`Recipient::give_way`], and must not hold a lock of a client when it does.
     ///
     /// # Errors
     /// If there is no room, and no other holder has more bytes.
@@ -136,7 +143,7 @@ impl Outbox {
         holder: Holder,
         len: u64,
         now: Millis,
-    ) -> Result<Vec<Arc<dyn Peer>>, PeerError> {
+    ) -> Result<Vec<Arc<dyn Recipient>>, PeerError> {
         let mut table = self.all.table();
         let mut gone = Vec::new();
         if table.bytes + len > self.all.max {
@@ -183,36 +190,16 @@ impl Drop for Outbox {
 
 #[cfg(test)]
 mod tests {
-    use std::net::SocketAddr;
-
     use super::*;
-    use crate::Command;
-    use crate::service::BoxFuture;
 
-    struct Client(ConnectionId);
+    struct Client(&'static str);
 
-    impl Peer for Client {
-        fn id(&self) -> ConnectionId {
-            self.0
+    impl Recipient for Client {
+        fn owner(&self) -> Holder {
+            user(self.0)
         }
 
-        fn remote_addr(&self) -> SocketAddr {
-            SocketAddr::from(([127, 0, 0, 1], 1))
-        }
-
-        fn local_addr(&self) -> SocketAddr {
-            self.remote_addr()
-        }
-
-        fn notify(&self, _: Command) -> bool {
-            false
-        }
-
-        fn call(&self, _: Command, _: u64) -> BoxFuture<Result<Command, PeerError>> {
-            Box::pin(std::future::ready(Err(PeerError::Closed)))
-        }
-
-        fn close(&self) {}
+        fn give_way(&self) {}
     }
 
     fn user(name: &str) -> Holder {
@@ -222,23 +209,32 @@ mod tests {
     #[test]
     fn clients_that_do_not_read_give_way_and_the_largest_user_is_refused() {
         let all = Arc::new(Pushes::new(1600));
-        let clients = [1, 2, 3, 4].map(|id| Arc::new(Client(ConnectionId(id))));
+        let clients = ["1", "2", "3", "4"].map(|name| Arc::new(Client(name)));
         let outboxes = clients.each_ref().map(|client| {
-            let peer: Weak<dyn Peer> = Arc::<Client>::downgrade(client);
+            let peer: Weak<dyn Recipient> = Arc::<Client>::downgrade(client);
             Outbox::new(&all, peer)
         });
         let [deaf, deaf_too, alive, other] = &outboxes;
-        let ids =
-            |gone: Vec<Arc<dyn Peer>>| gone.iter().map(|gone| gone.id().0).collect::<Vec<_>>();
+        let ids = |gone: Vec<Arc<dyn Recipient>>| {
+            gone.iter().map(|gone| gone.owner()).collect::<Vec<_>>()
+        };
         let now = Millis(1_000_000);
         assert_eq!(deaf.add(user("eve"), 800, now.plus(-1)).map(ids), Ok(vec![]));
         assert_eq!(deaf_too.add(user("eve"), 800, now).map(ids), Ok(vec![]));
         let full = PeerError::Full { what: "bytes for all clients", limit: 1600 };
         assert_eq!(alive.add(user("eve"), 100, now).map(ids), Err(full));
-        assert_eq!(other.add(user("ann"), 100, now).map(ids), Ok(vec![1]), "others go on at once");
+        assert_eq!(
+            other.add(user("ann"), 100, now).map(ids),
+            Ok(vec![user("1")]),
+            "others go on at once"
+        );
         let later = now.plus(STILL_MS);
         other.sent(100, later);
-        assert_eq!(alive.add(user("eve"), 1000, later).map(ids), Ok(vec![2]), "and so do its own");
+        assert_eq!(
+            alive.add(user("eve"), 1000, later).map(ids),
+            Ok(vec![user("2")]),
+            "and so do its own"
+        );
         alive.sent(1000, later);
         assert_eq!(all.table().bytes, 0);
         assert!(other.add(user("ann"), 100, later).is_ok());

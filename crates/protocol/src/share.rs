@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::hash::Hash;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The client that uses a resource: its user if it signs its requests, otherwise its address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -85,6 +85,66 @@ pub fn may_take(whole: u64, taken: u64, own: u64) -> bool {
     own < whole.saturating_sub(taken).saturating_mul(TIMES_LEFT)
 }
 
+/// Counts how much of a resource each holder has, for [`may_take`].
+#[derive(Clone, Default)]
+pub struct Shares(Arc<Mutex<Counts>>);
+
+#[derive(Default)]
+struct Counts {
+    taken: u64,
+    by_holder: HashMap<Holder, u64>,
+}
+
+impl Shares {
+    fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns true if `holder` may take `more` parts of `whole`.
+    pub fn has_room(&self, whole: u64, holder: &Holder, more: u64) -> bool {
+        let counts = self.counts();
+        let own = counts.by_holder.get(holder).copied().unwrap_or(0);
+        more.checked_sub(1).is_none_or(|rest| may_take(whole, counts.taken + rest, own + rest))
+    }
+
+    /// Counts `amount` for `holder` until the result is dropped.
+    pub fn take(&self, holder: Holder, amount: u64) -> Share {
+        let mut share = Share { of: self.clone(), holder, amount: 0 };
+        share.set(amount);
+        share
+    }
+}
+
+/// An amount that is counted in [`Shares`].
+pub struct Share {
+    of: Shares,
+    holder: Holder,
+    amount: u64,
+}
+
+impl Share {
+    pub fn holder(&self) -> &Holder {
+        &self.holder
+    }
+
+    pub fn set(&mut self, amount: u64) {
+        let before = std::mem::replace(&mut self.amount, amount);
+        let mut counts = self.of.counts();
+        counts.taken = counts.taken - before + amount;
+        let own = counts.by_holder.entry(self.holder.clone()).or_default();
+        *own = *own - before + amount;
+        if *own == 0 {
+            counts.by_holder.remove(&self.holder);
+        }
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -137,5 +197,16 @@ mod tests {
         assert_ne!(at("2001:db8::1"), at("2001:db8:0:1::1"));
         assert_eq!(at("::ffff:10.0.0.1"), at("10.0.0.1"));
         assert_ne!(at("10.0.0.2"), at("10.0.0.1"));
+    }
+
+    #[test]
+    fn a_share_counts_until_it_is_dropped() {
+        let shares = Shares::default();
+        let [ann, eve] = ["ann", "eve"].map(|name| Holder::User(name.into()));
+        assert!(shares.has_room(1600, &eve, 1400) && !shares.has_room(1600, &eve, 1401));
+        let share = shares.take(eve.clone(), 1400);
+        assert!(!shares.has_room(1600, &eve, 1) && shares.has_room(1600, &ann, 100));
+        drop(share);
+        assert!(shares.has_room(1600, &eve, 1400) && shares.counts().by_holder.is_empty());
     }
 }

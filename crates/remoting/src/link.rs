@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
 use skua_protocol::command::Command;
-use skua_protocol::pushes::Outbox;
+use skua_protocol::pushes::{Outbox, Recipient};
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
 use skua_protocol::share::Holder;
 use tokio::sync::oneshot;
@@ -166,13 +166,13 @@ impl Link {
         let Some(outbox) = &self.outbox else { return push(&mut self.lock()) };
         let gone = outbox.add(self.holder(), bytes as u64, wall_clock())?;
         if let Some(first) = gone.first() {
-            let (closed, holder) = (gone.len(), first.holder());
+            let (closed, holder) = (gone.len(), first.owner());
             tracing::warn!(
                 closed,
                 ?holder,
                 "connections closed, because their clients do not read what the server sends them"
             );
-            gone.iter().for_each(|client| client.close());
+            gone.iter().for_each(|client| client.give_way());
         }
         let pushed = push(&mut self.lock());
         if pushed.is_err() {
@@ -324,6 +324,16 @@ impl State {
 fn len_of(request: &Command) -> usize {
     let texts = request.fields.iter().map(|(name, value)| name.len() + value.len() + 6);
     FRAME_OVERHEAD + texts.sum::<usize>() + request.body.len()
+}
+
+impl Recipient for Link {
+    fn owner(&self) -> Holder {
+        self.holder()
+    }
+
+    fn give_way(&self) {
+        self.close();
+    }
 }
 
 impl Peer for Link {

@@ -99,6 +99,9 @@ headers! {
         challenge: ByteString,
         /// The address at which the name server asks the broker.
         to: ByteString,
+        /// The public key from an earlier answer. Without it, the broker answers only about requests of
+        /// brokers and administrators.
+        key: Option<ByteString>,
     }
 
     /// The account that signed the request.

@@ -34,14 +34,13 @@ use tokio::time::{sleep, timeout};
 
 use self::held::{Answer, Connection, Connections, Place, Request};
 use self::metrics::{Node, WatchedPort};
-use self::slowed::Slowed;
 use super::server_options;
 use crate::clock;
 use crate::security::Tls;
 
 mod held;
 pub(super) mod metrics;
-pub(super) mod slowed;
+mod slowed;
 
 /// Calls of one connection at a time, waiting receives among them.
 const STREAMS_MAX: u32 = 16_384;
@@ -88,6 +87,7 @@ impl Shared {
     async fn answer(
         self: Arc<Self>,
         connection: Arc<Connection>,
+        ends: Ends,
         request: hyper::Request<Incoming>,
     ) -> hyper::Response<Answer<tonic::body::Body>> {
         connection.caught_up().await;
@@ -96,7 +96,7 @@ impl Shared {
         if let Err(no_room) = call.check_room() {
             return no_room.into_http().map(|body| Answer::new(body, call, 0));
         }
-        if let Some(refused) = self.front.admit(&mut request).await {
+        if let Some(refused) = slowed::admit(&self.front, &connection, ends, &mut request).await {
             return refused.map(|body| Answer::new(body, call, 0));
         }
         let path = request.uri().path();
@@ -135,9 +135,7 @@ impl Grpc {
             }
         };
         let options = options(settings, pushes)?;
-        let gate = door
-            .is_shut()
-            .then(|| Arc::new(Slowed::new(Arc::new(Guard(door.clone())))) as Arc<dyn Gate>);
+        let gate = door.is_shut().then(|| Arc::new(Guard(door.clone())) as Arc<dyn Gate>);
         let own = &settings.broker;
         // As many as Java's proxy gives to a topic that it learns of by its first message.
         let new_queues = own.default_topic_queue_nums.clamp(1, 4);
@@ -332,12 +330,17 @@ impl Gate for Guard {
         signed: Option<&Arc<Signed>>,
         from: SocketAddr,
     ) -> BoxFuture<Result<(), Refusal>> {
+        Box::pin(std::future::ready(
+            self.check_signature(signed.map(|signed| &**signed), from.ip()),
+        ))
+    }
+
+    fn check_signature(&self, signed: Option<&Signed>, from: IpAddr) -> Result<(), Refusal> {
         let user = signed.map(|signed| &*signed.user);
         let (text, signature) =
             signed.map_or(("", ""), |signed| (&*signed.text, &*signed.signature));
-        let checked = self.0.check_caller(user, text, signature, from.ip(), clock::now());
-        let checked = checked.map_err(|refusal| self.refused(user, &refusal));
-        Box::pin(std::future::ready(checked))
+        let checked = self.0.check_caller(user, text, signature, from, clock::now());
+        checked.map_err(|refusal| self.refused(user, &refusal))
     }
 
     fn authorize(
@@ -441,7 +444,7 @@ where
     let (calls, held) = (shared.clone(), held.clone());
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(ends);
-        let answer = calls.clone().answer(held.clone(), request);
+        let answer = calls.clone().answer(held.clone(), ends, request);
         async move { Ok::<_, std::convert::Infallible>(answer.await) }
     });
     let mut http = http2::Builder::new(TokioExecutor::new());

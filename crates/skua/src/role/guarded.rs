@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -39,7 +38,13 @@ pub fn guarded(
 }
 
 impl Guarded {
-    fn decide(&self, peer: &Arc<dyn Peer>, mut request: Command, now: Millis) -> Outcome {
+    fn decide(
+        &self,
+        peer: &Arc<dyn Peer>,
+        mut request: Command,
+        is_suspect: bool,
+        now: Millis,
+    ) -> Outcome {
         let from = peer.remote_addr();
         // Name servers have no account. The signature to check is in the body.
         if request.code == RequestCode::Vouch as i32 {
@@ -52,6 +57,9 @@ impl Guarded {
             Ok(visitor) => {
                 if let Some(user) = self.door.user_of(&request) {
                     peer.signed_by(user);
+                    if is_suspect {
+                        self.door.trials.passed(peer.id(), user);
+                    }
                 }
                 let brokers = self.door.brokers().map(|account| account.access_key());
                 if brokers.is_some() && brokers == self.door.user_of(&request) {
@@ -93,15 +101,21 @@ impl Guarded {
 
 impl Service for Guarded {
     fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
-        let len = request.body.len();
-        match self.door.trials.turn(peer.id(), peer.remote_addr().ip(), len, now) {
-            Turn::Now => self.decide(peer, request, now),
-            Turn::In(ms) => {
+        let from = peer.remote_addr().ip();
+        // The question of a name server is about the password of another user.
+        let user =
+            || self.door.user_of(&request).filter(|_| request.code != RequestCode::Vouch as i32);
+        if !self.door.trials.is_suspect(peer.id(), from, user) {
+            return self.decide(peer, request, false, now);
+        }
+        match self.door.trials.turn(peer.id(), from, request.body.len(), now) {
+            Turn::Now => self.decide(peer, request, true, now),
+            Turn::After(wait) => {
                 let peer = peer.clone();
                 Outcome::Later(Box::pin(async move {
-                    tokio::time::sleep(Duration::from_millis(ms)).await;
-                    self.door.trials.begins(len);
-                    let outcome = self.decide(&peer, request, clock::now());
+                    tokio::time::sleep(wait.time()).await;
+                    drop(wait);
+                    let outcome = self.decide(&peer, request, true, clock::now());
                     // This is no round of the connection's.
                     self.service.round_ended();
                     answer_of(outcome).await
@@ -174,12 +188,18 @@ fn vouch(door: &Door, request: &Command, peer: &dyn Peer, now: Millis) -> Comman
     let Some(voucher) = door.voucher() else {
         return refuse("this broker has no innerClientAuthenticationCredentials");
     };
+    // With the key or a proof, a stranger could try secrets without asking a server.
+    let key = BASE64_STANDARD.encode(voucher.public_key());
+    if matches!(signer, "other" | "nobody") && asked.key.as_deref() != Some(&key) {
+        door.trials.failed(peer.id(), peer.remote_addr().ip(), now);
+        return refuse("this broker answers only name servers at which it has registered");
+    }
     let (challenge, to) = (&*asked.challenge, &*asked.to);
     let proof = voucher.sign(&Statement { challenge, to, frame: &request.body, signer });
     Command::success().with_header(&VouchResponse {
         signer: signer.into(),
         cause,
-        key: BASE64_STANDARD.encode(voucher.public_key()).into(),
+        key: key.into(),
         proof: BASE64_STANDARD.encode(proof).into(),
     })
 }

@@ -14,7 +14,6 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use anyhow::ensure;
 use arc_swap::ArcSwap;
@@ -45,6 +44,8 @@ const ASK_MS: u64 = 2_000;
 const VOUCHERS_MAX: usize = 8;
 /// Most brokers whose registrations are remembered.
 const REGISTERED_MAX: usize = 10_000;
+/// The longest change that fits into a question to a broker.
+const CHANGE_LEN_MAX: usize = frame::FRAME_LEN_MAX - 4096;
 
 /// The accounts in the name server's configuration file.
 pub enum Accounts {
@@ -219,11 +220,11 @@ impl Service for Guard {
         let len = request.body.len();
         match self.trials.turn(peer.id(), peer.remote_addr().ip(), len, now) {
             Turn::Now => self.change(peer, code, request, now),
-            Turn::In(ms) => {
+            Turn::After(wait) => {
                 let peer = peer.clone();
                 Outcome::Later(Box::pin(async move {
-                    tokio::time::sleep(Duration::from_millis(ms)).await;
-                    self.trials.begins(len);
+                    tokio::time::sleep(wait.time()).await;
+                    drop(wait);
                     answer_of(self.change(&peer, code, request, clock::now())).await
                 }))
             }
@@ -350,6 +351,15 @@ impl Guard {
     /// Decides about a change when its turn comes. `refused` is the reason if no broker has another.
     async fn decide(&self, change: &Change, refused: Refused, now: Millis) -> Result<(), Refused> {
         let _turn = self.checks.turn(&change.sender, change.frame.len(), now).await?;
+        // A broker that cannot read the question would look as if it were gone.
+        let len = change.frame.len();
+        if len > CHANGE_LEN_MAX
+            || !matches!(frame::decode(&mut BytesMut::from(&change.frame[..])), Ok(Some(_)))
+        {
+            let why =
+                format!("this request of {len} bytes cannot be sent to a broker for its check");
+            return Err(why.into());
+        }
         let decided = self.ask_all(change, refused).await;
         let is_stranger = decided.as_ref().is_err_and(|refused| refused.is_stranger);
         if decided.is_ok() || is_stranger {
@@ -403,6 +413,11 @@ impl Guard {
     }
 
     async fn ask(&self, addr: &str, change: &Change) -> Verdict {
+        // A stranger may have chosen any other address.
+        let key = {
+            let brokers = lock(&self.brokers);
+            brokers.key.clone().filter(|_| brokers.vouchers.iter().any(|known| known == addr))
+        };
         let addr = lookup_host(addr).await.ok().and_then(|mut found| found.next());
         let (Some(addr), Ok(nonce)) = (addr, nonce()) else { return Verdict::NoAnswer };
         let (to, challenge) = (addr.to_string(), BASE64_STANDARD.encode(nonce));
@@ -410,11 +425,17 @@ impl Guard {
             from: change.sender.0.to_string().into(),
             challenge: challenge.as_str().into(),
             to: to.as_str().into(),
+            key: key.map(|key| BASE64_STANDARD.encode(key).into()),
         };
         let told = self.client.request_with_body(&to, &asked, change.frame.clone(), ASK_MS).await;
         let VouchResponse { signer, cause, key, proof } = match told {
             Ok((told, _)) => told,
-            Err(CallError::Timeout { .. }) => return Verdict::Late,
+            Err(CallError::Timeout { .. } | CallError::Full { .. } | CallError::Closed { .. }) => {
+                return Verdict::Late;
+            }
+            Err(CallError::Refused { code, .. }) if code == ResponseCode::SystemBusy as i32 => {
+                return Verdict::Late;
+            }
             // This also happens if the broker has no access control any more.
             Err(error) => {
                 tracing::debug!(%error, "a broker vouches for nobody");

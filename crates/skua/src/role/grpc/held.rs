@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use http_body::{Body, Frame, SizeHint};
+use skua_acl::Trials;
+use skua_protocol::service::ConnectionId;
 use skua_protocol::share::{Holder, Part, give_way, room};
 use skua_remoting::descriptors;
 use tokio::sync::Notify;
@@ -26,8 +28,10 @@ const UNREAD_MAX: u64 = 1 << 20;
 /// A connection is closed if its client has read nothing of them for so long.
 const UNREAD_MS: u64 = 30_000;
 /// The least that a call needs, and what each of its headers needs.
-const CALL: u64 = 2 << 10;
+const CALL: u64 = 4 << 10;
 const HEADER: u64 = 128;
+/// The least buffer that the gRPC library keeps for an answer with several parts.
+const BUFFER: usize = 8 << 10;
 /// A request ends if less than [`PROGRESS`] bytes of it come in this time.
 const REQUEST_PAUSE: Duration = Duration::from_secs(30);
 const PROGRESS: usize = 4096;
@@ -48,6 +52,7 @@ pub struct Connections {
     no_room_until: AtomicU64,
     /// The holder of the most connections when there was no place, and until when this counts.
     refused: Mutex<Option<(u64, Holder)>>,
+    trials: Trials,
 }
 
 pub struct Connection {
@@ -77,6 +82,7 @@ impl Connections {
             started: Instant::now(),
             no_room_until: AtomicU64::new(0),
             refused: Mutex::default(),
+            trials: Trials::default(),
         })
     }
 
@@ -199,7 +205,19 @@ impl Drop for Place {
     }
 }
 
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let (trials, id) = self.trials();
+        trials.closed(id);
+    }
+}
+
 impl Connection {
+    /// The wrong signatures at this port, and the id that this connection has there.
+    pub fn trials(&self) -> (&Trials, ConnectionId) {
+        (&self.all.trials, ConnectionId(self.id))
+    }
+
     fn holder(&self) -> Holder {
         lock(&self.holder).clone()
     }
@@ -255,7 +273,7 @@ impl Connection {
         let len = CALL + HEADER * headers as u64;
         self.hold(len);
         self.all.calls.fetch_add(1, Relaxed);
-        Arc::new(Call { of: self.clone(), len: AtomicU64::new(len) })
+        Arc::new(Call { of: self.clone(), len: AtomicU64::new(len), buffers: AtomicU64::new(0) })
     }
 }
 
@@ -263,6 +281,7 @@ impl Connection {
 pub struct Call {
     of: Arc<Connection>,
     len: AtomicU64,
+    buffers: AtomicU64,
 }
 
 impl Call {
@@ -289,7 +308,26 @@ impl Call {
 impl Drop for Call {
     fn drop(&mut self) {
         self.of.all.calls.fetch_sub(1, Relaxed);
-        self.of.free(*self.len.get_mut());
+        self.of.free(*self.len.get_mut() + *self.buffers.get_mut());
+    }
+}
+
+/// The buffer of a stream that stays open. The gRPC library never makes it shorter than the longest message.
+#[derive(Default)]
+struct Buffer {
+    longest: usize,
+    counted: usize,
+}
+
+impl Buffer {
+    /// Counts the buffer until the call ends.
+    fn count(&mut self, call: &Call) {
+        if self.longest > self.counted {
+            let more = (self.longest - self.counted) as u64;
+            call.of.hold(more);
+            call.buffers.fetch_add(more, Relaxed);
+            self.counted = self.longest;
+        }
     }
 }
 
@@ -341,6 +379,7 @@ pub struct Request<B> {
     inner: B,
     call: Arc<Call>,
     messages: Messages,
+    buffer: Buffer,
     message_max: usize,
     is_long_lived: bool,
     /// Bytes since the pause was last measured from the beginning.
@@ -350,8 +389,8 @@ pub struct Request<B> {
 
 impl<B> Request<B> {
     pub fn new(inner: B, call: Arc<Call>, message_max: usize, is_long_lived: bool) -> Self {
-        let messages = Messages::default();
-        Self { inner, call, messages, message_max, is_long_lived, came: 0, pause: None }
+        let (messages, buffer) = <_>::default();
+        Self { inner, call, messages, buffer, message_max, is_long_lived, came: 0, pause: None }
     }
 
     fn read(&mut self, data: &[u8]) -> Result<(), Status> {
@@ -371,6 +410,7 @@ impl<B> Request<B> {
         if all > 0 && !self.call.take(all as u64) {
             return Err(no_room());
         }
+        self.buffer.longest = self.buffer.longest.max(longest);
         Ok(())
     }
 }
@@ -389,7 +429,9 @@ where
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let rests = self.is_long_lived && self.messages.is_between();
         if rests {
-            self.call.is_done();
+            let Self { call, buffer, .. } = &mut *self;
+            call.is_done();
+            buffer.count(call);
         }
         match Pin::new(&mut self.inner).poll_frame(context) {
             Poll::Pending if rests => Poll::Pending,
@@ -473,13 +515,15 @@ pub struct Answer<B> {
     call: Arc<Call>,
     /// Bytes that the answer keeps besides its next part.
     kept: Option<Unread>,
+    buffer: Buffer,
     has_begun: bool,
 }
 
 impl<B> Answer<B> {
     pub fn new(inner: B, call: Arc<Call>, kept: usize) -> Self {
         let kept = (kept > 0).then(|| Unread::new(&call.of, kept));
-        Self { inner, call, kept, has_begun: false }
+        let buffer = Buffer { longest: if kept.is_some() { BUFFER } else { 0 }, counted: 0 };
+        Self { inner, call, kept, buffer, has_begun: false }
     }
 }
 
@@ -498,7 +542,9 @@ where
         let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) else {
             // The client has read all that there is.
             if self.has_begun {
-                self.kept = None;
+                let Self { call, buffer, kept, .. } = &mut *self;
+                *kept = None;
+                buffer.count(call);
             }
             return Poll::Pending;
         };
@@ -514,6 +560,7 @@ where
             }
             unread = Some(Unread::new(of, data.len()));
             self.has_begun = true;
+            self.buffer.longest = self.buffer.longest.max(data.len());
         }
         Poll::Ready(Some(Ok(frame.map_data(|data| Chunk { data, unread }))))
     }

@@ -1,71 +1,41 @@
 //! Slows down gRPC clients that try passwords.
 
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
-use std::time::Duration;
-
-use skua_acl::{Trials, Turn};
+use skua_acl::Turn;
 use skua_grpc::proto::Code;
-use skua_grpc::{Gate, Refusal, Signed};
-use skua_protocol::Command;
-use skua_protocol::service::{BoxFuture, ConnectionId};
+use skua_grpc::{Ends, Front, Refusal};
 use tokio::time::sleep;
 
+use super::held::Connection;
 use crate::clock;
 
-/// Limits how often an address may bring wrong signatures to the gate behind it.
-pub struct Slowed {
-    gate: Arc<dyn Gate>,
-    trials: Arc<Trials>,
-}
-
-impl Slowed {
-    pub fn new(gate: Arc<dyn Gate>) -> Self {
-        Self { gate, trials: Arc::default() }
-    }
-}
-
-impl Gate for Slowed {
-    fn authenticate(
-        &self,
-        signed: Option<&Arc<Signed>>,
-        from: SocketAddr,
-    ) -> BoxFuture<Result<(), Refusal>> {
-        let (gate, trials, signed) = (self.gate.clone(), self.trials.clone(), signed.cloned());
-        Box::pin(async move {
-            // Each call counts as a connection of its own, because one connection has many callers behind
-            // a balancer.
-            let call = ConnectionId::next();
-            match trials.turn(call, from.ip(), 0, clock::now()) {
-                Turn::Now => {}
-                Turn::In(ms) => {
-                    sleep(Duration::from_millis(ms)).await;
-                    trials.begins(0);
-                }
-                Turn::Never => {
-                    let text = "too many wrong signatures from this address";
-                    return Err(Refusal::new(Code::TooManyRequests, text));
-                }
+/// Checks the signature of a call when its turn comes. Returns the answer if the call is refused.
+pub async fn admit<B>(
+    front: &Front,
+    connection: &Connection,
+    ends: Ends,
+    call: &mut hyper::Request<B>,
+) -> Option<hyper::Response<tonic::body::Body>> {
+    let ((trials, id), from) = (connection.trials(), ends.remote.ip());
+    let is_suspect =
+        trials.is_suspect(id, from, || front.user_of(call)) && front.user_of(call).is_some();
+    if is_suspect {
+        match trials.turn(id, from, 0, clock::now()) {
+            Turn::Now => {}
+            Turn::After(wait) => sleep(wait.time()).await,
+            Turn::Never => {
+                let text = "too many wrong signatures from this address";
+                return Some(front.refuse(call, Refusal::new(Code::TooManyRequests, text)));
             }
-            let checked = gate.authenticate(signed.as_ref(), from).await;
-            if signed.is_some() && checked.is_err() {
-                trials.failed(call, from.ip(), clock::now());
-                trials.closed(call);
-            }
-            checked
-        })
+        }
     }
-
-    fn authorize(
-        &self,
-        signed: Option<&Signed>,
-        request: &Command,
-        from: IpAddr,
-    ) -> Result<(), Refusal> {
-        self.gate.authorize(signed, request, from)
+    let Err(refusal) = front.admit(call).await else {
+        if is_suspect && let Some(user) = front.user_of(call) {
+            trials.passed(id, user);
+        }
+        return None;
+    };
+    if front.user_of(call).is_some() {
+        trials.failed(id, from, clock::now());
     }
-
-    fn identify(&self, signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command {
-        self.gate.identify(signed, client, request)
-    }
+    Some(front.refuse(call, refusal))
 }

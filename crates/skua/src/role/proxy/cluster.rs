@@ -2,6 +2,7 @@
 //!
 //! Each client has its own connections to the brokers. So the brokers know the client as they know clients
 //! of the remoting protocol, and a proxy keeps nothing that another proxy would need.
+//! Each user, else each address, gets a share of the connections that a proxy can open.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -14,8 +15,9 @@ use skua_grpc::{Brokers, DENIED, FoundTopic, Queues, STORED_BY, To};
 use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig};
 use skua_protocol::names::AUTO_CREATE_TOPIC;
 use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, Service};
+use skua_protocol::share::{Holder, Share, Shares};
 use skua_protocol::{Command, Millis, ResponseCode, json};
-use skua_remoting::{CallError, Client, ClientOptions, Hook};
+use skua_remoting::{CallError, Client, ClientOptions, Hook, descriptors};
 use tokio::time::Instant;
 
 use super::directory::Directory;
@@ -31,12 +33,29 @@ const CONNECT_MS: u64 = 1_000;
 const CLIENT_MS: u64 = 9_000;
 /// Queues that a topic gets from its first message, as with clients of the remoting protocol.
 const NEW_QUEUES_MAX: i32 = 4;
+/// Connections to one broker. Linux has about 28,000 ports for them.
+const TO_ONE_BROKER_MAX: u64 = 27_000;
 
 #[derive(Clone)]
 pub struct Cluster(Arc<Shared>);
 
 /// Clients with their connections.
-type Clients = HashMap<ConnectionId, (Weak<dyn Peer>, Client)>;
+type Clients = HashMap<ConnectionId, (Weak<dyn Peer>, Arc<Connections>)>;
+
+/// The connections of one client. They close when the client is gone and its last request has ended.
+struct Connections {
+    client: Client,
+    holder: Holder,
+    /// By the address of the broker: a place among all connections, and among those to this broker.
+    places: Mutex<Vec<(String, [Share; 2])>>,
+}
+
+/// Counts the connections of all clients.
+#[derive(Default)]
+struct Places {
+    all: Shares,
+    by_broker: HashMap<String, Shares>,
+}
 
 struct Shared {
     directory: Directory,
@@ -44,6 +63,7 @@ struct Shared {
     own: Client,
     /// The connections of each client.
     clients: Mutex<Clients>,
+    places: Mutex<Places>,
     to_brokers: ClientOptions,
     /// The broker whose turn it is to store a message.
     turn: AtomicUsize,
@@ -71,6 +91,7 @@ impl Cluster {
             directory: Directory::new(own.clone(), name_servers, cluster),
             own,
             clients: Mutex::default(),
+            places: Mutex::default(),
             to_brokers: ClientOptions { hook, ..options },
             turn: AtomicUsize::new(0),
         }))
@@ -92,14 +113,36 @@ impl Shared {
     }
 
     /// The connections of a client.
-    fn connections(&self, peer: &Arc<dyn Peer>) -> Client {
+    fn connections(&self, peer: &Arc<dyn Peer>) -> Arc<Connections> {
         let mut clients = self.clients();
         let (_, client) = clients.entry(peer.id()).or_insert_with(|| {
-            let peer = Arc::downgrade(peer);
+            let (holder, peer) = (peer.holder(), Arc::downgrade(peer));
             let handler = Arc::new(Questions(peer.clone()));
-            (peer, Client::with_handler(self.to_brokers.clone(), handler))
+            let client = Client::with_handler(self.to_brokers.clone(), handler);
+            (peer, Arc::new(Connections { client, holder, places: Mutex::default() }))
         });
         client.clone()
+    }
+
+    /// Returns true if the client has a place for a connection to the broker at `addr`, or gets one.
+    fn may_connect(&self, of: &Connections, addr: &str) -> bool {
+        let mut own = of.places.lock().unwrap_or_else(PoisonError::into_inner);
+        if own.iter().any(|(known, _)| known == addr) {
+            return true;
+        }
+        let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
+        let Places { all, by_broker } = &mut *places;
+        let to_one = by_broker.entry(addr.to_owned()).or_default();
+        // The other descriptors are for the connections from clients.
+        let has_room = all.has_room(descriptors::max() / 2, &of.holder, 1)
+            && to_one.has_room(TO_ONE_BROKER_MAX, &of.holder, 1);
+        if has_room {
+            own.push((
+                addr.to_owned(),
+                [all, to_one].map(|shares| shares.take(of.holder.clone(), 1)),
+            ));
+        }
+        has_room
     }
 
     /// The brokers that may get a request, in the order in which they are tried.
@@ -119,7 +162,13 @@ impl Shared {
 
     /// Sends a request to one of its receivers. If none can be reached, or none is master, asks the name
     /// servers again for a while: a group of brokers elects a new master within a second.
-    async fn call(&self, client: &Client, receivers: Receivers, request: Command) -> Command {
+    async fn call(
+        &self,
+        of: Option<&Connections>,
+        receivers: Receivers,
+        request: Command,
+    ) -> Command {
+        let client = of.map_or(&self.own, |of| &of.client);
         let give_up = Instant::now() + LOOK;
         let timeout_ms = ANSWER_MS + polls(&request);
         loop {
@@ -135,6 +184,11 @@ impl Shared {
                     why = Some(format!("no name server knows a master of broker {name}"));
                 }
                 for addr in &masters {
+                    if of.is_some_and(|of| !self.may_connect(of, addr)) {
+                        let why = "this user has too many clients at this proxy; start more proxies, \
+                                   or raise the proxy's limit of open files (ulimit -n)";
+                        return Command::error(ResponseCode::SystemBusy, why);
+                    }
                     let answer = client.call(addr, request.clone(), timeout_ms as u64).await;
                     match answer {
                         Ok(answer) if answer.fields.get(NOT_TAKEN).is_some() => {
@@ -180,7 +234,7 @@ impl Shared {
         let queues = queues_of(route);
         let brokers = queues.iter().map(|queues| queues.broker.clone()).collect();
         let receivers = Receivers::These(self.directory.reachable_first(brokers));
-        let answer = self.call(&self.own, receivers, question).await;
+        let answer = self.call(None, receivers, question).await;
         if answer.code == ResponseCode::TopicNotExist as i32 {
             return Ok(None);
         }
@@ -240,13 +294,15 @@ impl Brokers for Cluster {
     fn serve(&self, to: To<'_>, peer: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
         let (shared, client) = (self.0.clone(), self.0.connections(peer));
         let receivers = shared.receivers(to);
-        Outcome::Later(Box::pin(async move { shared.call(&client, receivers, request).await }))
+        Outcome::Later(Box::pin(
+            async move { shared.call(Some(&client), receivers, request).await },
+        ))
     }
 
     fn ask(&self, to: To<'_>, request: Command, _: Millis) -> Outcome {
         let shared = self.0.clone();
         let receivers = shared.receivers(to);
-        Outcome::Later(Box::pin(async move { shared.call(&shared.own, receivers, request).await }))
+        Outcome::Later(Box::pin(async move { shared.call(None, receivers, request).await }))
     }
 
     fn topic(

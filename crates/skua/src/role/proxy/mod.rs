@@ -23,7 +23,6 @@ use self::gate::AtBrokers;
 use super::grpc::metrics::{Node, WatchedPort};
 use super::grpc::{Grpc, Runtime, endpoints};
 use crate::http::{Family, Watched};
-use crate::role::grpc::slowed::Slowed;
 use crate::security::{Tls, signing};
 
 /// How often the name servers are asked for the brokers, and while there are none.
@@ -57,9 +56,7 @@ impl Proxy {
         let is_guarded = account.is_some();
         let name = config.cluster_name.clone();
         let cluster = Cluster::new(name_servers, name, account, to_brokers);
-        let gate = is_guarded.then(|| {
-            Arc::new(Slowed::new(Arc::new(AtBrokers::new(cluster.clone())))) as Arc<dyn Gate>
-        });
+        let gate = is_guarded.then(|| Arc::new(AtBrokers::new(cluster.clone())) as Arc<dyn Gate>);
         let host = &settings.server.bind_address;
         let listener = Listener::bind(host, config.grpc_server_port, &BindOptions::default())
             .context("grpcServerPort, the port for clients")?;

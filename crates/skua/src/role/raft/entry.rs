@@ -1,12 +1,15 @@
 //! The handshake of two members, if one has access control or an account.
 //!
 //! ```text
-//! the member that connects: | 8 "SKUASHOW" | 32 nonce |
-//! the member that listens:  | 32 nonce | 32 proof |
-//! the member that connects: | 32 proof |        then its greeting or question
+//! the member that connects: | 8 "SKUAAUTH" | 32 nonce |
+//! the member that listens:  | 32 nonce |
+//! the member that connects: | 32 proof |
+//! the member that listens:  | 32 proof |
+//! the member that connects: its greeting or question
 //! ```
 //! The proofs show that both have the account in `innerClientAuthenticationCredentials`. They cover both
 //! nonces and the member that listens, so that nobody can use a proof at another member.
+//! Only a right proof is answered with a proof, because a stranger could try secrets against it.
 //! Without an account everybody may connect, and these bytes are optional.
 
 use std::io;
@@ -17,8 +20,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::security::{Brokers, nonce};
 
-const MAGIC: &[u8; 8] = b"SKUASHOW";
-/// The proof of a member that has no account.
+const MAGIC: &[u8; 8] = b"SKUAAUTH";
+/// The proof of a member that has no account, or that got a wrong proof.
 const NOTHING: [u8; 32] = [0; 32];
 
 /// The member that listens.
@@ -70,13 +73,14 @@ pub async fn show(
     stream.flush().await?;
     let (mut theirs, mut proof) = ([0; 32], [0; 32]);
     stream.read_exact(&mut theirs).await?;
-    stream.read_exact(&mut proof).await?;
     let handshake = Handshake { listening: to, nonces: [own, theirs] };
+    stream.write_all(&handshake.of_connecting(account)).await?;
+    stream.flush().await?;
+    stream.read_exact(&mut proof).await?;
     if brokers.guarded && !is_same(&handshake.of_listening(account), &proof) {
         return Err(stranger());
     }
-    stream.write_all(&handshake.of_connecting(account)).await?;
-    stream.flush().await
+    Ok(())
 }
 
 /// Checks the account of the member that connects, if necessary. Returns the first 8 bytes of its
@@ -96,14 +100,15 @@ pub async fn first_word(
     stream.read_exact(&mut theirs).await?;
     let nonce = nonce().map_err(io::Error::other)?;
     let handshake = Handshake { listening: own, nonces: [theirs, nonce] };
-    let account = brokers.account.as_ref();
     stream.write_all(&nonce).await?;
-    stream.write_all(&account.map_or(NOTHING, |account| handshake.of_listening(account))).await?;
     stream.flush().await?;
     let mut shown = [0; 32];
     stream.read_exact(&mut shown).await?;
-    let right = account.map(|account| handshake.of_connecting(account));
-    if must_prove && !right.is_some_and(|right| is_same(&right, &shown)) {
+    let account = brokers.account.as_ref();
+    let account = account.filter(|account| is_same(&handshake.of_connecting(account), &shown));
+    stream.write_all(&account.map_or(NOTHING, |account| handshake.of_listening(account))).await?;
+    stream.flush().await?;
+    if must_prove && account.is_none() {
         return Err(stranger());
     }
     stream.read_exact(&mut word).await?;
