@@ -7,9 +7,10 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::fs::{FallocateFlags, fallocate};
+use skua_load::meter::Meter;
 
 const CHUNK: usize = 256 * 1024;
 /// Length of the file that is written. Its blocks are reserved, like those of a commit log.
@@ -28,12 +29,11 @@ pub fn loopback_copy(measured: Duration) -> io::Result<f64> {
     });
     let mut stream = TcpStream::connect(addr)?;
     let mut bytes = vec![0; CHUNK];
-    let mut total = 0_u64;
-    let started = Instant::now();
-    while started.elapsed() < measured {
-        total += stream.read(&mut bytes)? as u64;
+    let mut meter = Meter::start();
+    while meter.is_within(measured) {
+        meter.add(1, stream.read(&mut bytes)? as u64);
     }
-    let rate = total as f64 / started.elapsed().as_secs_f64();
+    let rate = meter.speed().bytes_per_second;
     drop(stream);
     writer.join().map_err(|_| io::Error::other("the writer panicked"))??;
     Ok(rate)
@@ -46,18 +46,18 @@ pub fn write_and_sync(folder: &Path, bytes: usize, measured: Duration) -> io::Re
     fallocate(&file, FallocateFlags::empty(), 0, FILE_LEN)?;
     file.sync_all()?;
     let bytes = vec![7; bytes];
-    let (mut at, mut count) = (0, 0);
-    let started = Instant::now();
-    while started.elapsed() < measured {
+    let mut at = 0;
+    let mut meter = Meter::start();
+    while meter.is_within(measured) {
         file.write_all_at(&bytes, at)?;
         file.sync_data()?;
-        count += 1;
+        meter.add(1, bytes.len() as u64);
         at += bytes.len() as u64;
         if at + bytes.len() as u64 > FILE_LEN {
             at = 0;
         }
     }
-    let rate = f64::from(count) / started.elapsed().as_secs_f64();
+    let rate = meter.speed().per_second;
     fs::remove_file(path)?;
     Ok(rate)
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 use skua_interop::skua;
 
-use crate::Args;
+use crate::args::Args;
 use crate::figures::Run;
 
 /// Options of `skua bench produce`.

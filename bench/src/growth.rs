@@ -1,23 +1,22 @@
 //! Measures whether a send costs Skua more with more topics, queues, groups, connections or stored
 //! bytes.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 use serde::Serialize;
 use skua_interop::Kind;
+use skua_load::memory;
 
-use crate::Args;
+use crate::args::Args;
 use crate::figures::{Figures, Run};
 use crate::generator::Sends;
 use crate::picture;
 use crate::runs::Held;
 use crate::servers::Group;
 use crate::work::Setup;
-use skua_load::memory;
 
 const IN_FLIGHT: u32 = 256;
 const COUNTS: &[u32] = &[1, 10, 100, 1000, 10_000];

@@ -1,13 +1,12 @@
 //! The machine, the date, the versions and the settings of a run.
 
-use std::fs;
 use std::process::Command;
-use std::thread;
+use std::{fs, thread};
 
 use serde::{Deserialize, Serialize};
 use skua_interop::skua;
 
-use crate::Args;
+use crate::args::Args;
 
 /// The version of the Java servers that `interop/java/fetch` downloads.
 pub const JAVA_ROCKETMQ: &str = "5.5.0";

@@ -5,12 +5,12 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
+use crate::args::Args;
 use crate::figures::Figures;
 use crate::plan::{self, Job};
 use crate::servers::Servers;
-use crate::table;
 use crate::work::Setup;
-use crate::{Args, aims};
+use crate::{aims, table};
 
 /// Number of jobs after which the estimate is corrected by the time that they took.
 const LEARNED: usize = 6;

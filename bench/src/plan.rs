@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use crate::Args;
-use crate::figures::Competitor;
-use crate::figures::Figures;
+use crate::args::Args;
+use crate::figures::{Competitor, Figures};
 use crate::work::{Load, Rate, Setup, WORKS, Work};
 
 /// One round of a work for one server.

@@ -10,7 +10,7 @@ use skua_interop::{Broker, Kind, Namesrv, Process, Scene, Tuning, skua, wait_unt
 use skua_load::memory;
 use skua_load::usage::status_kib;
 
-use crate::Args;
+use crate::args::Args;
 use crate::figures::{Competitor, Figures, IDLE_MEMORY, Run};
 use crate::generator::{self, Sends};
 use crate::setup::{Ground, JAVA_OPTIONS, PATIENCE};

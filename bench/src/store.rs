@@ -10,7 +10,7 @@ use std::{fs, io};
 use serde_json::{Value, json};
 use skua_interop::{Broker, Kind, Namesrv, Scene, Tuning, java_store_bench, skua};
 
-use crate::Args;
+use crate::args::Args;
 use crate::setup::{JAVA_OPTIONS, first_acknowledgement};
 
 const SIZES: &str = "100,1024,4096";

@@ -1,7 +1,7 @@
 //! Works in which consumers follow, most of them with sends at a fixed rate.
 
 use super::{Held, counted};
-use crate::Args;
+use crate::args::Args;
 use crate::figures::Run;
 use crate::generator::{QUEUES, Sends, bench, number, run_of, with_times};
 use crate::servers::Group;

@@ -2,14 +2,13 @@
 //! the page cache.
 
 use std::fs::{self, File};
-use std::io;
 use std::path::Path;
-use std::thread;
+use std::{io, thread};
 
 use rustix::fs::{Advice, fadvise};
 
 use super::counted;
-use crate::Args;
+use crate::args::Args;
 use crate::figures::Run;
 use crate::generator::{Sends, bench, number, report};
 use crate::servers::Group;

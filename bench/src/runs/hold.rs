@@ -8,14 +8,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use skua_interop::{skua, wait_until, wire};
+use skua_load::usage::{cpu_seconds, status_kib};
 
-use crate::Args;
+use crate::args::Args;
 use crate::figures::Run;
 use crate::generator::{Sends, number, pace, run_of, with_cpu};
 use crate::servers::Group;
-use crate::setup::PATIENCE;
-use crate::setup::first_acknowledgement;
-use skua_load::usage::{cpu_seconds, status_kib};
+use crate::setup::{PATIENCE, first_acknowledgement};
 
 /// Messages in each batch that fills a store before the crash.
 const FILL_BATCH: u32 = 64;

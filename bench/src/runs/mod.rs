@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-pub use hold::Held;
-
-use crate::Args;
+use crate::args::Args;
 use crate::figures::Run;
 use crate::floor;
 use crate::generator::{self, QUEUES, Sends, cpu_of, pace, run_of, with_cpu};
 use crate::servers::{Echo, Group};
 use crate::work::{Load, Rate, Setup, Work};
+
+pub use hold::Held;
 
 /// Bytes of each message in a pull's answer in addition to its body.
 const AROUND_A_BODY: u32 = 150;

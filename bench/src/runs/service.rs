@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use skua_load::usage::cpu_seconds;
 
 use super::{Held, counted};
-use crate::Args;
+use crate::args::Args;
 use crate::figures::Run;
 use crate::generator::{Sends, bench, number, pace, run_of, with_cpu, with_times};
 use crate::servers::Group;
-use skua_load::usage::cpu_seconds;
 
 /// Bytes of the messages to pop. Each run starts at the first message.
 const POP_BYTES: u64 = 400 * 1024 * 1024;

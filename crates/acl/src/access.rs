@@ -19,7 +19,8 @@ use skua_protocol::body::{
 };
 use skua_protocol::names::{
     CHECK_MAX_TIME_TOPIC, CHECKPOINT_TOPIC, DLQ_PREFIX, LITE_PREFIX, OFFSET_MOVED_TOPIC,
-    REPLY_SUFFIX, RETRY_PREFIX, SCHEDULE_TOPIC, SELF_TEST_TOPIC, SYSTEM_TOPIC_PREFIX, TRACE_TOPIC,
+    REPLY_SUFFIX, RETRY_PREFIX, SCHEDULE_TOPIC, SELF_TEST_TOPIC, SYSTEM_TOPIC_PREFIX,
+    SYSTEM_TOPIC_PREFIX_UPPER, TRACE_TOPIC,
 };
 use skua_protocol::properties::{ORIGIN_GROUP, REAL_TOPIC, RETRY_TOPIC};
 use skua_protocol::record::Record;
@@ -27,12 +28,13 @@ use skua_protocol::right::{Body, Named, Right};
 use skua_protocol::{Command, RequestCode, json};
 
 use crate::resource::{Action, ResourceType};
+use Action::{Create, Get, Pub, Sub, Update};
 
 /// The attribute in which a group that consumes lite topics names their parent topic.
 const LITE_BIND_TOPIC: &str = "lite.bind.topic";
 
 /// Prefixes of topics in which the broker keeps messages of all users.
-const SYSTEM_PREFIXES: [&str; 2] = [SYSTEM_TOPIC_PREFIX, "RMQ_SYS_"];
+const SYSTEM_PREFIXES: [&str; 2] = [SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER];
 const SYSTEM_TOPICS: [&str; 5] =
     [SCHEDULE_TOPIC, CHECK_MAX_TIME_TOPIC, OFFSET_MOVED_TOPIC, CHECKPOINT_TOPIC, SELF_TEST_TOPIC];
 /// Topics for the traces of clients. Each client writes them with its own user.
@@ -108,8 +110,6 @@ pub enum Unreadable {
 fn is_retry(topic: &str) -> bool {
     topic.starts_with(RETRY_PREFIX)
 }
-
-use Action::{Create, Get, Pub, Sub, Update};
 
 /// Returns the rights that `request` needs on a broker of `cluster`. The list is empty if every
 /// known user may send the request.

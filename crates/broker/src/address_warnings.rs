@@ -6,8 +6,7 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 
 use skua_protocol::service::Peer;
-
-use crate::swap_map::lock;
+use skua_protocol::sync::lock;
 
 /// The most addresses that are logged. Each is logged once.
 const ADDRESSES_MAX: usize = 16;

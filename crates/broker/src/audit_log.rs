@@ -7,10 +7,9 @@ use std::sync::{Mutex, MutexGuard};
 
 use skua_protocol::body::Change;
 use skua_protocol::json;
+use skua_protocol::sync::lock;
 use skua_store::ConfigFiles;
 use skua_store::disk::DiskResult;
-
-use crate::swap_map::lock;
 
 pub const FILE: &str = "changes.log";
 /// At this length the file becomes the backup, and the older backup is deleted.

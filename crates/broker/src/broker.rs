@@ -1,111 +1,86 @@
-//! The state of a broker, and the work that it does without a request.
+//! A broker joins the parts of this crate. The files in `broker/` have the work that needs several
+//! parts.
 
+pub mod agreement;
 mod counting;
+pub mod denied;
+pub mod figures;
+pub mod held;
+pub mod later;
+mod lite_topics;
+mod lost_offsets;
 mod options;
+mod queues;
 mod registering;
-mod service;
+pub mod replication;
+mod revive;
+mod role_change;
 mod timed;
+pub mod transactions;
 
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, Guard};
-use bytestring::ByteString;
 use skua_acl::{Book, BookError, Door};
 use skua_config::{Editor, Properties, Settings};
 use skua_ha::Replicas;
 use skua_protocol::body::{DataVersion, PERM_WRITE, SubscriptionData};
-use skua_protocol::message_id::{MessageId, UniqueIdSource};
+use skua_protocol::message_id::UniqueIdSource;
+use skua_protocol::names::{self, SystemTopics};
 use skua_protocol::service::BoxFuture;
-use skua_protocol::{Command, Millis, QueueId};
-use skua_store::{Store, is_lmq};
+use skua_protocol::sync::lock;
+use skua_protocol::{Command, Millis};
+use skua_store::Store;
 
 use crate::address_warnings::AddressWarnings;
-use crate::after_loss::{self, OldOffsets};
 use crate::audit_log::AuditLog;
 use crate::client::{Consumers, Producers, PulledSubscriptions};
+use crate::clock::Clock;
 use crate::cold_data::{self, ColdData};
-use crate::consumer_offsets::{self, ConsumerOffsets};
 use crate::delay::{self, DelayLevels, SaveRules};
 use crate::deleted_topics::{self, DeletedTopics};
+use crate::error::SettingsError;
 use crate::files::{ConfigFile, Files};
 use crate::filters::Filters;
-use crate::group_table::{AutoCreateGroups, GroupTable};
+use crate::group_table::AutoCreateGroups;
+use crate::identity::Identity;
 use crate::limits::Limits;
 use crate::lite::Lite;
-use crate::long_poll::{LongPolls, PARKED_MAX};
-use crate::names::{self, SystemTopics};
-use crate::pop::{PopState, modes, order};
-use crate::queue_locks::QueueLocks;
-use crate::registration::Identity;
-use crate::replication::SlaveState;
-use crate::request::ParkedPull;
+use crate::outside::Outside;
+use crate::pop::{PopState, modes};
 use crate::retention::retention_rules;
 use crate::role::{Role, RoleState, role_at_start};
 use crate::sql92::bloom::Bloom;
 use crate::sql92::consumer_filters;
 use crate::static_topics::{self, StaticTopics};
 use crate::stats::Counters;
-use crate::swap_map::lock;
-use crate::tables::{self, Tables};
-use crate::topic_table::{SystemTopicOptions, TopicTable};
-use crate::transaction::Transactions;
+use crate::tables::Tables;
 use crate::users::{self, ChangeError, Users};
-use crate::waiting::{Deadlines, Sleep};
+use crate::waiting::Waiting;
+use replication::SlaveState;
+use transactions::Transactions;
 
-pub(crate) use counting::Traffic;
-pub(crate) use options::UpdateError;
-pub use options::{BrokerOptions, CallFailed, OpenError, Outside};
-
-const TOPICS_FILE: &str = "topics.json";
-const GROUPS_FILE: &str = "subscriptionGroup.json";
-
-/// Requests may name queue ids up to this, because a topic may have had more queues than it has
-/// now.
-const QUEUES_ASKED_MAX: i32 = 1024;
+pub use options::{BrokerOptions, OpenError};
 
 pub struct Broker {
+    pub(crate) identity: Identity,
+    pub(crate) tables: Tables,
+    pub(crate) waiting: Waiting,
+    pub(crate) clock: Clock,
+
     settings: ArcSwap<Settings>,
     settings_version: Mutex<DataVersion>,
-    identity: Identity,
-    ip: String,
-    store_host: SocketAddr,
-    region: ByteString,
-    unique_ids: UniqueIdSource,
-    unique_counter: AtomicU16,
     queue_counter: AtomicU32,
-    started: Millis,
-    /// The latest time that the broker was given.
-    told: AtomicI64,
-    /// When the timed work runs next, as far as the caller knows.
-    next_due: AtomicI64,
-    /// When consumer offsets are written next; `i64::MAX` if nothing is to be written.
-    offsets_due: AtomicI64,
-    /// The next sample of the counters; [`counting::NO_TICK`] if none is due.
-    next_tick: AtomicU64,
-    last_counted: AtomicI64,
     stopping: AtomicBool,
-    /// Held while timed work runs.
-    pub(crate) running: Mutex<()>,
     outside: Arc<dyn Outside>,
-    deadlines: Arc<Deadlines>,
-    offsets_file: ConfigFile,
-    /// A copy of `offsets_file` for brokers with light queues, so that `enableLmq` may be switched
-    /// on and off.
-    light_offsets_file: Option<ConfigFile>,
 
     pub(crate) store: Arc<Store>,
     pub(crate) role: Arc<RoleState>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) slave_state: SlaveState,
-    pub(crate) topics: TopicTable,
     pub(crate) system_topics: SystemTopics,
-    pub(crate) groups: GroupTable,
-    pub(crate) offsets: ConsumerOffsets,
-    pub(crate) old_offsets: OldOffsets,
     pub(crate) deleted_topics: DeletedTopics,
-    pub(crate) tables: Tables,
     pub(crate) filters: Arc<Filters>,
     pub(crate) cold_data: Mutex<ColdData>,
     pub(crate) limits: Limits,
@@ -113,8 +88,6 @@ pub struct Broker {
     pub(crate) consumers: Consumers,
     pub(crate) pulled_subscriptions: PulledSubscriptions,
     pub(crate) producers: Producers,
-    pub(crate) locks: QueueLocks,
-    pub(crate) long_polls: LongPolls<ParkedPull>,
     pub(crate) delay: DelayLevels,
     pub(crate) pop: PopState,
     pub(crate) lite: Lite,
@@ -147,43 +120,10 @@ impl Broker {
         let (broker, stored) = (&settings.broker, &settings.store);
 
         let trace_topic = broker.trace_topic_enable.then_some(broker.msg_trace_topic_name.as_str());
-        let system = SystemTopicOptions {
-            cluster: &broker.broker_cluster_name,
-            broker_name: &broker.broker_name,
-            auto_create_topics: broker.auto_create_topic_enable,
-            default_queues: broker.default_topic_queue_nums,
-            cluster_topic: broker.cluster_topic_enable,
-            broker_topic: broker.broker_topic_enable,
-            trace_topic,
-            revive_queues: broker.revive_queue_num,
-            timer_wheel: stored.timer_wheel_enable,
-            light_queues: stored.enable_lmq,
-        };
-        let topics = TopicTable::open(file(TOPICS_FILE), &system, now)?;
-        let groups = GroupTable::open(file(GROUPS_FILE), now)?;
-
-        let version_step = |step: i64| u64::try_from(step).unwrap_or(1);
-        let step = version_step(broker.consumer_offset_update_version_step);
-        let offsets = ConsumerOffsets::new(step, now);
-        let offsets_file = file(consumer_offsets::FILE);
-        let light_offsets_file = stored.enable_lmq.then(|| file(consumer_offsets::LIGHT_FILE));
-        let has_loaded = match &light_offsets_file {
-            Some(light) => {
-                offsets.has_light_queues();
-                groups.has_light_queues();
-                offsets.load(light)?
-            }
-            None => false,
-        };
-        if !has_loaded {
-            offsets.load(&offsets_file)?;
-        }
+        let tables = Tables::open(&settings, trace_topic, &store, file, now)?;
         let role = role_at_start(&settings, store.is_copy());
         if role != Role::Master {
-            offsets.keep_local_commits();
-        }
-        if store.has_gate() {
-            offsets.mark_loaded_local();
+            tables.offsets.keep_local_commits();
         }
 
         let bloom = Bloom::new(
@@ -195,7 +135,7 @@ impl Broker {
         let delays = delay::parse_levels(&stored.message_delay_level)?;
         let rules = SaveRules {
             interval_ms: stored.flush_delay_offset_interval,
-            version_step: version_step(broker.delay_offset_update_version_step),
+            version_step: u64::try_from(broker.delay_offset_update_version_step).unwrap_or(1),
         };
         let delay = DelayLevels::open(&delays, file(delay::FILE), rules, now)?;
 
@@ -205,26 +145,24 @@ impl Broker {
         let pop = PopState::open(
             names::revive_topic(&broker.broker_cluster_name),
             u32::try_from(broker.revive_queue_num).unwrap_or(1),
-            file(order::FILE),
             file(modes::FILE),
         )?;
 
-        let (tables, holders) = Tables::open(file(tables::FILE))?;
-        let locks = QueueLocks::default();
-        if store.has_gate() {
-            locks.copy_from_master(&holders);
-        }
         let users = Users::open(file(users::FILE).private(), &settings.auth)?;
         let door = users::door_rules(&settings, &users.book().load(), address)?;
         let door = Arc::new(Door::new(door, users.book().clone()));
         let identity = Identity {
-            broker_name: broker.broker_name.clone(),
-            broker_addr,
+            name: broker.broker_name.clone(),
             cluster_name: broker.broker_cluster_name.clone(),
+            ip: broker.broker_ip1.clone(),
+            address: broker_addr,
+            store_host: address,
             ha_server_addr: ha_address,
+            region: broker.region_id.clone(),
+            unique_ids: UniqueIdSource { ip: address.ip(), process_id, salt },
+            unique_counter: AtomicU16::new(0),
         };
         let expire_after_ms = broker.channel_expired_timeout;
-        let old_offsets = OldOffsets::open(file(after_loss::FILE))?;
         let deleted_topics = DeletedTopics::open(file(deleted_topics::FILE), store.appended())?;
         let transactions = Transactions::new();
         let broker = Self {
@@ -233,34 +171,17 @@ impl Broker {
                 &broker.broker_name,
                 trace_topic,
             ),
-            ip: broker.broker_ip1.clone(),
-            region: broker.region_id.as_str().into(),
             identity,
-            store_host: address,
-            unique_ids: UniqueIdSource { ip: address.ip(), process_id, salt },
-            unique_counter: AtomicU16::new(0),
+            waiting: Waiting::new(),
+            clock: Clock::new(outside.clone(), now),
             queue_counter: AtomicU32::new(0),
-            started: now,
-            told: AtomicI64::new(now.0),
-            next_due: AtomicI64::new(i64::MAX),
-            offsets_due: AtomicI64::new(i64::MAX),
-            next_tick: AtomicU64::new(counting::NO_TICK),
-            last_counted: AtomicI64::new(now.0),
             stopping: AtomicBool::new(false),
-            running: Mutex::default(),
             outside,
-            deadlines: Arc::default(),
-            offsets_file,
-            light_offsets_file,
             audit_log: AuditLog::new(store.config_files()),
             store,
             role: Arc::new(RoleState::new(role)),
             replicas,
             slave_state: SlaveState::default(),
-            topics,
-            groups,
-            offsets,
-            old_offsets,
             deleted_topics,
             tables,
             filters,
@@ -270,8 +191,6 @@ impl Broker {
             consumers: Consumers::new(expire_after_ms),
             pulled_subscriptions: PulledSubscriptions::default(),
             producers: Producers::new(expire_after_ms),
-            locks,
-            long_polls: LongPolls::new(PARKED_MAX),
             delay,
             pop,
             lite: Lite::new(now),
@@ -296,8 +215,8 @@ impl Broker {
         if broker.is_master() {
             broker.correct_offsets(now)?;
             match was_killed {
-                true => broker.old_offsets.begin(broker.store.appended(), now),
-                false => broker.old_offsets.go_on(now),
+                true => broker.tables.old_offsets.begin(broker.store.appended(), now),
+                false => broker.tables.old_offsets.go_on(now),
             }
         }
         Ok(Arc::new(broker))
@@ -335,7 +254,7 @@ impl Broker {
         changes: &Properties,
         by: Editor,
         now: Millis,
-    ) -> Result<(), UpdateError> {
+    ) -> Result<(), SettingsError> {
         let mut version = lock(&self.settings_version);
         let settings = self.settings.load().updated(changes, by)?;
         self.outside.save_settings(&settings)?;
@@ -350,21 +269,6 @@ impl Broker {
         self.settings.store(Arc::new(settings));
     }
 
-    pub(crate) fn name(&self) -> &str {
-        &self.identity.broker_name
-    }
-
-    /// `brokerIP1`, the broker's name in remarks.
-    pub(crate) fn ip(&self) -> String {
-        self.ip.clone()
-    }
-
-    /// The address for clients: `ip:port`.
-    pub(crate) fn address(&self) -> String {
-        self.identity.broker_addr.clone()
-    }
-
-    /// The address for slaves.
     /// The address for slaves: `brokerIP2:haListenPort`.
     pub fn ha_address(&self) -> String {
         self.identity.ha_server_addr.clone()
@@ -372,19 +276,6 @@ impl Broker {
 
     pub(crate) fn outside(&self) -> &dyn Outside {
         &*self.outside
-    }
-
-    /// The advertised address. Message ids contain it.
-    pub(crate) fn store_host(&self) -> SocketAddr {
-        self.store_host
-    }
-
-    pub(crate) fn region(&self) -> &str {
-        &self.region
-    }
-
-    pub(crate) fn started(&self) -> Millis {
-        self.started
     }
 
     pub(crate) fn may_write(&self) -> bool {
@@ -427,64 +318,9 @@ impl Broker {
     }
 
     pub(crate) fn notifies_group(&self, group: &str) -> bool {
-        let wants = self.groups.get(group);
+        let wants = self.tables.groups.get(group);
         self.notifies_clients()
             && wants.is_none_or(|config| config.notify_consumer_ids_changed_enable)
-    }
-
-    /// The queue if it may have messages. Requests may name any topic and queue. Queues that cannot
-    /// exist must not use memory in the store.
-    pub(crate) fn queue(&self, topic: &str, queue: i32) -> Option<QueueId> {
-        let found = self.topics.get(topic)?;
-        if is_lmq(topic) && self.store.max_offset(topic, QueueId(0)).is_none() {
-            return None;
-        }
-        let config = &found.config;
-        let most =
-            config.write_queue_nums.get().max(config.read_queue_nums.get()).max(QUEUES_ASKED_MAX);
-        u32::try_from(queue).ok().filter(|_| queue < most).map(QueueId)
-    }
-
-    /// Chooses one of a topic's queues in turn, for a message whose sender names none.
-    pub(crate) fn any_queue(&self, queues: i32) -> i32 {
-        match u32::try_from(queues) {
-            Ok(queues @ 1..) => {
-                (self.queue_counter.fetch_add(1, Ordering::Relaxed) % queues) as i32
-            }
-            _ => 0,
-        }
-    }
-
-    /// An id for a message whose sender gave none. Like Java, this counts from the start of the
-    /// month, so that mqadmin can tell the day. The month is that of UTC.
-    pub(crate) fn unique_id(&self, now: Millis) -> MessageId {
-        let counter = self.unique_counter.fetch_add(1, Ordering::Relaxed);
-        self.unique_ids.id(since_month_start(now), counter)
-    }
-
-    /// The latest time that a request, an arrival or the timed work gave.
-    pub(crate) fn latest_time(&self) -> Millis {
-        Millis(self.told.load(Ordering::Relaxed))
-    }
-
-    fn note_time(&self, now: Millis) {
-        self.told.store(now.0, Ordering::Relaxed);
-    }
-
-    /// Tells the store which topics have batch queues, and which are compacted. The store must know
-    /// this before it gets their first message.
-    pub(crate) fn tell_store_topic_kinds(&self) {
-        let compacts = self.settings().store.enable_compaction;
-        let mut compacted = Vec::new();
-        self.topics.for_each(|topic| {
-            if topic.config.has_batch_queues() {
-                self.store.set_batch_topic(&topic.config.topic_name);
-            }
-            if compacts && topic.config.is_compacted() {
-                compacted.push(topic.config.topic_name.clone());
-            }
-        });
-        self.store.set_compacted_topics(compacted);
     }
 
     /// Whether the broker is stopping. Nothing may wait any more.
@@ -492,22 +328,15 @@ impl Broker {
         self.stopping.load(Ordering::Relaxed)
     }
 
-    /// Runs the timed work at `at` or earlier.
-    pub(crate) fn wake_at(&self, at: Millis) {
-        if self.next_due.fetch_min(at.0, Ordering::SeqCst) > at.0 {
-            self.outside.wake(at);
-        }
-    }
-
     pub(crate) fn wake_for_clients(&self, now: Millis) {
-        self.wake_at(now.plus(crate::client::SCAN_EVERY_MS));
+        self.clock.wake_at(now.plus(crate::client::SCAN_EVERY_MS));
     }
 
     /// Offsets have changed. They are written within `flushConsumerOffsetInterval`.
     pub(crate) fn wake_to_save_offsets(&self, now: Millis) {
         self.wake_to_log_tables(now);
-        if self.offsets_due.load(Ordering::Relaxed) == i64::MAX {
-            self.wake_at(self.save_offsets_after(now));
+        if self.clock.save_offsets.at().is_none() {
+            self.clock.wake_at(self.save_offsets_after(now));
         }
     }
 
@@ -515,7 +344,7 @@ impl Broker {
     pub(crate) fn save_offsets_after(&self, now: Millis) -> Millis {
         let interval = i64::from(self.settings().broker.flush_consumer_offset_interval);
         let at = now.plus(interval);
-        self.offsets_due.fetch_min(at.0, Ordering::Relaxed);
+        self.clock.save_offsets.set(at);
         at
     }
 
@@ -548,28 +377,6 @@ impl Broker {
     pub(crate) fn local_text(&self, at: Millis) -> String {
         self.outside.local_text(at)
     }
-
-    /// A future that ends at `at`.
-    pub(crate) fn sleep_until(&self, at: Millis) -> Sleep {
-        let sleep = self.deadlines.sleep_until(at);
-        self.wake_at(at);
-        sleep
-    }
-}
-
-/// Milliseconds since the start of the month, in UTC.
-fn since_month_start(now: Millis) -> u32 {
-    const DAY_MS: i64 = 24 * 60 * 60 * 1000;
-    let days = now.0.div_euclid(DAY_MS);
-    // The day of the month from a day number, after Howard Hinnant, "chrono-compatible low-level
-    // date algorithms". The years of that algorithm begin in March.
-    let era_day = (days + 719_468).rem_euclid(146_097);
-    let era_year = (era_day - era_day / 1460 + era_day / 36_524 - era_day / 146_096) / 365;
-    let year_day = era_day - (365 * era_year + era_year / 4 - era_year / 100);
-    let march_month = (5 * year_day + 2) / 153;
-    let day = year_day - (153 * march_month + 2) / 5;
-    // A month has at most 31 days, and their milliseconds fit.
-    (day * DAY_MS + now.0.rem_euclid(DAY_MS)) as u32
 }
 
 #[cfg(test)]

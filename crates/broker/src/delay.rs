@@ -9,15 +9,15 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use skua_protocol::body::{DataVersion, DelayOffsets};
+use skua_protocol::names::{HALF_TOPIC, SCHEDULE_TOPIC};
 use skua_protocol::properties::{self, Properties, PropertiesEditor};
 use skua_protocol::record::{NewRecord, Record};
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{AppendError, DiskError, Epoch, ReadError, ReadLimits, ReadStatus, Store};
 
-use crate::broker::Traffic;
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::names::{HALF_TOPIC, SCHEDULE_TOPIC};
-use crate::swap_map::lock;
+use crate::stats::Traffic;
 
 /// Pause after the store has refused a delivery.
 const RETRY_AFTER_MS: i64 = 100;
@@ -163,9 +163,9 @@ impl DelayLevels {
                 self.deliver(store, delivered, queue, level, now);
             }
             let due = level.due.load(Ordering::Acquire);
-            next = crate::earlier(next, (due != NEVER).then_some(Millis(due)));
+            next = crate::clock::earlier(next, (due != NEVER).then_some(Millis(due)));
         }
-        crate::earlier(next, self.save_due(now))
+        crate::clock::earlier(next, self.save_due(now))
     }
 
     fn deliver(
@@ -445,15 +445,8 @@ fn store_again(
     let message = NewRecord {
         topic,
         queue_id: QueueId(queue),
-        flag: record.flag(),
-        sys_flag: record.sys_flag(),
-        born_timestamp: record.born_timestamp(),
-        born_host: record.born_host(),
-        store_host: record.store_host(),
-        reconsume_times: record.reconsume_times(),
-        prepared_transaction_offset: 0,
-        body: record.body(),
         properties: without_crc.as_deref().unwrap_or(given.encoded()),
+        ..NewRecord::copy_of(&record)
     };
     match store.append(&message, now) {
         Ok(receipt) => {

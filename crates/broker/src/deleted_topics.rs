@@ -8,12 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use skua_protocol::sync::lock;
 use skua_protocol::{PhysicalOffset, json};
 use skua_store::DiskError;
 
-use crate::broker::Broker;
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::swap_map::lock;
 
 /// Name of the file under `config/`.
 pub const FILE: &str = "deletedTopics.json";
@@ -62,7 +61,7 @@ impl DeletedTopics {
 
     /// Adds deletions and saves the table. Forgets those before `log_begin`, because the log has
     /// none of their messages.
-    fn add(&self, new: Deletions, log_begin: PhysicalOffset) -> Result<(), SaveError> {
+    pub fn add(&self, new: Deletions, log_begin: PhysicalOffset) -> Result<(), SaveError> {
         let content = {
             let mut deletions = lock(&self.deletions);
             deletions.extend(new);
@@ -71,33 +70,5 @@ impl DeletedTopics {
         };
         self.changes.fetch_add(1, Ordering::SeqCst);
         self.file.save(|| content)
-    }
-}
-
-impl Broker {
-    /// Deletes the topic's queues, here and at slaves.
-    pub(crate) fn delete_queues(&self, topic: &str) -> Result<(), EmptyError> {
-        let end = self.store.delete_topic(topic)?;
-        if !self.store.has_gate() {
-            let deletion = Deletions::from([(topic.to_owned(), end.0)]);
-            self.deleted_topics.add(deletion, self.store.min_physical_offset())?;
-        }
-        Ok(())
-    }
-
-    /// Empties the queues of topics that were deleted at the master of this slave, and forgets the
-    /// offsets of their groups. The log here must have everything that the master's had.
-    pub fn take_deletions(&self, masters: Deletions) -> Result<(), EmptyError> {
-        let known = self.deleted_topics.all();
-        let is_new = |(topic, end): &(String, u64)| known.get(topic) != Some(end);
-        let new: Deletions = masters.into_iter().filter(is_new).collect();
-        if new.is_empty() || self.is_master() {
-            return Ok(());
-        }
-        for (topic, end) in &new {
-            self.store.empty_deleted_topic(topic, PhysicalOffset(*end))?;
-            self.offsets.remove_topic(topic);
-        }
-        Ok(self.deleted_topics.add(new, self.store.min_physical_offset())?)
     }
 }

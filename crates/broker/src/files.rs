@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::json::JsonError;
-
-use crate::swap_map::lock;
+use skua_protocol::sync::lock;
 
 /// The folder of configuration files. A write replaces the whole file.
 pub trait Files: Send + Sync + 'static {

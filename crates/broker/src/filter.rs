@@ -16,7 +16,7 @@ use crate::sql92::bloom::GroupBits;
 
 /// Longest expression of a subscription in bytes, and longest list of its tags. Java's only limit
 /// is the frame.
-pub const SUBSCRIPTION_LEN_MAX: usize = 64 << 10;
+pub const SUBSCRIPTION_LEN_MAX: usize = crate::sql92::EXPRESSION_LEN_MAX;
 
 /// A subscription's expression is too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use skua_protocol::body::SubscriptionData;
 use skua_protocol::properties::{Properties, RETRY_TOPIC};
 use skua_protocol::share::Holder;
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::sql92::CompiledFilter;
 use crate::sql92::bloom::{Bloom, GroupBits};
 use crate::sql92::consumer_filters::{ConsumerFilters, NotKept};
-use crate::swap_map::lock;
 
 /// How often changed filters are written and old ones removed.
 const SAVE_EVERY_MS: i64 = 10_000;

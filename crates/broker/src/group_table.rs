@@ -2,19 +2,19 @@
 //!
 //! Readers take no lock. A change is on the disk before its request is answered.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use skua_protocol::body::{DataVersion, SubscriptionGroupConfig, SubscriptionGroupTable};
-use skua_protocol::{Millis, TooManyQueues, json};
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset, TooManyQueues, json, names};
 use skua_store::is_lmq;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::names;
-use crate::swap_map::{SwapMap, lock};
-use crate::tables::{Journal, TableChanges};
+use crate::swap_map::SwapMap;
+use crate::table_change::{CONFIGS_MAX, Change, Forbidden, Journal, LoggedTable, TableChanges};
 use crate::topic_table::attributes::{self, AttributeError, OF_GROUPS};
 
 /// Most groups that one heartbeat may create.
@@ -34,9 +34,6 @@ pub struct GroupTable {
     /// Light queues are enabled, so groups that are named like them need not be created.
     light: AtomicBool,
 }
-
-/// The forbidden operations as bits, by group and topic.
-pub type Forbidden = BTreeMap<String, BTreeMap<String, i32>>;
 
 /// Which groups are created by their first use.
 #[derive(Clone, Copy, Debug)]
@@ -262,71 +259,6 @@ impl GroupTable {
         lock(&self.journal).note(group);
     }
 
-    /// Starts or stops noting changes for the log.
-    pub fn keep_journal(&self, is_kept: bool) {
-        let _version = lock(&self.version);
-        *lock(&self.journal) = Journal::new(is_kept);
-    }
-
-    /// Notes all groups as changes, because it is unknown which of them the other members have
-    /// agreed on.
-    pub fn note_all(&self) {
-        let _version = lock(&self.version);
-        lock(&self.journal).mark_whole();
-        self.groups.for_each(|group| self.note(&group.group_name));
-    }
-
-    pub fn has_changes(&self) -> bool {
-        !lock(&self.journal).is_empty()
-    }
-
-    /// Takes at most `most` changed groups, and the whole forbidden table.
-    pub fn take_changes(&self, most: usize) -> (TableChanges<SubscriptionGroupConfig>, Forbidden) {
-        let version = lock(&self.version);
-        let config = |name: &str| self.groups.get(name).map(|config| (*config).clone());
-        let taken = TableChanges::take(*version, &mut lock(&self.journal), most, config);
-        let forbidden = match taken.entries.is_empty() && taken.all_of.is_none() {
-            true => Forbidden::default(),
-            false => Forbidden::clone(&self.forbidden.load()),
-        };
-        (taken, forbidden)
-    }
-
-    /// Notes changes again that could not be written to the log.
-    pub fn put_back(&self, taken: &TableChanges<SubscriptionGroupConfig>) {
-        lock(&self.journal).put_back(taken);
-    }
-
-    /// Applies changes that the members have agreed on.
-    pub fn apply_logged(
-        &self,
-        logged: TableChanges<SubscriptionGroupConfig>,
-        forbidden: Forbidden,
-    ) -> Result<(), SaveError> {
-        {
-            let mut version = lock(&self.version);
-            let mut dropped = Vec::new();
-            self.groups.for_each(|group| {
-                if logged.drops(&group.group_name) {
-                    dropped.push(group.group_name.clone());
-                }
-            });
-            dropped.iter().for_each(|name| drop(self.groups.remove(name)));
-            for (name, config) in logged.entries {
-                match config {
-                    Some(config) => {
-                        let config = SubscriptionGroupConfig { group_name: name.clone(), ..config };
-                        self.groups.insert(&name, Arc::new(config));
-                    }
-                    None => drop(self.groups.remove(&name)),
-                }
-            }
-            self.forbidden.store(Arc::new(forbidden));
-            *version = logged.version;
-        }
-        self.save()
-    }
-
     fn is(&self, table: &SubscriptionGroupTable) -> bool {
         let groups = &table.subscription_group_table;
         let has = |(name, config): (&String, &SubscriptionGroupConfig)| {
@@ -387,6 +319,66 @@ impl GroupTable {
 fn may_create(group: &str, auto: AutoCreateGroups) -> bool {
     let wanted = auto.users || auto.systems && names::is_system_group(group);
     wanted && names::check_group(group).is_ok()
+}
+
+impl LoggedTable for GroupTable {
+    fn begin_journal(&self) {
+        let _version = lock(&self.version);
+        *lock(&self.journal) = Journal::of_whole_table();
+        self.groups.for_each(|group| self.note(&group.group_name));
+    }
+
+    fn end_journal(&self, _: PhysicalOffset) {
+        let _version = lock(&self.version);
+        *lock(&self.journal) = Journal::default();
+    }
+
+    fn has_changes(&self) -> bool {
+        !lock(&self.journal).is_empty()
+    }
+
+    fn take_changes(&self, change: &mut Change) {
+        let version = lock(&self.version);
+        let config = |name: &str| self.groups.get(name).map(|config| (*config).clone());
+        let taken = TableChanges::take(*version, &mut lock(&self.journal), CONFIGS_MAX, config);
+        change.groups = taken.if_any();
+        if change.groups.is_some() {
+            change.forbidden = Forbidden::clone(&self.forbidden.load());
+        }
+    }
+
+    fn put_back(&self, change: &mut Change) {
+        let Some(taken) = &change.groups else { return };
+        lock(&self.journal).put_back(taken);
+    }
+
+    fn apply_logged(&self, change: &mut Change) {
+        let Some(logged) = change.groups.take() else { return };
+        {
+            let mut version = lock(&self.version);
+            let mut dropped = Vec::new();
+            self.groups.for_each(|group| {
+                if logged.drops(&group.group_name) {
+                    dropped.push(group.group_name.clone());
+                }
+            });
+            dropped.iter().for_each(|name| drop(self.groups.remove(name)));
+            for (name, config) in logged.entries {
+                match config {
+                    Some(config) => {
+                        let config = SubscriptionGroupConfig { group_name: name.clone(), ..config };
+                        self.groups.insert(&name, Arc::new(config));
+                    }
+                    None => drop(self.groups.remove(&name)),
+                }
+            }
+            self.forbidden.store(Arc::new(std::mem::take(&mut change.forbidden)));
+            *version = logged.version;
+        }
+        if let Err(error) = self.save() {
+            tracing::error!(%error, "subscription groups from the group's log are not saved");
+        }
+    }
 }
 
 #[cfg(test)]

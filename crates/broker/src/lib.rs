@@ -2,35 +2,37 @@
 //!
 //! This crate opens no socket, starts no thread and reads no clock. The caller gives requests, new
 //! messages and the time to [`Broker`], which is a [`Service`](skua_protocol::service::Service).
-//! Start reading at [`request`] for the requests and at [`broker`] for the state.
+//!
+//! Imports run in one direction. `request/` has the handlers, which use `broker/`. `broker/` joins
+//! the parts: tables, waiting clients, the clock and so on. No part knows the broker.
 
 mod address_warnings;
 mod after_loss;
 mod audit_log;
-pub mod broker;
-pub mod client;
+mod broker;
+mod client;
+mod clock;
 mod cold_data;
 mod consumer_offsets;
 mod delay;
 mod deleted_topics;
-mod denied;
+mod divergence;
 mod elected;
-mod figures;
+mod error;
 mod files;
 mod filter;
 mod filters;
 mod group_table;
-mod later;
+mod identity;
 mod limits;
 mod lite;
 mod long_poll;
-pub use skua_protocol::names;
-mod divergence;
+mod oneshot;
+mod outside;
 mod pop;
 mod queue_locks;
 mod registration;
-mod replication;
-pub mod request;
+mod request;
 mod retention;
 mod role;
 mod slave_tables;
@@ -39,6 +41,7 @@ mod static_topics;
 mod stats;
 mod store_options;
 mod swap_map;
+mod table_change;
 mod tables;
 #[cfg(test)]
 mod test_broker;
@@ -51,27 +54,19 @@ mod transaction;
 mod users;
 mod waiting;
 
-pub use broker::{Broker, BrokerOptions, CallFailed, Outside};
+pub use broker::denied::deny;
+pub use broker::figures::{Figures, Lag};
+pub use broker::held::ended_queues;
+pub use broker::replication::{ENDED_QUEUES, LOG_END, SlaveView, copied_at, log_end};
+pub use broker::{Broker, BrokerOptions};
 pub use consumer_offsets::LocalCommit;
-pub use denied::deny;
 pub use divergence::{SearchStep, TRUNCATED_SPAN_MAX_MS, TruncationSearch, log_age_ms, walk_log};
 pub use elected::{Elected, ElectedRole};
-pub use figures::{Figures, Lag};
+pub use error::SettingsError;
+pub use outside::{CallFailed, Outside};
 pub use registration::Registration;
-pub use replication::{ENDED_QUEUES, LOG_END, SlaveView, copied_at, log_end};
 pub use request::{NOT_TAKEN, is_consuming};
-pub use role::{Changed, LeadError, MASTER_ID, NoteError, Role};
+pub use role::{Changed, LeadError, Role};
 pub use slave_tables::{CopiedProgress, CopyError, SlaveTables};
 pub use store_options::{Machine, store_options};
-pub use tables::ended_queues;
 pub use users::{ChangeError, UsersError, brokers_administer, configured_users, inner_credentials};
-
-use skua_protocol::Millis;
-
-/// The earlier deadline; `None` if neither exists.
-pub(crate) fn earlier(a: Option<Millis>, b: Option<Millis>) -> Option<Millis> {
-    match (a, b) {
-        (Some(a), Some(b)) => Some(a.min(b)),
-        (a, b) => a.or(b),
-    }
-}

@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex};
 
 use skua_protocol::Millis;
 use skua_protocol::service::ConnectionId;
+use skua_protocol::sync::lock;
 
-use crate::swap_map::{SwapMap, lock};
+use crate::swap_map::SwapMap;
 
 /// Counts events within each second.
 #[derive(Debug, Default)]

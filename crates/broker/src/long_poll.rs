@@ -13,9 +13,8 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use skua_protocol::service::{ConnectionId, Peer};
 use skua_protocol::share::{Holder, Part, give_way, room};
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId};
-
-use crate::swap_map::lock;
 
 const SHARDS: usize = 32;
 
@@ -265,7 +264,7 @@ impl<W: LongPoll> LongPolls<W> {
                 let mut places = HashSet::new();
                 while let Some((&ticket, _)) = shard.tickets.first_key_value() {
                     if ticket.deadline > now {
-                        next = crate::earlier(next, Some(ticket.deadline));
+                        next = crate::clock::earlier(next, Some(ticket.deadline));
                         break;
                     }
                     places.extend(shard.tickets.remove(&ticket));

@@ -9,12 +9,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Mutex;
 
-use skua_protocol::Millis;
 use skua_protocol::body::{DataVersion, MessageQueue};
 use skua_protocol::share::may_take;
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset};
 
-use crate::swap_map::lock;
-use crate::tables::{Journal, TableChanges};
+use crate::table_change::{Change, HOLDERS_MAX, Journal, LoggedTable, TableChanges};
 
 /// A lock expires after this time without a renewal (Java:
 /// `rocketmq.broker.rebalance.lockMaxLiveTime`). Clients renew their locks every 20 s.
@@ -250,50 +250,53 @@ impl QueueLocks {
         table.changes += 1;
     }
 
-    /// Starts or stops noting changes for the group's log.
-    pub(crate) fn keep_journal(&self, is_kept: bool) {
-        lock(&self.0).journal = Journal::new(is_kept);
-    }
-
-    /// Notes all locks as changes, because it is unknown which of them the group has agreed on.
-    pub(crate) fn note_all(&self) {
-        let mut table = lock(&self.0);
-        let mut journal = std::mem::take(&mut table.journal);
-        journal.mark_whole();
-        table.for_each(|name, _| {
-            journal.note(&name);
-        });
-        table.journal = journal;
-    }
-
-    pub(crate) fn has_changes(&self) -> bool {
-        !lock(&self.0).journal.is_empty()
-    }
-
     /// Whether the log does not have some lock of this client yet.
     pub(crate) fn has_changes_of(&self, group: &str, client: &str) -> bool {
         let table = lock(&self.0);
         let is_its = |name: &str| table.holder(name).is_some_and(|held| *held.client == *client);
         table.journal.has_any(&format!("{group}{SEPARATOR}"), is_its)
     }
+}
 
-    /// Takes at most `most` changed locks.
-    pub(crate) fn take_changes(&self, most: usize) -> TableChanges<String> {
+fn fits(name: &str, client: &str) -> bool {
+    name.len() <= NAME_MAX && client.len() <= NAME_MAX && parse(name).is_some()
+}
+
+impl LoggedTable for QueueLocks {
+    fn begin_journal(&self) {
+        let mut table = lock(&self.0);
+        let mut journal = Journal::of_whole_table();
+        table.for_each(|name, _| {
+            journal.note(&name);
+        });
+        table.journal = journal;
+    }
+
+    fn end_journal(&self, _: PhysicalOffset) {
+        lock(&self.0).journal = Journal::default();
+        self.follow();
+    }
+
+    fn has_changes(&self) -> bool {
+        !lock(&self.0).journal.is_empty()
+    }
+
+    fn take_changes(&self, change: &mut Change) {
         let mut table = lock(&self.0);
         let mut journal = std::mem::take(&mut table.journal);
         let holder = |name: &str| table.holder(name).map(|held| held.client.to_string());
-        let taken = TableChanges::take(DataVersion::default(), &mut journal, most, holder);
+        let taken = TableChanges::take(DataVersion::default(), &mut journal, HOLDERS_MAX, holder);
         table.journal = journal;
-        taken
+        change.locks = taken.if_any();
     }
 
-    /// Notes changes again that could not be written to the log.
-    pub(crate) fn put_back(&self, taken: &TableChanges<String>) {
+    fn put_back(&self, change: &mut Change) {
+        let Some(taken) = &change.locks else { return };
         lock(&self.0).journal.put_back(taken);
     }
 
-    /// Applies changes that the group has agreed on.
-    pub(crate) fn apply_logged(&self, logged: &TableChanges<String>) {
+    fn apply_logged(&self, change: &mut Change) {
+        let Some(logged) = change.locks.take() else { return };
         let mut table = lock(&self.0);
         if logged.all_of.is_some() {
             table.retain(|group, queue, _| !logged.drops(&name(group, queue)));
@@ -303,10 +306,6 @@ impl QueueLocks {
         }
         table.changes += 1;
     }
-}
-
-fn fits(name: &str, client: &str) -> bool {
-    name.len() <= NAME_MAX && client.len() <= NAME_MAX && parse(name).is_some()
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use skua_protocol::json;
 use skua_protocol::record::body_crc;
 use skua_protocol::request::{RegisterBroker, UnregisterBroker};
 
+use crate::identity::Identity;
 use crate::static_topics::StaticTopics;
 use crate::topic_table::Topic;
 
@@ -27,15 +28,6 @@ pub struct Registration {
     pub body: Bytes,
     /// The version of the topics, for request 322.
     pub version: DataVersion,
-}
-
-/// The broker's names and addresses, as name servers know them.
-#[derive(Clone, Debug)]
-pub struct Identity {
-    pub broker_name: String,
-    pub broker_addr: String,
-    pub cluster_name: String,
-    pub ha_server_addr: String,
 }
 
 impl Identity {
@@ -82,8 +74,8 @@ impl Identity {
         let compressed = plain.is_none();
         let body = plain.unwrap_or_else(|| body.encode_compressed(VERSION));
         let header = RegisterBroker {
-            broker_name: self.broker_name.as_str().into(),
-            broker_addr: self.broker_addr.as_str().into(),
+            broker_name: self.name.as_str().into(),
+            broker_addr: self.address.as_str().into(),
             cluster_name: self.cluster_name.as_str().into(),
             ha_server_addr: self.ha_server_addr.as_str().into(),
             broker_id,
@@ -99,8 +91,8 @@ impl Identity {
     /// Request 104, for every name server.
     pub fn unregistration(&self, broker_id: i64) -> UnregisterBroker {
         UnregisterBroker {
-            broker_name: self.broker_name.as_str().into(),
-            broker_addr: self.broker_addr.as_str().into(),
+            broker_name: self.name.as_str().into(),
+            broker_addr: self.address.as_str().into(),
             cluster_name: self.cluster_name.as_str().into(),
             broker_id,
         }

@@ -1,29 +1,18 @@
 //! The role of a broker in its group: master, slave, or neither. The role may change while the
 //! broker runs. Work that only a master or only a slave does asks here.
-//!
-//! A master hands over its role in three steps. [`Broker::stop_accepting`] refuses new requests,
-//! [`Broker::close_log`] fixes the end of the log, and [`Broker::follow`] makes the broker a slave.
-//! The new master calls [`Broker::lead`] when it has the whole log. The name servers get the new
-//! role at once, before any step that may wait for the disk.
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use skua_config::{BrokerRole, ConfigError, Settings};
-use skua_protocol::service::BoxFuture;
-use skua_protocol::{Millis, PhysicalOffset};
+use skua_config::{BrokerRole, Settings};
+use skua_protocol::names::MASTER_ID;
+use skua_protocol::sync::{Wait, Wakers, lock};
 use skua_store::DiskError;
 
-use crate::broker::Broker;
 use crate::files::SaveError;
-use crate::swap_map::lock;
-
-/// Broker id of masters.
-pub const MASTER_ID: i64 = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
@@ -77,15 +66,6 @@ pub enum LeadError {
     Queues(#[from] DiskError),
 }
 
-/// Why a role was not saved for the next start.
-#[derive(Debug, thiserror::Error)]
-pub enum NoteError {
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    #[error("the configuration file cannot be written: {0}")]
-    Save(#[from] std::io::Error),
-}
-
 pub(crate) struct RoleState {
     packed: AtomicU64,
     /// How often this broker lost the role of master without a complete handover.
@@ -93,13 +73,13 @@ pub(crate) struct RoleState {
     /// This master started without a part of its store, and has not got that part back yet.
     is_incomplete: AtomicBool,
     /// Requests that only a master can serve are forwarded to the master.
-    forwards_to_master: AtomicBool,
+    pub forwards_to_master: AtomicBool,
     /// When the last request was forwarded, in milliseconds; 0: never.
-    forwarded_at: AtomicI64,
+    pub forwarded_at: AtomicI64,
     /// Counts all changes, and wakes the tasks that wait for the next.
     changes: Mutex<Changes>,
     /// Held while the role changes.
-    changing: Mutex<()>,
+    pub changing: Mutex<()>,
     /// Counts the requests that are being served as master. Threads use different counters, so that
     /// they do not slow each other down.
     in_flight: [RequestCount; SHARDS],
@@ -120,8 +100,7 @@ static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
 #[derive(Default)]
 struct Changes {
     number: u64,
-    waiting: BTreeMap<u64, Waker>,
-    next_waiter: u64,
+    waiting: Wakers<u64>,
 }
 
 impl RoleState {
@@ -149,7 +128,17 @@ impl RoleState {
         (self.get() == Role::Master).then_some(request)
     }
 
-    fn is_idle(&self) -> bool {
+    pub fn tenure(self: &Arc<Self>) -> Tenure {
+        let losses = self.losses.load(Ordering::SeqCst);
+        Tenure { state: self.clone(), losses }
+    }
+
+    /// Ends every [`Tenure`].
+    pub fn note_loss(&self) {
+        self.losses.fetch_add(1, Ordering::SeqCst);
+    }
+
+    pub fn is_idle(&self) -> bool {
         self.in_flight.iter().all(|count| count.0.load(Ordering::SeqCst) == 0)
     }
 
@@ -163,7 +152,7 @@ impl RoleState {
         self.is_incomplete.load(Ordering::SeqCst)
     }
 
-    fn set(&self, role: Role) {
+    pub fn set(&self, role: Role) {
         self.is_incomplete.store(false, Ordering::SeqCst);
         self.packed.store(pack(role), Ordering::SeqCst);
         self.notify();
@@ -174,17 +163,14 @@ impl RoleState {
         let waiting = {
             let mut changes = lock(&self.changes);
             changes.number += 1;
-            std::mem::take(&mut changes.waiting)
+            changes.waiting.take_all()
         };
-        waiting.into_values().for_each(Waker::wake);
+        waiting.for_each(Waker::wake);
     }
 
     /// A future that ends with the next change.
     pub fn changed(self: &Arc<Self>) -> Changed {
-        let mut changes = lock(&self.changes);
-        let waiter = changes.next_waiter;
-        changes.next_waiter += 1;
-        Changed { state: self.clone(), from: changes.number, waiter }
+        Changed { state: self.clone(), wait: Wait::until(lock(&self.changes).number + 1) }
     }
 }
 
@@ -224,26 +210,26 @@ impl Drop for OwnedMasterRequest {
 #[must_use = "futures do nothing unless polled"]
 pub struct Changed {
     state: Arc<RoleState>,
-    from: u64,
-    waiter: u64,
+    wait: Wait<u64>,
 }
 
 impl Future for Changed {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let mut changes = lock(&self.state.changes);
-        if changes.number != self.from {
+        let this = self.get_mut();
+        let mut changes = lock(&this.state.changes);
+        if changes.number >= this.wait.mark {
             return Poll::Ready(());
         }
-        changes.waiting.insert(self.waiter, context.waker().clone());
+        changes.waiting.register(&mut this.wait, context.waker());
         Poll::Pending
     }
 }
 
 impl Drop for Changed {
     fn drop(&mut self) {
-        lock(&self.state.changes).waiting.remove(&self.waiter);
+        lock(&self.state.changes).waiting.remove(&self.wait);
     }
 }
 
@@ -256,180 +242,6 @@ pub(crate) struct Tenure {
 impl Tenure {
     pub fn is_over(&self) -> bool {
         self.state.losses.load(Ordering::SeqCst) != self.losses
-    }
-}
-
-impl Broker {
-    pub fn role(&self) -> Role {
-        self.role.get()
-    }
-
-    /// Whether this broker accepts messages.
-    pub fn is_master(&self) -> bool {
-        self.role.get() == Role::Master
-    }
-
-    /// Whether this broker accepts no messages.
-    pub(crate) fn is_slave(&self) -> bool {
-        !self.is_master()
-    }
-
-    /// Ends when the role or the master's address has changed.
-    pub fn role_changed(&self) -> Changed {
-        self.role.changed()
-    }
-
-    /// Whether this broker forwards requests that only a master can serve.
-    pub(crate) fn forwards_to_master(&self) -> bool {
-        self.role.forwards_to_master.load(Ordering::SeqCst)
-    }
-
-    /// From now on, this broker forwards requests that only a master can serve while it is not
-    /// master itself, because clients may not know the new master yet. It also serves consumers.
-    pub fn forward_to_master(&self) {
-        self.role.forwards_to_master.store(true, Ordering::SeqCst);
-    }
-
-    pub(crate) fn note_forwarded(&self, now: Millis) {
-        self.role.forwarded_at.store(now.0, Ordering::Relaxed);
-    }
-
-    /// When a client with an old route last sent a request for the master.
-    pub fn last_forwarded_at(&self) -> Millis {
-        Millis(self.role.forwarded_at.load(Ordering::Relaxed))
-    }
-
-    /// Wakes the tasks that wait, because the master's address has changed.
-    pub fn master_has_moved(&self) {
-        self.role.notify();
-    }
-
-    pub(crate) fn tenure(&self) -> Tenure {
-        let losses = self.role.losses.load(Ordering::SeqCst);
-        Tenure { state: self.role.clone(), losses }
-    }
-
-    /// Refuses new requests that only a master can serve. Requests that are being served go on. The
-    /// name servers keep the old role.
-    pub fn stop_accepting(&self) {
-        let _changing = lock(&self.role.changing);
-        self.role.set(Role::Neither(self.role.get().id()));
-    }
-
-    /// Whether all requests that were being served as master are done.
-    pub fn is_idle(&self) -> bool {
-        self.role.is_idle()
-    }
-
-    /// Writes everything that is known but not written yet. Then closes the log and returns its
-    /// end. Call this after [`stop_accepting`](Self::stop_accepting). Writes to the disk.
-    pub fn close_log(&self, now: Millis) -> PhysicalOffset {
-        let _changing = lock(&self.role.changing);
-        // Wait for the timed work to end, because only then its results are noted.
-        let _running = lock(&self.running);
-        self.store.set_timer_delivers(false);
-        self.transactions.shutdown(self, now);
-        self.log_tables(now);
-        self.store.become_copy()
-    }
-
-    /// Ends the role of master at once, because another broker may already have it. Waiting answers
-    /// do not say that their message is safe. The name servers are told at once.
-    pub fn demote(&self, id: i64) -> PhysicalOffset {
-        let _changing = lock(&self.role.changing);
-        let end = self.store.become_copy();
-        if self.is_master() {
-            self.role.losses.fetch_add(1, Ordering::SeqCst);
-        }
-        self.role.set(Role::Neither(id));
-        self.yield_tables();
-        drop(self.register_all());
-        self.store.set_timer_delivers(false);
-        end
-    }
-
-    /// Accepts messages again after [`stop_accepting`](Self::stop_accepting). No other broker has
-    /// become master.
-    pub fn resume_accepting(&self, now: Millis) {
-        let _changing = lock(&self.role.changing);
-        self.start_accepting(now);
-    }
-
-    /// Makes this broker the master. Delayed messages, timers, transactions and pops go on from the
-    /// state that was copied from the old master. `epoch` is the lowest state version of the
-    /// topics, so that name servers ignore older masters. Reads the disk.
-    ///
-    /// The registration at the name servers begins before this returns. The future ends when it is
-    /// done.
-    pub fn lead(&self, epoch: i64, now: Millis) -> Result<BoxFuture<()>, LeadError> {
-        let _changing = lock(&self.role.changing);
-        if self.is_master() {
-            return Ok(Box::pin(std::future::ready(())));
-        }
-        // Timed work may still run since this broker was master before.
-        let _running = lock(&self.running);
-        let (appended, dispatched) = (self.store.appended().0, self.store.dispatched().0);
-        if dispatched < appended {
-            return Err(LeadError::Behind { appended, dispatched });
-        }
-        self.lead_tables();
-        self.locks.lead(now);
-        self.topics.begin_state(epoch, now)?;
-        self.offsets.become_master();
-        self.delay.rescan();
-        // The consumer offsets may be older than the last pops.
-        self.recover_pops(true, now);
-        // In a group the log has the offsets, each after the messages that it depends on.
-        if self.store.has_gate() {
-            self.lead_after_loss(now);
-        } else {
-            self.correct_offsets(now)?;
-            // Consumers may have seen messages of the old master that were not copied.
-            self.offsets.forget_pulls();
-            self.old_offsets.begin(self.store.appended(), now);
-        }
-        self.start_accepting(now);
-        if self.old_offsets.is_for_log() {
-            // Before the next messages, so that the members know of the loss if they keep those.
-            self.log_tables(now);
-        }
-        let told = self.register_all();
-        tracing::info!(end = appended, "this broker is the master now");
-        Ok(told)
-    }
-
-    fn start_accepting(&self, now: Millis) {
-        self.transactions.reload();
-        self.store.become_own();
-        self.role.set(Role::Master);
-        self.store.set_timer_delivers(true);
-        self.outside().wake(now);
-    }
-
-    /// Makes this broker a slave with this id. Offsets that were committed here stay if the
-    /// master's are smaller.
-    pub fn follow(&self, id: i64, now: Millis) {
-        let _changing = lock(&self.role.changing);
-        let was = self.role.get();
-        self.store.become_copy();
-        if was == Role::Master {
-            self.role.losses.fetch_add(1, Ordering::SeqCst);
-        }
-        self.store.set_timer_delivers(false);
-        self.offsets.become_slave();
-        self.role.set(Role::Slave(id));
-        self.yield_tables();
-        drop(self.register_all());
-        self.outside().wake(now);
-        tracing::info!(id, ?was, "this broker is a slave now");
-    }
-
-    /// Saves the role for the next start, if there is a configuration file.
-    pub fn note_role(&self, role: BrokerRole, id: i64) -> Result<(), NoteError> {
-        let settings = self.settings().with_role(role, id)?;
-        self.outside().save_settings(&settings)?;
-        self.set_settings(settings);
-        Ok(())
     }
 }
 

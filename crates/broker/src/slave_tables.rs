@@ -21,9 +21,10 @@ use skua_protocol::request::{GetAllSubscriptionGroupConfig, GetAllTopicConfig, G
 use skua_protocol::{Command, Millis, QueueId, QueueOffset, RequestCode, ResponseCode, json};
 use skua_store::EndedQueue;
 
+use crate::broker::Broker;
+use crate::broker::held::{deletions, ended_queues};
+use crate::broker::replication::{ENDED_QUEUES, LOG_END, copied_at, log_end};
 use crate::deleted_topics::Deletions;
-use crate::tables::deletions;
-use crate::{Broker, ENDED_QUEUES, LOG_END, copied_at, ended_queues, log_end};
 
 /// Longest wait for one answer.
 const CALL_MS: u64 = 3_000;

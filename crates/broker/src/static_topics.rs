@@ -17,13 +17,15 @@ use std::sync::{Arc, Mutex};
 
 use serde::{Deserialize, Serialize};
 use skua_protocol::body::{DataVersion, MappingItemsError, check_items};
-pub use skua_protocol::body::{
-    LogicQueueMappingItem as Item, TopicQueueMappingDetail as Mapping, item_of, next_item,
-};
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, TooManyQueues, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::swap_map::{SwapMap, lock};
+use crate::swap_map::SwapMap;
+
+pub use skua_protocol::body::{
+    LogicQueueMappingItem as Item, TopicQueueMappingDetail as Mapping, item_of, next_item,
+};
 
 /// Name of the file under `config/`.
 pub const FILE: &str = "topicQueueMapping.json";

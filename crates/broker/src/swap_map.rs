@@ -5,9 +5,10 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
+use skua_protocol::sync::lock;
 
 /// More shards make changes of a large table cheaper, and cost readers nothing.
 const SHARDS: usize = 32;
@@ -108,11 +109,6 @@ impl<V> SwapMap<V> {
         all.sort_by(|(a, _), (b, _)| a.cmp(b));
         all
     }
-}
-
-/// Locks a mutex, even after a panic, because its data is always consistent.
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

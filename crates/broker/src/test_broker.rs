@@ -19,15 +19,16 @@ use skua_protocol::request::{
     HandOver, HandOverResponse, RaftControl, Request, SendMessage, TakeOver, TakeOverResponse,
 };
 use skua_protocol::service::{BoxFuture, Outcome, Peer, Service};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 use skua_store::disk::{Crash, SimDisk};
 use skua_store::{Store, StoreOptions};
 
-use crate::broker::{Broker, BrokerOptions, CallFailed, Outside};
+use crate::broker::{Broker, BrokerOptions};
 use crate::delay;
-use crate::swap_map::lock;
+use crate::oneshot::{Sender, oneshot};
+use crate::outside::{CallFailed, Outside};
 use crate::test_peer::TestPeer;
-use crate::waiting::{Sender, oneshot};
 
 pub const START: Millis = Millis(1_795_465_219_000);
 
@@ -134,7 +135,7 @@ impl Outside for TestOutside {
             return Box::pin(std::future::ready(Err(format!("no broker {name}"))));
         };
         let peer: Arc<dyn Peer> = peer;
-        let now = broker.latest_time();
+        let now = broker.clock.now();
         let mut outcome = broker.serve(&peer, request, now);
         Box::pin(async move {
             loop {
@@ -353,7 +354,7 @@ impl TestBroker {
     }
 
     pub fn create_topic(&self, config: TopicConfig) {
-        self.broker.topics.update(vec![config], self.now).expect("saved");
+        self.broker.tables.topics.update(vec![config], self.now).expect("saved");
     }
 
     /// Sends a message to a queue, and dispatches it.

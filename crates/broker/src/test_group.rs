@@ -5,13 +5,14 @@
 //! The log is the commit log of each member's real store. The model knows the end and the term of
 //! each entry. The group agrees on an entry when most members have it.
 
-use skua_protocol::service::Outcome;
-use skua_protocol::{Command, Millis, PhysicalOffset};
-use skua_store::disk::SimDisk;
 use std::sync::Arc;
 
+use skua_protocol::service::Outcome;
+use skua_protocol::sync::lock;
+use skua_protocol::{Command, Millis, PhysicalOffset};
+use skua_store::disk::SimDisk;
+
 use crate::role::{LeadError, Role};
-use crate::swap_map::lock;
 use crate::test_broker::{START, TestBroker};
 
 const CONF: &str =
@@ -141,7 +142,7 @@ impl TestGroup {
 
     /// The state version that the member's broker gave its tables when it last became master.
     pub fn master_term(&self, nth: usize) -> i64 {
-        self.at(nth).broker.topics.version().state_version
+        self.at(nth).broker.tables.topics.version().state_version
     }
 
     /// The members that are up and could vote for this one.

@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use skua_protocol::Command;
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
-
-use crate::swap_map::lock;
+use skua_protocol::sync::lock;
 
 pub struct TestPeer {
     id: u64,

@@ -14,14 +14,15 @@ use std::sync::{Arc, Mutex};
 use skua_protocol::body::{
     DataVersion, PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig, TopicConfigSerializeWrapper,
 };
-use skua_protocol::{Millis, QueueCount, TooManyQueues, json};
+use skua_protocol::names::AUTO_CREATE_TOPIC;
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset, QueueCount, QueueId, TooManyQueues, json};
 use skua_store::is_lmq;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::names::AUTO_CREATE_TOPIC;
 use crate::stats::TopicStats;
-use crate::swap_map::{SwapMap, lock};
-use crate::tables::{Journal, TableChanges};
+use crate::swap_map::SwapMap;
+use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable, TableChanges};
 use attributes::{AttributeError, Attributes};
 
 pub use system::SystemTopicOptions;
@@ -402,68 +403,6 @@ impl TopicTable {
         }
     }
 
-    /// Starts or stops noting changes for the group's log.
-    pub fn keep_journal(&self, is_kept: bool) {
-        lock(&self.changes).journal = Journal::new(is_kept);
-        self.has_changes.store(false, Ordering::Release);
-    }
-
-    /// Notes all topics as changes, because it is unknown which of them the group has agreed on.
-    pub fn note_all(&self) {
-        let mut changes = lock(&self.changes);
-        changes.journal.mark_whole();
-        self.for_each(|topic| self.note(&mut changes, &topic.config.topic_name));
-    }
-
-    pub fn has_changes(&self) -> bool {
-        self.has_changes.load(Ordering::Acquire)
-    }
-
-    /// Takes at most `most` changed topics.
-    pub fn take_changes(&self, most: usize) -> TableChanges<TopicConfig> {
-        let mut changes = lock(&self.changes);
-        let config = |name: &str| self.topics.get(name).map(|topic| topic.config.clone());
-        let version = changes.version;
-        let taken = TableChanges::take(version, &mut changes.journal, most, config);
-        self.has_changes.store(!changes.journal.is_empty(), Ordering::Release);
-        taken
-    }
-
-    /// Notes changes again that could not be written to the log.
-    pub fn put_back(&self, taken: &TableChanges<TopicConfig>) {
-        let mut changes = lock(&self.changes);
-        changes.journal.put_back(taken);
-        self.has_changes.store(!changes.journal.is_empty(), Ordering::Release);
-    }
-
-    /// Applies changes that the group has agreed on. Returns the names of the deleted topics. The
-    /// caller saves the table.
-    pub fn apply_logged(&self, logged: TableChanges<TopicConfig>) -> Vec<String> {
-        let mut changes = lock(&self.changes);
-        let mut deleted = Vec::new();
-        self.for_each(|topic| {
-            let name = &topic.config.topic_name;
-            if logged.drops(name) {
-                deleted.push(name.clone());
-            }
-        });
-        for (name, config) in logged.entries {
-            match config {
-                Some(config) => {
-                    changes.unregistered.insert(name.clone());
-                    self.put(TopicConfig { topic_name: name, ..config });
-                }
-                None => deleted.push(name),
-            }
-        }
-        for name in &deleted {
-            changes.unregistered.remove(name);
-            self.topics.remove(name);
-        }
-        changes.version = logged.version;
-        deleted
-    }
-
     /// The content of the file, and of the answer to request 21.
     pub fn snapshot(&self) -> TopicConfigSerializeWrapper {
         // Read the version first. A change meanwhile makes the version too old for the table, never
@@ -522,17 +461,82 @@ pub enum UpdateError {
 pub fn retry_topic_config(group: &str, queues: impl Into<QueueCount>, unit: bool) -> TopicConfig {
     TopicConfig {
         topic_sys_flag: if unit { SYS_FLAG_UNIT_SUB } else { 0 },
-        ..TopicConfig::new(crate::names::retry_topic(group), queues, PERM_READ | PERM_WRITE)
+        ..TopicConfig::new(skua_protocol::names::retry_topic(group), queues, PERM_READ | PERM_WRITE)
     }
 }
 
 /// A group's dead letter topic.
 pub fn dlq_topic_config(group: &str) -> TopicConfig {
-    TopicConfig::new(crate::names::dlq_topic(group), DLQ_QUEUES, PERM_READ | PERM_WRITE)
+    TopicConfig::new(skua_protocol::names::dlq_topic(group), DLQ_QUEUES, PERM_READ | PERM_WRITE)
 }
 
 /// Queues of a dead letter topic.
 pub const DLQ_QUEUES: i32 = 1;
+
+/// Converts a queue id that was checked, or chosen by the topic.
+pub fn queue_id(queue: i32) -> QueueId {
+    QueueId(u32::try_from(queue).unwrap_or(0))
+}
+
+impl LoggedTable for TopicTable {
+    fn begin_journal(&self) {
+        let mut changes = lock(&self.changes);
+        changes.journal = Journal::of_whole_table();
+        self.for_each(|topic| self.note(&mut changes, &topic.config.topic_name));
+    }
+
+    fn end_journal(&self, _: PhysicalOffset) {
+        lock(&self.changes).journal = Journal::default();
+        self.has_changes.store(false, Ordering::Release);
+    }
+
+    fn has_changes(&self) -> bool {
+        self.has_changes.load(Ordering::Acquire)
+    }
+
+    fn take_changes(&self, change: &mut Change) {
+        let mut changes = lock(&self.changes);
+        let config = |name: &str| self.topics.get(name).map(|topic| topic.config.clone());
+        let version = changes.version;
+        let taken = TableChanges::take(version, &mut changes.journal, CONFIGS_MAX, config);
+        self.has_changes.store(!changes.journal.is_empty(), Ordering::Release);
+        change.topics = taken.if_any();
+    }
+
+    fn put_back(&self, change: &mut Change) {
+        let Some(taken) = &change.topics else { return };
+        let mut changes = lock(&self.changes);
+        changes.journal.put_back(taken);
+        self.has_changes.store(!changes.journal.is_empty(), Ordering::Release);
+    }
+
+    fn apply_logged(&self, change: &mut Change) {
+        let Some(logged) = change.topics.take() else { return };
+        let mut changes = lock(&self.changes);
+        let mut deleted = Vec::new();
+        self.for_each(|topic| {
+            let name = &topic.config.topic_name;
+            if logged.drops(name) {
+                deleted.push(name.clone());
+            }
+        });
+        for (name, config) in logged.entries {
+            match config {
+                Some(config) => {
+                    changes.unregistered.insert(name.clone());
+                    self.put(TopicConfig { topic_name: name, ..config });
+                }
+                None => deleted.push(name),
+            }
+        }
+        for name in &deleted {
+            changes.unregistered.remove(name);
+            self.topics.remove(name);
+        }
+        changes.version = logged.version;
+        change.deleted_topics = Some(deleted);
+    }
+}
 
 #[cfg(test)]
 mod tests;

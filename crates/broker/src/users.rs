@@ -13,9 +13,9 @@ use skua_acl::{
 };
 use skua_config::{AuthConfig, Settings};
 use skua_protocol::json::{self, JsonError};
+use skua_protocol::sync::lock;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::swap_map::lock;
 
 pub const FILE: &str = "auth.json";
 /// Longest content of the file. It is read and written as a whole.

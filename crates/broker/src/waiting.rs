@@ -1,148 +1,67 @@
-//! Waiting without a runtime: a channel for one value, and sleeps that end when
-//! [`Deadlines::run_due`] is called.
+//! The requests that wait for a message: pulls, pops and notifications.
 
-use std::collections::BTreeMap;
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
+use bytes::Bytes;
+use skua_protocol::service::ConnectionId;
+use skua_store::Arrival;
 
-use skua_protocol::Millis;
+use crate::filter::Filter;
+use crate::long_poll::{LongPoll, LongPolls, PARKED_MAX, Woken};
+use crate::oneshot::Sender;
+use crate::pop::polls::Polls;
 
-use crate::swap_map::lock;
-
-struct Slot<T> {
-    value: Option<T>,
-    waker: Option<Waker>,
+/// A pull, pop or notification that waits for a message.
+pub struct Waiter {
+    pub filter: Filter,
+    pub sender: Sender<Woken>,
 }
 
-/// Sends one value to a [`Receiver`].
-pub struct Sender<T>(Arc<Mutex<Slot<T>>>);
+impl LongPoll for Waiter {
+    fn wants(&self, tags_code: i64, record: &dyn Fn() -> Option<Bytes>) -> bool {
+        self.filter.wants(tags_code, record)
+    }
 
-/// A future that is ready when the [`Sender`] has sent its value.
-pub struct Receiver<T>(Arc<Mutex<Slot<T>>>);
-
-/// A channel for one value.
-pub fn oneshot<T>() -> (Sender<T>, Receiver<T>) {
-    let slot = Arc::new(Mutex::new(Slot { value: None, waker: None }));
-    (Sender(slot.clone()), Receiver(slot))
+    fn wake(self, why: Woken) {
+        self.sender.send(why);
+    }
 }
 
-impl<T> Sender<T> {
-    pub fn send(self, value: T) {
-        let waker = {
-            let mut slot = lock(&self.0);
-            slot.value = Some(value);
-            slot.waker.take()
-        };
-        if let Some(waker) = waker {
-            waker.wake();
+pub struct Waiting {
+    pub pulls: LongPolls<Waiter>,
+    pub pops: Polls<Waiter>,
+    pub notifications: Polls<Waiter>,
+    pub lite_pops: Polls<Waiter>,
+}
+
+impl Waiting {
+    pub fn new() -> Self {
+        Self {
+            pulls: LongPolls::new(PARKED_MAX),
+            pops: Polls::default(),
+            notifications: Polls::default(),
+            lite_pops: Polls::default(),
         }
     }
-}
 
-impl<T> Future for Receiver<T> {
-    type Output = T;
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        let mut slot = lock(&self.0);
-        match slot.value.take() {
-            Some(value) => Poll::Ready(value),
-            None => {
-                slot.waker = Some(cx.waker().clone());
-                Poll::Pending
-            }
-        }
-    }
-}
-
-/// Time limits of waiting requests, by deadline.
-#[derive(Default)]
-pub struct Deadlines(Mutex<Queue>);
-
-#[derive(Default)]
-struct Queue {
-    next_id: u64,
-    waiting: BTreeMap<(Millis, u64), Sender<()>>,
-}
-
-/// A future that is ready when [`Deadlines::run_due`] was called at or after its deadline.
-pub struct Sleep {
-    deadlines: Arc<Deadlines>,
-    key: (Millis, u64),
-    receiver: Receiver<()>,
-}
-
-impl Deadlines {
-    /// A future that ends at `at`. The caller must make sure that `run_due` is called then.
-    pub fn sleep_until(self: &Arc<Self>, at: Millis) -> Sleep {
-        let (sender, receiver) = oneshot();
-        let mut queue = lock(&self.0);
-        let key = (at, queue.next_id);
-        queue.next_id += 1;
-        queue.waiting.insert(key, sender);
-        Sleep { deadlines: self.clone(), key, receiver }
+    /// Wakes the requests that may want a new message. `record` reads the message.
+    pub fn arrived(&self, arrival: &Arrival<'_>, record: &dyn Fn() -> Option<Bytes>) {
+        let Arrival { topic, queue_id, queue_offset, tags_code, .. } = *arrival;
+        self.pulls.arrived(topic, queue_id, queue_offset.0 as i64, tags_code, record);
+        let queue = i32::try_from(queue_id.0).unwrap_or(i32::MAX);
+        self.pops.arrived(topic, queue, tags_code, record);
+        self.notifications.arrived(topic, queue, tags_code, record);
     }
 
-    /// Ends all sleeps that are due, and returns the next deadline.
-    pub fn run_due(&self, now: Millis) -> Option<Millis> {
-        let (due, next) = {
-            let mut queue = lock(&self.0);
-            let later = queue.waiting.split_off(&(now.plus(1), 0));
-            let due = std::mem::replace(&mut queue.waiting, later);
-            (due, queue.waiting.first_key_value().map(|((at, _), _)| *at))
-        };
-        for sender in due.into_values() {
-            sender.send(());
-        }
-        next
-    }
-}
-
-impl Future for Sleep {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        Pin::new(&mut self.receiver).poll(cx)
-    }
-}
-
-impl Drop for Sleep {
-    fn drop(&mut self) {
-        lock(&self.deadlines.0).waiting.remove(&self.key);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn poll_once<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {
-        Pin::new(future).poll(&mut Context::from_waker(Waker::noop()))
+    pub fn closed(&self, connection: ConnectionId) {
+        self.pulls.closed(connection);
+        self.pops.closed(connection);
+        self.notifications.closed(connection);
+        self.lite_pops.closed(connection);
     }
 
-    #[test]
-    fn a_value_given_before_or_after_the_first_poll_arrives() {
-        let (sender, mut receiver) = oneshot();
-        sender.send(1);
-        assert_eq!(poll_once(&mut receiver), Poll::Ready(1));
-        let (sender, mut receiver) = oneshot();
-        assert_eq!(poll_once(&mut receiver), Poll::Pending);
-        sender.send(2);
-        assert_eq!(poll_once(&mut receiver), Poll::Ready(2));
-    }
-
-    #[test]
-    fn sleeps_end_at_their_deadline_and_not_before() {
-        let deadlines = Arc::new(Deadlines::default());
-        let mut soon = deadlines.sleep_until(Millis(10));
-        let mut later = deadlines.sleep_until(Millis(20));
-        assert_eq!(deadlines.run_due(Millis(9)), Some(Millis(10)));
-        assert_eq!(poll_once(&mut soon), Poll::Pending);
-        assert_eq!(deadlines.run_due(Millis(10)), Some(Millis(20)));
-        assert_eq!(poll_once(&mut soon), Poll::Ready(()));
-        assert_eq!(poll_once(&mut later), Poll::Pending);
-        drop(later);
-        assert_eq!(deadlines.run_due(Millis(15)), None);
+    pub fn shutdown(&self) {
+        self.pulls.shutdown();
+        self.pops.shutdown();
+        self.notifications.shutdown();
+        self.lite_pops.shutdown();
     }
 }

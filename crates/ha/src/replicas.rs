@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use skua_protocol::Millis;
+use skua_protocol::sync::{Wait, Wakers, lock};
 
 /// The most hosts whose progress is remembered after a disconnect.
 const HOSTS_MAX: usize = 64;
@@ -79,8 +80,7 @@ pub struct DuplicateId {
 struct Table {
     rows: BTreeMap<u64, Row>,
     next_row: u64,
-    waiting: BTreeMap<Copies, BTreeMap<(u64, u64), Waker>>,
-    next_waiter: u64,
+    waiting: BTreeMap<Copies, Wakers<u64>>,
     /// By host, the offset up to which it was sent the log.
     hosts: BTreeMap<IpAddr, u64>,
     /// Hosts that were refused because their log differs, and why.
@@ -101,7 +101,7 @@ impl Replicas {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.table)
     }
 
     /// Adds a row for a new connection.
@@ -135,7 +135,7 @@ impl Replicas {
 
     /// A future that is ready when `copies` slaves have everything before `end`.
     pub fn wait(self: &Arc<Self>, end: u64, copies: Copies) -> Acked {
-        Acked { replicas: Arc::clone(self), end, copies, number: None }
+        Acked { replicas: Arc::clone(self), copies, wait: Wait::until(end) }
     }
 
     pub fn views(&self, end: u64) -> Vec<ReplicaView> {
@@ -230,22 +230,15 @@ impl Table {
         }
     }
 
-    fn is_waiting(&self, copies: Copies, end: u64, number: u64) -> bool {
-        self.waiting.get(&copies).is_some_and(|waiting| waiting.contains_key(&(end, number)))
-    }
-
     /// Takes the wakers of all sends that need not wait any longer.
     fn served(&mut self, gap_max: u64) -> Vec<Waker> {
         let mut served = Vec::new();
-        let kinds: Vec<Copies> = self.waiting.keys().copied().collect();
+        let waited_for = self.waiting.iter().filter(|(_, waiting)| waiting.first_mark().is_some());
+        let kinds: Vec<Copies> = waited_for.map(|(copies, _)| *copies).collect();
         for copies in kinds {
             let held = self.held(copies, gap_max);
             let Some(waiting) = self.waiting.get_mut(&copies) else { continue };
-            let later = waiting.split_off(&(held.saturating_add(1), 0));
-            served.extend(std::mem::replace(waiting, later).into_values());
-            if waiting.is_empty() {
-                self.waiting.remove(&copies);
-            }
+            served.extend(waiting.take_until(held));
         }
         served
     }
@@ -308,9 +301,8 @@ impl Drop for Replica {
 #[must_use = "futures do nothing unless polled"]
 pub struct Acked {
     replicas: Arc<Replicas>,
-    end: u64,
     copies: Copies,
-    number: Option<u64>,
+    wait: Wait<u64>,
 }
 
 impl Future for Acked {
@@ -320,40 +312,26 @@ impl Future for Acked {
         let this = self.get_mut();
         let replicas = Arc::clone(&this.replicas);
         let mut table = replicas.table();
-        if table.held(this.copies, replicas.gap_max) >= this.end {
+        if table.held(this.copies, replicas.gap_max) >= this.wait.mark {
             return Poll::Ready(());
         }
         // The row that completed the copies has removed this waiter. The slave may have left since
         // then.
-        if let Some(number) = this.number
-            && !table.is_waiting(this.copies, this.end, number)
-        {
+        let waiting = table.waiting.entry(this.copies).or_default();
+        if waiting.has_taken(&this.wait) {
             return Poll::Ready(());
         }
-        let number = match this.number {
-            Some(number) => number,
-            None => {
-                let number = table.next_waiter;
-                table.next_waiter += 1;
-                this.number = Some(number);
-                number
-            }
-        };
-        let waiting = table.waiting.entry(this.copies).or_default();
-        waiting.insert((this.end, number), context.waker().clone());
+        waiting.register(&mut this.wait, context.waker());
         Poll::Pending
     }
 }
 
 impl Drop for Acked {
     fn drop(&mut self) {
-        if let Some(number) = self.number {
+        if self.wait.was_registered() {
             let mut table = self.replicas.table();
             if let Some(waiting) = table.waiting.get_mut(&self.copies) {
-                waiting.remove(&(self.end, number));
-                if waiting.is_empty() {
-                    table.waiting.remove(&self.copies);
-                }
+                waiting.remove(&self.wait);
             }
         }
     }

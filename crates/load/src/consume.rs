@@ -165,8 +165,8 @@ fn count(mut body: &[u8], mut tally: Option<&mut Tally>) -> (u64, u64) {
         {
             let born = moment::read(record.body())
                 .unwrap_or_else(|| i128::from(record.born_timestamp().0) * 1_000_000);
-            let micros = u64::try_from((now - born) / 1000).unwrap_or(0);
-            tally.end_to_end.saturating_record(micros.max(1));
+            let nanos = u64::try_from(now - born).unwrap_or(0);
+            tally.end_to_end.saturating_record(nanos.max(1));
         }
         messages += 1;
         bytes += size as u64;

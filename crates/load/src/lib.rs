@@ -11,6 +11,7 @@ mod drive;
 mod echo;
 mod frames;
 pub mod memory;
+pub mod meter;
 mod moment;
 mod namesrv;
 mod pop;

@@ -9,13 +9,9 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 
 use crate::frames::Answer;
+use crate::meter::{Latency, Speed, histogram};
 use crate::moment;
 use crate::usage::cpu_seconds;
-
-/// A histogram of times in microseconds up to a minute, with three significant digits.
-pub fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, 60_000_000, 3).expect("these constants are within its bounds")
-}
 
 /// The counts without the warm-up.
 #[derive(Clone, Debug)]
@@ -48,7 +44,7 @@ impl Tally {
         self.messages += messages;
         self.bytes += bytes;
         if messages > 0 {
-            self.latency.saturating_record(latency.as_micros().max(1) as u64);
+            self.latency.saturating_record(latency.as_nanos().max(1) as u64);
         }
     }
 
@@ -66,45 +62,6 @@ impl Tally {
         // Both histograms have the same range, so these cannot fail.
         let _ = self.latency.add(&other.latency);
         let _ = self.end_to_end.add(&other.end_to_end);
-    }
-}
-
-/// Percentiles in milliseconds.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct Latency {
-    pub mean: f64,
-    pub p50: f64,
-    pub p99: f64,
-    pub p999: f64,
-    pub p9999: f64,
-    pub max: f64,
-}
-
-impl Latency {
-    pub fn of(histogram: &Histogram<u64>) -> Option<Self> {
-        if histogram.is_empty() {
-            return None;
-        }
-        let at = |quantile| histogram.value_at_quantile(quantile) as f64 / 1e3;
-        Some(Self {
-            mean: histogram.mean() / 1e3,
-            p50: at(0.5),
-            p99: at(0.99),
-            p999: at(0.999),
-            p9999: at(0.9999),
-            max: histogram.max() as f64 / 1e3,
-        })
-    }
-}
-
-impl fmt::Display for Latency {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { mean, p50, p99, p999, p9999, max } = self;
-        write!(
-            f,
-            "mean {mean:.3}  p50 {p50:.3}  p99 {p99:.3}  p99.9 {p999:.3}  p99.99 {p9999:.3}  \
-             max {max:.3} ms"
-        )
     }
 }
 
@@ -193,6 +150,7 @@ pub struct Setting {
 
 impl Report {
     pub fn new(setting: Setting, tally: &Tally, measured: Duration, unanswered: u64) -> Self {
+        let speed = Speed::of(tally.messages, tally.bytes, measured);
         let seconds = measured.as_secs_f64().max(1e-9);
         Self {
             what: setting.what,
@@ -208,8 +166,8 @@ impl Report {
             generator_busy: setting.watch.busy(),
             server_cpu_seconds: setting.watch.servers(),
             ended_at: moment::now() as f64 / 1e6 - setting.last.elapsed().as_secs_f64() * 1e3,
-            messages_per_second: tally.messages as f64 / seconds,
-            megabytes_per_second: tally.bytes as f64 / seconds / 1e6,
+            messages_per_second: speed.per_second,
+            megabytes_per_second: speed.bytes_per_second / 1e6,
             latency_ms: Latency::of(&tally.latency),
             end_to_end_ms: Latency::of(&tally.end_to_end),
             errors: tally

@@ -1,12 +1,13 @@
 //! The name server: its state, its lock and its periodic work.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use skua_config::{Editor, Live, Properties, Settings, properties};
 use skua_protocol::json::JsonError;
 use skua_protocol::request::NotifyMinBrokerIdChange;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
 use crate::kv::KvConfig;
@@ -129,7 +130,7 @@ impl Namesrv {
     /// The tables are usable even after a handler has panicked, because each change is one call
     /// into them and later registrations add what is missing.
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Tells brokers about a new smallest broker id. Do not call this while the state is locked.
@@ -152,7 +153,7 @@ impl Namesrv {
     /// Writes the changed table to disk before other requests see it, so that every confirmed
     /// change survives a restart.
     pub(crate) fn change_kv(&self, change: impl FnOnce(&mut KvConfig)) -> Result<(), RequestError> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock(&self.writing);
         let mut kv = self.state().kv.clone();
         change(&mut kv);
         self.write(self.settings().namesrv.kv_config_path.clone(), &kv.encode())?;
@@ -169,7 +170,7 @@ impl Namesrv {
 
     /// Applies changed keys and stores the whole configuration at `configStorePath`, like Java.
     pub(crate) fn change_settings(&self, changes: &Properties) -> Result<(), RequestError> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock(&self.writing);
         let changed = self.settings().updated(changes, Editor::Operator)?;
         let path = changed.namesrv.config_store_path.clone();
         let file = match self.files.read(&path) {

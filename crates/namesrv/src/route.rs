@@ -15,14 +15,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use skua_config::Settings;
 use skua_protocol::body::{DataVersion, PERM_READ, PERM_WRITE, TopicQueueMappingInfo};
+use skua_protocol::names::MASTER_ID;
 use skua_protocol::service::Peer;
 use skua_protocol::{Millis, QueueCount};
 
 pub use register::{Registered, Registration};
 pub use view::{UnitTopics, ZoneFilter};
 
-/// The broker id of a master.
-pub const MASTER_ID: i64 = 0;
 /// Milliseconds after which a silent broker is removed, if it has not set another time.
 pub const BROKER_TIMEOUT_MS: i64 = 120_000;
 

@@ -23,6 +23,7 @@ pub mod response_code;
 pub mod right;
 pub mod service;
 pub mod share;
+pub mod sync;
 pub mod units;
 
 pub use command::Command;

@@ -3,6 +3,9 @@
 
 use std::collections::BTreeSet;
 
+/// The broker id of masters.
+pub const MASTER_ID: i64 = 0;
+
 pub const RETRY_PREFIX: &str = "%RETRY%";
 pub const DLQ_PREFIX: &str = "%DLQ%";
 /// Light queues: topics with one queue, which need no entry in the topic table.
@@ -10,6 +13,8 @@ pub const LMQ_PREFIX: &str = "%LMQ%";
 /// The light queue of a lite topic is named `%LMQ%$PARENT$LITE` (Java: `LiteUtil`).
 pub const LITE_PREFIX: &str = "%LMQ%$";
 pub const SYSTEM_TOPIC_PREFIX: &str = "rmq_sys_";
+/// The topics of traces and transactions have the prefix in capitals.
+pub const SYSTEM_TOPIC_PREFIX_UPPER: &str = "RMQ_SYS_";
 pub const SYSTEM_GROUP_PREFIX: &str = "CID_RMQ_SYS_";
 
 /// Topic whose configuration topics created by their first send inherit.
@@ -29,7 +34,7 @@ pub const CHECKPOINT_TOPIC: &str = "CHECKPOINT_TOPIC";
 pub const TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
 /// Holds the changes of tables that a group of brokers agrees on.
 pub const TABLES_TOPIC: &str = "rmq_sys_GROUP_TABLES";
-const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
+pub const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
 const REVIVE_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 pub const REPLY_SUFFIX: &str = "_REPLY_TOPIC";
 

@@ -6,10 +6,11 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use crate::service::{ConnectionId, PeerError};
 use crate::share::{Holder, Part, give_way, room};
+use crate::sync::lock;
 use crate::units::Millis;
 
 /// Most bytes that wait for all clients of a server.
@@ -67,7 +68,7 @@ impl Pushes {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.table)
     }
 }
 

@@ -116,6 +116,12 @@ impl QueueOffset {
 }
 
 impl Millis {
+    /// The date and the time of day in UTC. A time outside the calendar counts as 1970.
+    pub fn utc(self) -> jiff::civil::DateTime {
+        jiff::tz::Offset::UTC
+            .to_datetime(jiff::Timestamp::from_millisecond(self.0).unwrap_or_default())
+    }
+
     /// This time plus `ms` milliseconds. Stops at the limits of the type.
     pub fn plus(self, ms: i64) -> Self {
         Self(self.0.saturating_add(ms))

@@ -1,7 +1,8 @@
 //! Files of the group with writes that are not synced yet.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use skua_protocol::sync::lock;
 use skua_store::disk::{DiskFile, DiskResult};
 
 #[derive(Debug, Default)]
@@ -28,8 +29,4 @@ impl DirtyFiles {
         let files = std::mem::take(&mut *lock(&self.files));
         files.iter().try_for_each(|file| file.sync())
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -15,9 +15,9 @@ mod suspect;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use raft::RawNode;
-use raft::StateRole;
 use raft::eraftpb::Message;
+use raft::{RawNode, StateRole};
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Store;
 
@@ -31,11 +31,12 @@ use copy::{IncomingCopy, OutgoingCopy};
 use lead::Leading;
 use lost_leader::LostLeader;
 use lost_store::LostStoreCheck;
-pub(crate) use open::check_owner;
-pub use open::{LogHint, log_hint};
 use ready::PendingReady;
 use receive::PeerContact;
 use suspect::Target;
+
+pub(crate) use open::check_owner;
+pub use open::{LogHint, log_hint};
 
 /// Milliseconds between two greetings to all members, and between two checks for expired entries.
 const HELLO_MS: u64 = 1000;
@@ -156,7 +157,7 @@ struct StateBeforeCall {
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if let Some(words) = self.0.as_ref().filter(|_| std::thread::panicking()) {
-            let words = *crate::dirty::lock(words);
+            let words = *lock(words);
             tracing::error!(
                 "the raft library panicked, so the process ends. State before the call: {words:?}"
             );
@@ -363,7 +364,7 @@ impl Group {
             return AbortOnPanic(None);
         }
         let raft = &self.node.raft;
-        *crate::dirty::lock(&self.state_before_call) = StateBeforeCall {
+        *lock(&self.state_before_call) = StateBeforeCall {
             term: raft.term,
             vote: raft.vote,
             leader: raft.leader_id,

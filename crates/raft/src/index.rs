@@ -205,8 +205,8 @@ impl Index {
         if index <= self.base.index || index > self.last {
             return Ok(None);
         }
-        let behind = (self.last - index) as usize;
-        if let Some(nth) = self.recent.len().checked_sub(behind + 1) {
+        let from_last = (self.last - index) as usize;
+        if let Some(nth) = self.recent.len().checked_sub(from_last + 1) {
             return Ok(Some(self.recent[nth]));
         }
         self.read(index).map(Some)

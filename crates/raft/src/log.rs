@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use raft::eraftpb::{Entry, EntryType, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use skua_protocol::PhysicalOffset;
+use skua_protocol::sync::lock;
 use skua_store::Store;
 use skua_store::disk::DiskResult;
 
 use crate::changes::Changes;
 use crate::cold::{ColdReads, Purpose};
-use crate::dirty::lock;
 use crate::error::{FrameError, GroupError};
 use crate::index::Index;
 use crate::members::Change;

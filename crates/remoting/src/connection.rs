@@ -21,11 +21,10 @@ use std::time::Duration;
 use bytes::Buf;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec};
-use skua_protocol::frame;
+use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec, VERSION_WITHOUT_GO_AWAY};
 use skua_protocol::pushes::Outbox;
 use skua_protocol::service::{ConnectionId, Outcome, Peer};
-use skua_protocol::{Millis, ResponseCode};
+use skua_protocol::{Millis, ResponseCode, frame};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
@@ -41,10 +40,11 @@ use crate::tls::{self, Mode, Stream};
 use crate::under_way::{BlockingJob, Finished, Ticket, UnderWay, Work, panic_text};
 use crate::write_queue::WriteQueue;
 use crate::{AnswerCodec, Limits, Metrics};
-
-mod end;
-
+use accounting::Tally;
 use end::End;
+
+mod accounting;
+mod end;
 
 /// Rounds, and so reads, of one wake-up before other connections get their turn.
 const ROUNDS_PER_POLL: usize = 2;
@@ -53,8 +53,6 @@ const CALL_EXPIRY_GRAIN: Duration = Duration::from_millis(5);
 /// Time for the client to close first after the last answer before a stop. Closing a socket with
 /// unread bytes would reset the connection, and the client might lose that answer.
 const LINGER: Duration = Duration::from_millis(500);
-/// Java: ordinal of `MQVersion.Version.V5_3_1`. Newer clients understand GO_AWAY.
-const VERSION_V5_3_1: i32 = 475;
 
 /// Fields are dropped in this order: the socket and the futures of handlers before the
 /// registration, because dropping the registration tells the service and `Shared::stop` that the
@@ -97,18 +95,6 @@ enum Buffered {
     Served,
     /// A limit was reached before all frames were served.
     Left,
-}
-
-/// Counts of one wake-up, added to the shared metrics at its end.
-#[derive(Default)]
-struct Tally {
-    requests: u64,
-    one_way: u64,
-    answers: u64,
-    bytes_in: u64,
-    bytes_out: u64,
-    /// The value that this connection last added to the gauge.
-    in_flight_shown: u64,
 }
 
 /// Starts the task of a connection and returns the handle to it.
@@ -436,7 +422,7 @@ impl Connection {
         self.tally.requests += 1;
         self.tally.one_way += u64::from(ticket.one_way);
         // One-way requests are still served, because their senders would not see GO_AWAY.
-        if stage != Stage::Running && !ticket.one_way && request.version > VERSION_V5_3_1 {
+        if stage != Stage::Running && !ticket.one_way && request.version > VERSION_WITHOUT_GO_AWAY {
             Metrics::add(&self.metrics().go_aways, 1);
             return self.answer(&ticket, Command::error(ResponseCode::GoAway, "please go away"));
         }
@@ -557,55 +543,6 @@ impl Connection {
             }
             _ => 0,
         }
-    }
-
-    fn requests_in_flight(&self) -> usize {
-        self.under_way.len() + self.blocking_waiting.len()
-    }
-
-    fn requests_full(&self) -> bool {
-        self.requests_in_flight() >= self.limits().requests_in_flight_max
-            || self.bytes_in_flight >= self.limits().request_bytes_in_flight_max
-    }
-
-    fn answers_full(&self) -> bool {
-        self.write.held() >= self.limits().answer_bytes_queued_max
-            || self.over_total && !self.write.is_empty()
-    }
-
-    fn set_paused(&mut self, paused: bool) {
-        if paused == self.paused {
-            return;
-        }
-        self.paused = paused;
-        Metrics::shift(&self.metrics().connections_paused_now, (!paused).into(), paused.into());
-        Metrics::add(&self.metrics().pauses, paused.into());
-    }
-
-    /// Adds the counts of this wake-up to the shared metrics.
-    fn account(&mut self) {
-        let tally = std::mem::take(&mut self.tally);
-        self.show_buffered((self.write.held() + self.read.held()) as u64);
-        let in_flight = self.requests_in_flight() as u64;
-        let metrics = self.metrics();
-        Metrics::add(&metrics.requests, tally.requests);
-        Metrics::add(&metrics.one_way_requests, tally.one_way);
-        Metrics::add(&metrics.answers, tally.answers);
-        Metrics::add(&metrics.bytes_in, tally.bytes_in);
-        Metrics::add(&metrics.bytes_out, tally.bytes_out);
-        Metrics::shift(&metrics.requests_in_flight_now, tally.in_flight_shown, in_flight);
-        self.tally.in_flight_shown = in_flight;
-    }
-
-    fn show_buffered(&self, buffered: u64) {
-        let usage = &self.link().usage;
-        if buffered == 0 && usage.buffered.load(Relaxed) == 0 {
-            return;
-        }
-        let still = self.last_progress.elapsed().as_millis() as u64;
-        usage.moved.store(self.shared().clock().saturating_sub(still), Relaxed);
-        let before = usage.buffered.swap(buffered, Relaxed);
-        Metrics::shift(&self.metrics().buffered_bytes_now, before, buffered);
     }
 
     /// Ready if the connection was idle, or its TLS handshake took, for too long.

@@ -7,9 +7,10 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, PeerError, Service};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
 use crate::machine::{Machine, Process};
@@ -39,7 +40,7 @@ impl Peer for SimPeer {
     }
 
     fn notify(&self, request: Command) -> bool {
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(request);
+        lock(&self.notices).push(request);
         !self.closed.load(Ordering::SeqCst)
     }
 
@@ -212,8 +213,7 @@ impl Process {
     /// Sends the broker's requests to clients.
     pub fn deliver_notices(&self) {
         for connection in &*self.connections.borrow() {
-            let mut notices =
-                connection.peer.notices.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut notices = lock(&connection.peer.notices);
             for notice in notices.drain(..) {
                 connection.to_client.send(notice);
             }

@@ -8,16 +8,15 @@ use skua_protocol::properties::{
     PropertiesEditor,
 };
 use skua_protocol::record::{FLAG_INNER_BATCH, NewRecord, reserve_seal};
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueOffset};
 
-use crate::Store;
 use crate::commit_log::{AppendPart, Appended, ExpectedOffset};
 use crate::consume_queue::{Queue, check_storable, has_place, inner_messages, is_storable_topic};
-use crate::disk::lock;
 use crate::error::AppendError;
 use crate::gate::Epoch;
 use crate::multi_dispatch::{self, LMQ_QUEUE_ID, is_lmq};
-use crate::torn;
+use crate::{Store, torn};
 
 /// A thread keeps its encoding buffer for the next message unless it is larger than this.
 const KEPT_BUFFER_LEN: usize = 1 << 20;

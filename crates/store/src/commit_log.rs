@@ -22,21 +22,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use arc_swap::ArcSwap;
+use skua_protocol::sync::{lock, read_lock, write_lock};
 use skua_protocol::{Millis, PhysicalOffset};
+
+use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult, WriteBy};
+use crate::error::{Failure, OpenError};
+use crate::gate::Epoch;
+use crate::handles::{FileKey, Handles};
+use crate::options::StoreOptions;
+use crate::signal::Signal;
+use window::{ActiveWindow, HotWindow, Prepared};
 
 pub(crate) use append::{AppendPart, Appended, ExpectedOffset};
 pub(crate) use blocks::{Block, GAP_MAX, LOOK_GAP_MAX, worth_blocks};
 pub(crate) use heal::intact_len;
 pub use heal::{Fetched, Healed, OtherCopies};
 
-use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult, WriteBy, lock};
-use crate::error::{Failure, OpenError};
-use crate::gate::Epoch;
-use crate::handles::{FileKey, Handles};
-use crate::options::StoreOptions;
-use crate::signal::Signal;
 pub(crate) use folders::Folders;
-use window::{ActiveWindow, HotWindow, Prepared};
 
 /// Length of the filler that ends every file: size and magic. No record uses these last bytes.
 pub(crate) const END_OF_FILE_LEN: u64 = 8;
@@ -216,7 +218,7 @@ impl CommitLog {
             self.disk.remove(&self.path(last))?;
             self.disk.sync_dir(self.folders.of(last))?;
             self.folders.forget(last);
-            self.files.write().unwrap_or_else(|e| e.into_inner()).pop();
+            write_lock(&self.files).pop();
         }
         if let Some(base) = self.file_of(end) {
             let file = self.file(base)?;
@@ -245,7 +247,7 @@ impl CommitLog {
 
     /// Returns the first offset of the log.
     pub(crate) fn min(&self) -> u64 {
-        let files = self.files.read().unwrap_or_else(|e| e.into_inner());
+        let files = read_lock(&self.files);
         files.first().copied().unwrap_or_else(|| self.appended())
     }
 
@@ -255,19 +257,19 @@ impl CommitLog {
 
     /// Returns the first offsets of the files.
     pub(crate) fn files(&self) -> Vec<u64> {
-        self.files.read().unwrap_or_else(|e| e.into_inner()).clone()
+        read_lock(&self.files).clone()
     }
 
     /// Returns true if the file after the active one exists already.
     pub(crate) fn has_next_file(&self) -> bool {
         let end = self.appended();
-        self.files.read().unwrap_or_else(|e| e.into_inner()).last().is_some_and(|last| *last >= end)
+        read_lock(&self.files).last().is_some_and(|last| *last >= end)
     }
 
     /// Returns the first offset of the file that contains `offset`; `None` if there is no such
     /// file.
     pub(crate) fn file_of(&self, offset: u64) -> Option<u64> {
-        let files = self.files.read().unwrap_or_else(|e| e.into_inner());
+        let files = read_lock(&self.files);
         let base = files[..files.partition_point(|base| *base <= offset)].last().copied()?;
         (offset - base < self.file_size).then_some(base)
     }
@@ -334,7 +336,7 @@ impl CommitLog {
         let file = self.disk.create(&path, self.file_size, Allocation::Reserved)?;
         self.disk.sync_dir(dir)?;
         self.handles.insert(FileKey { owner: LOG, base }, file);
-        self.files.write().unwrap_or_else(|e| e.into_inner()).push(base);
+        write_lock(&self.files).push(base);
         Ok(())
     }
 

@@ -7,7 +7,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use crate::disk::{Disk, DiskResult, lock};
+use skua_protocol::sync::lock;
+
+use crate::disk::{Disk, DiskResult};
 
 /// Makes the whole log durable.
 pub(crate) type FlushLog = Arc<dyn Fn() -> DiskResult<()> + Send + Sync>;

@@ -3,16 +3,15 @@
 //! One sync answers all waiting requests whose bytes it covers (group commit). Waiting is a plain
 //! future that needs no async runtime.
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
+use skua_protocol::sync::{Wait, Wakers, lock};
 use skua_protocol::{Millis, PhysicalOffset};
 
-use crate::disk::lock;
 use crate::error::FlushError;
 use crate::options::FlushRules;
 use crate::signal::Signal;
@@ -31,9 +30,7 @@ pub(crate) struct FlushMark {
 
 #[derive(Debug, Default)]
 struct Waiters {
-    /// The key is the offset waited for, and a number that makes it unique.
-    waiting: BTreeMap<(u64, u64), Waker>,
-    next_number: u64,
+    waiting: Wakers<u64>,
     /// Set when nothing will be flushed any more.
     over: Option<FlushError>,
 }
@@ -47,12 +44,9 @@ impl FlushMark {
     pub(crate) fn advance(&self, end: u64) {
         let mut waiters = lock(&self.waiters);
         self.flushed.fetch_max(end, Ordering::SeqCst);
-        let later = waiters.waiting.split_off(&(end + 1, 0));
-        let served = std::mem::replace(&mut waiters.waiting, later);
+        let served = waiters.waiting.take_until(end);
         drop(waiters);
-        for waker in served.into_values() {
-            waker.wake();
-        }
+        served.for_each(Waker::wake);
     }
 
     /// Moves the flushed offset back to `end`, because the log was cut there.
@@ -65,19 +59,17 @@ impl FlushMark {
     pub(crate) fn end(&self, why: FlushError) {
         let mut waiters = lock(&self.waiters);
         waiters.over.get_or_insert(why);
-        let all = std::mem::take(&mut waiters.waiting);
+        let all = waiters.waiting.take_all();
         drop(waiters);
-        for waker in all.into_values() {
-            waker.wake();
-        }
+        all.for_each(Waker::wake);
     }
 
     pub(crate) fn is_waited_for(&self) -> bool {
-        !lock(&self.waiters).waiting.is_empty()
+        lock(&self.waiters).waiting.first_mark().is_some()
     }
 
     pub(crate) fn wait(mark: &Arc<Self>, end: PhysicalOffset) -> Flushed {
-        Flushed { mark: Arc::clone(mark), end: end.0, number: None }
+        Flushed { mark: Arc::clone(mark), wait: Wait::until(end.0) }
     }
 }
 
@@ -87,9 +79,7 @@ impl FlushMark {
 #[must_use = "futures do nothing unless polled"]
 pub struct Flushed {
     mark: Arc<FlushMark>,
-    end: u64,
-    /// The number of this waiter, once it is registered.
-    number: Option<u64>,
+    wait: Wait<u64>,
 }
 
 impl Future for Flushed {
@@ -98,27 +88,18 @@ impl Future for Flushed {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
         let mark = Arc::clone(&this.mark);
-        if mark.get() >= this.end {
+        if mark.get() >= this.wait.mark {
             return Poll::Ready(Ok(()));
         }
         let mut waiters = lock(&mark.waiters);
         // Check again under the lock, because `advance` moves the offset under it.
-        if mark.get() >= this.end {
+        if mark.get() >= this.wait.mark {
             return Poll::Ready(Ok(()));
         }
         if let Some(why) = &waiters.over {
             return Poll::Ready(Err(why.clone()));
         }
-        let number = match this.number {
-            Some(number) => number,
-            None => {
-                let number = waiters.next_number;
-                waiters.next_number += 1;
-                this.number = Some(number);
-                number
-            }
-        };
-        waiters.waiting.insert((this.end, number), context.waker().clone());
+        waiters.waiting.register(&mut this.wait, context.waker());
         drop(waiters);
         mark.wanted.wake();
         Poll::Pending
@@ -127,8 +108,8 @@ impl Future for Flushed {
 
 impl Drop for Flushed {
     fn drop(&mut self) {
-        if let Some(number) = self.number {
-            lock(&self.mark.waiters).waiting.remove(&(self.end, number));
+        if self.wait.was_registered() {
+            lock(&self.mark.waiters).waiting.remove(&self.wait);
         }
     }
 }

@@ -7,21 +7,22 @@
 
 mod leadership;
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
+use skua_protocol::sync::{Wait, Wakers, lock};
 use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 
 use crate::Store;
 use crate::consume_queue::is_storable_topic;
-use crate::disk::{DiskError, DiskResult, lock};
+use crate::disk::{DiskError, DiskResult};
 use crate::error::{Failure, ReplicateError, Unconfirmed};
-pub use leadership::LeadershipCheck;
 use leadership::LeadershipChecks;
+
+pub use leadership::LeadershipCheck;
 
 /// Counts how often this broker became leader and opened its log for appends. An offset identifies
 /// a record only within one epoch, because another leader may have replaced the records.
@@ -43,8 +44,7 @@ struct State {
     epoch: Epoch,
     /// The confirmed offset when that epoch ended; `None` while it lasts.
     ended_at: Option<u64>,
-    waiting: BTreeMap<(u64, u64), Waker>,
-    next_number: u64,
+    waiting: Wakers<u64>,
     checks: LeadershipChecks,
 }
 
@@ -88,12 +88,9 @@ impl Gate {
         if state.ended_at.is_some() {
             return;
         }
-        let later = state.waiting.split_off(&(end + 1, 0));
-        let served = std::mem::replace(&mut state.waiting, later);
+        let served = state.waiting.take_until(end);
         drop(state);
-        for waker in served.into_values() {
-            waker.wake();
-        }
+        served.for_each(Waker::wake);
     }
 
     /// Sets the confirmed offset of an empty log that now begins at `at`.
@@ -120,10 +117,10 @@ impl Gate {
             return;
         }
         state.ended_at = Some(self.confirmed());
-        let all = std::mem::take(&mut state.waiting);
+        let all = state.waiting.take_all();
         let asking = state.checks.take_waiting();
         drop(state);
-        all.into_values().chain(asking).for_each(Waker::wake);
+        all.chain(asking).for_each(Waker::wake);
     }
 }
 
@@ -134,8 +131,7 @@ impl Gate {
 pub struct Confirmed {
     gate: Arc<Gate>,
     epoch: Epoch,
-    end: u64,
-    number: Option<u64>,
+    wait: Wait<u64>,
 }
 
 impl Future for Confirmed {
@@ -148,27 +144,18 @@ impl Future for Confirmed {
         }
         let gate = Arc::clone(&this.gate);
         let mut state = lock(&gate.state);
-        if let Some(outcome) = state.outcome(this.epoch, this.end, gate.confirmed()) {
+        if let Some(outcome) = state.outcome(this.epoch, this.wait.mark, gate.confirmed()) {
             return Poll::Ready(outcome);
         }
-        let number = match this.number {
-            Some(number) => number,
-            None => {
-                let number = state.next_number;
-                state.next_number += 1;
-                this.number = Some(number);
-                number
-            }
-        };
-        state.waiting.insert((this.end, number), context.waker().clone());
+        state.waiting.register(&mut this.wait, context.waker());
         Poll::Pending
     }
 }
 
 impl Drop for Confirmed {
     fn drop(&mut self) {
-        if let Some(number) = self.number {
-            lock(&self.gate.state).waiting.remove(&(self.end, number));
+        if self.wait.was_registered() {
+            lock(&self.gate.state).waiting.remove(&self.wait);
         }
     }
 }
@@ -223,7 +210,7 @@ impl Store {
     /// Returns an error if this broker stops being leader first; the messages may then be kept or
     /// lost.
     pub fn confirmed_when(&self, end: PhysicalOffset, epoch: Epoch) -> Confirmed {
-        Confirmed { gate: Arc::clone(&self.gate), epoch, end: end.0, number: None }
+        Confirmed { gate: Arc::clone(&self.gate), epoch, wait: Wait::until(end.0) }
     }
 
     /// Like [`confirmed_when`](Self::confirmed_when), but does not wait: `None` if it is not

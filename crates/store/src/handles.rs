@@ -5,7 +5,9 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use crate::disk::{Disk, DiskFile, DiskResult, lock};
+use skua_protocol::sync::lock;
+
+use crate::disk::{Disk, DiskFile, DiskResult};
 
 /// Identifies a file of the store: its owner, and its first offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

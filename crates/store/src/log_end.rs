@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
+use skua_protocol::sync::lock;
+
 use crate::commit_log::CommitLog;
-use crate::disk::{Disk, DiskError, DiskResult, lock};
+use crate::disk::{Disk, DiskError, DiskResult};
 use crate::error::{Failure, FlushError};
 use crate::flush::FlushMark;
 use crate::gate::Gate;

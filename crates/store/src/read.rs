@@ -1,21 +1,22 @@
 //! Reading messages of a queue for consumers: first select the entries, then read their records.
 //! The limits are RocketMQ's.
 
+mod check;
+
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use skua_protocol::properties::INNER_NUM;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, QueueOffset};
 
 use crate::Store;
 use crate::commit_log::{Block, GAP_MAX, Healed, LOOK_GAP_MAX, worth_blocks};
-use crate::consume_queue::{Entry, Queue, inner_messages};
+use crate::consume_queue::{Entry, Queue};
 use crate::disk::{DiskError, DiskResult, Wait};
 use crate::dispatch::tags_code;
 use crate::error::ReadError;
-use crate::multi_dispatch::is_lmq;
+use check::{are_records, keep_records};
 
 /// Queue entries read at a time.
 const CHUNK: usize = 64;
@@ -267,8 +268,8 @@ impl Store {
                     break 'chunks;
                 }
                 // Always advance, even if the entry is damaged.
-                let behind = entry.queue_offset.0.saturating_add(u64::from(entry.messages));
-                selected.next = behind.min(max).max(selected.next + 1);
+                let after = entry.queue_offset.0.saturating_add(u64::from(entry.messages));
+                selected.next = after.min(max).max(selected.next + 1);
                 selected.last_looked_at = Some(physical_offset);
                 let mut may_be_taken = true;
                 if entry.has_extension()
@@ -592,53 +593,4 @@ fn empty(status: ReadStatus, next: u64, min: u64, max: u64) -> Read {
 
 fn len_of(run: &[Entry]) -> usize {
     run.iter().map(|entry| entry.size as usize).sum()
-}
-
-/// Returns true if `bytes` are exactly the records of the entries.
-fn are_records(queue: &Queue, run: &[Entry], mut bytes: &[u8]) -> bool {
-    run.iter().all(|entry| {
-        let Some((record, rest)) = bytes.split_at_checked(entry.size as usize) else {
-            return false;
-        };
-        bytes = rest;
-        is_record(queue, entry, record, false)
-    })
-}
-
-/// Checks the records of `run`, which are at the end of `body`, and removes those that do not match
-/// their entries, because damaged messages are never served. Returns how many messages remain.
-fn keep_records(queue: &Queue, run: &[Entry], body: &mut Vec<u8>, wrong: &mut Vec<Entry>) -> u32 {
-    let mut from = body.len() - len_of(run);
-    let (mut to, mut count) = (from, 0);
-    for entry in run {
-        let end = from + entry.size as usize;
-        if is_record(queue, entry, &body[from..end], true) {
-            body.copy_within(from..end, to);
-            to += end - from;
-            count += u32::from(entry.messages);
-        } else {
-            wrong.push(*entry);
-        }
-        from = end;
-    }
-    body.truncate(to);
-    count
-}
-
-fn messages_of(record: &Record<'_>) -> u16 {
-    inner_messages(record.sys_flag(), record.properties().get(INNER_NUM))
-}
-
-/// Returns true if `bytes` are the record of this queue entry. With `crc`, the body's checksum is
-/// checked as well.
-fn is_record(queue: &Queue, entry: &Entry, bytes: &[u8], crc: bool) -> bool {
-    Record::parse_with(bytes, crc).is_ok_and(|record| {
-        record.size() == entry.size as usize
-            && record.physical_offset() as u64 == entry.physical_offset.0
-            && (is_lmq(queue.topic())
-                || (record.topic() == queue.topic()
-                    && record.queue_id() as u32 == queue.id().0
-                    && record.queue_offset() as u64 == entry.queue_offset.0
-                    && (!queue.is_batch() || entry.messages == messages_of(&record))))
-    })
 }

@@ -340,18 +340,10 @@ fn bridge(
         reserve_seal(&mut properties);
     }
     let mut record = NewRecord {
-        topic: DAMAGE_TOPIC,
-        queue_id: QueueId(0),
-        flag: 0,
         // Marked as rolled back, so that no consumer gets it.
         sys_flag: FLAG_TRANSACTION_ROLLBACK,
-        born_timestamp: timestamp,
-        born_host: host,
-        store_host: host,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body: &[],
         properties: &properties,
+        ..NewRecord::own(DAMAGE_TOPIC, QueueId(0), host, timestamp)
     };
     let size = (next - end) as usize;
     let spare = |record: &NewRecord<'_>| size.checked_sub(record.encoded_len());

@@ -3,12 +3,13 @@
 
 use bytes::Bytes;
 use skua_protocol::record::{MAGIC_END_OF_FILE, Peek, Record, RecordError, next};
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 use crate::Store;
 use crate::commit_log::{Fetched, Healed};
 use crate::consume_queue::is_storable_topic;
-use crate::disk::{DiskResult, Wait, lock};
+use crate::disk::{DiskResult, Wait};
 use crate::error::{ReadError, ReplicateError};
 
 /// Called in every flush, to make durable what belongs to the log but is not in its files.

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::disk::lock;
+use skua_protocol::sync::lock;
 
 /// One thread may sleep on this; any thread may wake it.
 #[derive(Debug, Default)]

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 use crate::checkpoint::{Checkpoint, CheckpointFile};
@@ -15,7 +16,7 @@ use crate::commit_log::CommitLog;
 use crate::compaction::Compaction;
 use crate::config_files::ConfigFiles;
 use crate::consume_queue::{Queues, check_storable};
-use crate::disk::{Disk, DiskError, DiskLock, DiskResult, Space, lock};
+use crate::disk::{Disk, DiskError, DiskLock, DiskResult, Space};
 use crate::dispatch::{Arrival, BitMap, Dispatcher};
 use crate::error::{Failure, FlushError, OpenError, ReadError};
 use crate::flush::{FlushClock, FlushMark, Flushed};

@@ -37,7 +37,7 @@ struct DamagedPart {
     bytes: u64,
     reason: String,
     /// The number of intact messages after it.
-    behind: u64,
+    messages_after: u64,
 }
 
 pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outcome, Failure> {
@@ -95,17 +95,19 @@ fn show(directory: &Directory, out: &mut dyn Write) -> Result<bool, Failure> {
                     offset,
                     bytes: next - offset,
                     reason,
-                    behind: messages,
+                    messages_after: messages,
                 });
             }
             Piece::EndOfFile | Piece::End { .. } => {}
         }
         ControlFlow::Continue(())
     })?;
-    stretches.iter_mut().for_each(|stretch| stretch.behind = messages - stretch.behind);
+    stretches
+        .iter_mut()
+        .for_each(|stretch| stretch.messages_after = messages - stretch.messages_after);
     // A damaged part without messages after it is only the torn end of the log.
-    stretches.retain(|stretch| stretch.behind > 0);
-    for DamagedPart { offset, bytes, reason, behind } in &stretches {
+    stretches.retain(|stretch| stretch.messages_after > 0);
+    for DamagedPart { offset, bytes, reason, messages_after } in &stretches {
         let file = directory.log_file_of(*offset);
         let (path, base) = file.map_or_else(Default::default, |file| {
             (file.path.display().to_string(), file.base.unwrap_or(0))
@@ -113,7 +115,7 @@ fn show(directory: &Directory, out: &mut dyn Write) -> Result<bool, Failure> {
         writeln!(
             out,
             "damage: {path} at byte {} (physical offset {offset}), {bytes} bytes: {reason}; \
-             {behind} intact messages follow",
+             {messages_after} intact messages follow",
             offset - base
         )?;
     }

@@ -1,5 +1,5 @@
 //! Measures groups that elect their master, for Skua and for Java, and prints Markdown tables. This
-//! needs a quiet machine, so it runs only on request:
+//! needs a quiet machine, so it runs only with `--ignored`:
 //!
 //! - `FAILOVERS=20`: the time from `kill -9` of the master under load to the next successful send.
 //!   Measures Skua's group, Java's DLedger and Java's controller mode, each 20 times.
@@ -269,8 +269,9 @@ fn fail_over(side: &mut Side, driver: &Driver) -> Times {
 }
 
 #[test]
+#[ignore = "a long measurement; run it with --ignored"]
 fn from_the_kill_of_a_leader_to_the_next_good_send() {
-    let Some(rounds) = number("FAILOVERS") else { return };
+    let rounds = number("FAILOVERS").unwrap_or(20);
     let mut rows = Vec::new();
     let modes = [Mode::SkuaGroup, Mode::JavaDledger, Mode::JavaController];
     for mode in modes.into_iter().filter(|mode| mode.is_wanted()) {
@@ -324,8 +325,9 @@ fn rate(side: &Side, senders: u64, seconds: u64) -> (f64, f64, f64) {
 }
 
 #[test]
+#[ignore = "a long measurement; run it with --ignored"]
 fn rates_of_a_group_beside_those_of_replication() {
-    let Some(seconds) = number("RAFT_RATES") else { return };
+    let seconds = number("RAFT_RATES").unwrap_or(5);
     let rounds = number("ROUNDS").unwrap_or(1);
     let modes = [Mode::SkuaGroup, Mode::SkuaAsync, Mode::SkuaDouble, Mode::JavaDledger];
     let modes: Vec<_> = modes.into_iter().filter(|mode| mode.is_wanted()).collect();

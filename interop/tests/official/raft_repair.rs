@@ -127,7 +127,7 @@ fn a_leader_whose_disk_is_full_hands_over() {
     let plan = Plan { moves_in: Some(Box::new(fill)), ..Plan::default() };
     let group = Group::start_as(3, "preferredLeaderId=n0", plan);
     let Some(volume) = volume.borrow_mut().take() else {
-        println!("NOTICE: no file system may be mounted here: a full disk was NOT tested");
+        skua_interop::untested("no file system may be mounted here: a full disk was NOT tested");
         return;
     };
     wait_until("the preferred member leads", LIMIT, || (group.leader() == Some(0)).then_some(()));

@@ -1,5 +1,5 @@
 //! Measures replication, for Skua and for Java, and prints the results. This needs a quiet machine,
-//! so it runs only on request:
+//! so it runs only with `--ignored`:
 //!
 //! - `RATES_SECONDS=10`: sends per second with 1, 16 and 64 requests in flight, with asynchronous
 //!   replication and double writing, without a delay and with 2 ms each way. Needs network
@@ -37,13 +37,14 @@ fn of_role(kind: Kind, is_double: bool) -> Vec<&'static str> {
 }
 
 #[test]
+#[ignore = "a long measurement; run it with --ignored"]
 fn rates_with_and_without_delay() {
-    let Some(seconds) = number("RATES_SECONDS") else { return };
+    let seconds = number("RATES_SECONDS").unwrap_or(5);
     let mut rows = BTreeMap::new();
     for kind in [Kind::Java, Kind::Skua] {
         for is_double in [false, true] {
             if !rates(kind, is_double, seconds, &mut rows) {
-                println!("NOTICE: no network namespaces here: no rate was measured");
+                skua_interop::untested("no network namespaces here: no rate was measured");
                 return;
             }
         }
@@ -116,8 +117,9 @@ fn rates(kind: Kind, is_double: bool, seconds: u64, rows: &mut Rows) -> bool {
 }
 
 #[test]
+#[ignore = "a long measurement; run it with --ignored"]
 fn kill_of_a_master_until_what_waits_comes_from_its_slave() {
-    let Some(runs) = number("TAKEOVER_RUNS") else { return };
+    let runs = number("TAKEOVER_RUNS").unwrap_or(3);
     let mut rows = Vec::new();
     // The default interval of clients, and a shorter one that they can be configured to use.
     for poll_ms in [30_000, 1000] {

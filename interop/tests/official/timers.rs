@@ -10,13 +10,13 @@ use skua_interop::{Broker, Client, Driver, Event, Kind, Namesrv, Scene, Tuning, 
 const LATE_MS: i64 = 30_000;
 const SETTINGS: [&str; 2] = ["recallMessageEnable=true", "mappedFileSizeCommitLog=1048576"];
 
-struct Place {
+struct TimerScene {
     broker: Broker,
     namesrv: Namesrv,
     scene: Scene,
 }
 
-impl Place {
+impl TimerScene {
     fn new(kind: Kind) -> Self {
         let scene = Scene::new();
         let namesrv = Namesrv::start(&scene, Kind::Skua);
@@ -41,7 +41,7 @@ fn in_time(got: &[Event]) {
 }
 
 fn each_kind_comes_in_time(client: Client) {
-    let place = Place::new(Kind::under_test());
+    let place = TimerScene::new(Kind::under_test());
     if client == Client::Node {
         wire::make_topic(&place.broker.addr, "timers", 4);
     }
@@ -84,7 +84,7 @@ fn node_timer_messages_come_in_time() {
 /// Delay level 2 is five seconds.
 #[test]
 fn delay_levels_of_other_clients_come_in_time() {
-    let place = Place::new(Kind::under_test());
+    let place = TimerScene::new(Kind::under_test());
     for client in [Client::Java4, Client::Go, Client::Python, Client::Node] {
         let topic = format!("levels-{client:?}");
         wire::make_topic(&place.broker.addr, &topic, 4);
@@ -115,7 +115,7 @@ fn send_and_recall(driver: &mut Driver, prefix: &str, count: usize, delay: Durat
 
 #[test]
 fn a_recalled_message_never_comes() {
-    let place = Place::new(Kind::under_test());
+    let place = TimerScene::new(Kind::under_test());
     let mut driver = place.driver(Client::Java5);
     driver.run("producer p group=producers");
     driver.run("consumer c group=timers topic=timers kind=concurrent");
@@ -135,7 +135,7 @@ fn a_recalled_message_never_comes() {
 
 #[test]
 fn waiting_messages_survive_a_kill() {
-    let mut place = Place::new(Kind::under_test());
+    let mut place = TimerScene::new(Kind::under_test());
     let mut driver = place.driver(Client::Java5);
     driver.run("producer p group=producers timeout=3000");
     driver.run("send p topic=timers mode=sync count=20 prefix=m tags=A timer=delay:12000");
@@ -153,7 +153,7 @@ fn waiting_messages_survive_a_kill() {
 
 #[test]
 fn what_cannot_wait_is_refused_as_by_java() {
-    let place = Place::new(Kind::under_test());
+    let place = TimerScene::new(Kind::under_test());
     let broker = &place.broker.addr;
     let send = |properties: &str| {
         let fields = json!({
@@ -208,7 +208,7 @@ const HAND_OVER: Duration = Duration::from_secs(35);
 
 /// Java stores timers, Skua delivers them and stores more, and Java delivers those.
 fn directory_moves(kill: bool) {
-    let mut place = Place::new(Kind::Java);
+    let mut place = TimerScene::new(Kind::Java);
     let mut driver = place.driver(Client::Java5);
     let mut expected: Vec<Event> = Vec::new();
     for (turn, next) in [Kind::Skua, Kind::Java].into_iter().enumerate() {

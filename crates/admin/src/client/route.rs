@@ -9,8 +9,7 @@ use crate::failure::Failure;
 /// Selects queues from a route: [`writable`] or [`readable`].
 pub type Choose = fn(&RouteData) -> Vec<Queue>;
 
-/// The broker id of a master.
-pub const MASTER_ID: i64 = 0;
+pub use skua_protocol::names::MASTER_ID;
 
 /// One queue and the address that serves it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +78,8 @@ pub fn brokers_of<'a>(
     let names = info.cluster_addr_table.get(cluster).ok_or_else(|| {
         let known: Vec<&str> = info.cluster_addr_table.keys().map(|name| &**name).collect();
         Failure::other(format!(
-            "cluster {cluster} not found (known: {}). Make sure the specified clusterName exists or the name server connected to is correct.",
+            "cluster {cluster} not found (known: {}). Make sure the specified clusterName \
+             exists or the name server connected to is correct.",
             if known.is_empty() { "none".to_owned() } else { known.join(", ") }
         ))
     })?;

@@ -221,7 +221,8 @@ impl<'c, 'a> Brokers<'c, 'a> {
             false => {
                 let told: Vec<String> = told.into_iter().collect();
                 Failure::other(format!(
-                    "{cause} (the new mapping has reached {} only: go on with the same command and -mf {file})",
+                    "{cause} (the new mapping has reached {} only: go on with the same command \
+                     and -mf {file})",
                     told.join(", ")
                 ))
             }

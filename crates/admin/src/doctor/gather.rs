@@ -5,17 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use skua_protocol::Command;
-use skua_protocol::ResponseCode;
 use skua_protocol::body::{
     AclInfo, BrokerConsumeStats, ClusterInfo, ConsumerConnection, PolicyEntryInfo,
     TopicConfigSerializeWrapper, TopicList, UserInfo,
+};
+use skua_protocol::names::{
+    DLQ_PREFIX, RETRY_PREFIX, SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER,
 };
 use skua_protocol::request::{
     AuthListAcl, AuthListUser, GetAllTopicConfig, GetAllTopicListFromNameServer,
     GetBrokerClusterInfo, GetBrokerConsumeStats, GetBrokerHaStatus, GetConsumerConnectionList,
     GetSystemTopicListFromBroker,
 };
+use skua_protocol::{Command, ResponseCode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -23,7 +25,6 @@ use super::facts::{Answer, Broker, BrokerKey, ConfigFile, Facts, Group, NameServ
 use crate::client::{self, Cluster};
 use crate::failure::{Failure, Role};
 use crate::time;
-use skua_protocol::names::{DLQ_PREFIX, RETRY_PREFIX, SYSTEM_TOPIC_PREFIX};
 
 /// Pause between two measurements of the end of a log.
 const GROWTH_TIME: Duration = Duration::from_secs(1);
@@ -36,7 +37,8 @@ const PAGE_MAX: u64 = 8 * 1024 * 1024;
 /// The HTTP port is by default `listenPort` plus this.
 const HTTP_PORT_STEP: u16 = 3;
 /// Prefixes of topics that clients and brokers create for themselves.
-const SYSTEM_PREFIXES: [&str; 4] = [RETRY_PREFIX, DLQ_PREFIX, SYSTEM_TOPIC_PREFIX, "RMQ_SYS_"];
+const SYSTEM_PREFIXES: [&str; 4] =
+    [RETRY_PREFIX, DLQ_PREFIX, SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER];
 
 pub async fn facts(name_servers: Vec<String>, files: &[PathBuf], timeout: Duration) -> Facts {
     let cluster = Cluster::new(Vec::new(), timeout);

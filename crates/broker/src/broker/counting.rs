@@ -4,28 +4,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use skua_protocol::body::BrokerStats;
+use skua_protocol::names::SCHEDULE_TOPIC;
 use skua_protocol::{Millis, QueueId};
 
 use super::Broker;
-use crate::names::SCHEDULE_TOPIC;
-use crate::stats::{Counters, GroupStats, Item, TICK_MS};
+use crate::clock::NO_TICK;
+use crate::stats::{Counters, GroupStats, Item, TICK_MS, Traffic};
 use crate::topic_table::Topic;
 
 /// Java: `MixAll.SCHEDULE_CONSUMER_GROUP`.
 const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
 
-/// No sample is due.
-pub(super) const NO_TICK: u64 = u64::MAX;
 /// If nothing is counted for this long, every window is empty.
 const ALL_WINDOWS_MS: i64 = 26 * 60 * 60 * 1000;
-
-/// Messages that were stored in a queue or read from a queue.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Traffic {
-    pub queue: i32,
-    pub messages: u64,
-    pub bytes: u64,
-}
 
 impl Broker {
     /// Counts messages that were stored for a request that began at `now`.
@@ -35,7 +26,7 @@ impl Broker {
         stats.put_nums.add(messages, 1);
         stats.put_size.add(bytes, 1);
         let of_queue = stats.queue(queue);
-        let took = self.latest_time().since(now).max(0) as u64;
+        let took = self.clock.now().since(now).max(0) as u64;
         of_queue.latency.add(took, 1);
         self.counters.put_latency.add(took);
         if self.settings().broker.enable_detail_stat {
@@ -56,7 +47,7 @@ impl Broker {
         let stats = topic.stats.group(group);
         stats.get_nums.add(messages, 1);
         stats.get_size.add(bytes, 1);
-        let took = self.latest_time().since(now).max(0) as u64;
+        let took = self.clock.now().since(now).max(0) as u64;
         self.counters.get_latency.add(took);
         if self.settings().broker.enable_detail_stat {
             let of_queue = stats.queue(queue);
@@ -82,32 +73,32 @@ impl Broker {
     /// Counts a delayed message that was delivered. Java: a group of the system gets the message,
     /// and stores it again.
     pub(super) fn count_delivery(&self, topic: &str, put: Traffic, now: Millis) {
-        if let Some(schedule) = self.topics.get(SCHEDULE_TOPIC) {
+        if let Some(schedule) = self.tables.topics.get(SCHEDULE_TOPIC) {
             self.count_got(&schedule, SCHEDULE_GROUP, put, now);
         }
-        if let Some(topic) = self.topics.get(topic) {
+        if let Some(topic) = self.tables.topics.get(topic) {
             self.count_put(&topic, put, now);
         }
     }
 
     /// Counts a timer message that was delivered.
     pub fn count_timer_delivery(&self, topic: &str, queue: QueueId, bytes: u32) {
-        if let Some(topic) = self.topics.get(topic) {
+        if let Some(topic) = self.tables.topics.get(topic) {
             let put = Traffic { queue: queue.0 as i32, messages: 1, bytes: u64::from(bytes) };
-            self.count_put(&topic, put, self.latest_time());
+            self.count_put(&topic, put, self.clock.now());
         }
     }
 
     /// Counts a message from `topic` that a group sent back.
     pub(crate) fn count_send_back(&self, topic: &str, group: &str) {
-        if let Some(topic) = self.topics.get(topic) {
+        if let Some(topic) = self.tables.topics.get(topic) {
             topic.stats.group(group).send_back.add(1, 1);
         }
     }
 
     /// Removes the counters of a deleted group.
     pub(crate) fn forget_group_counts(&self, group: &str) {
-        for topic in self.topics.all() {
+        for topic in self.tables.topics.all() {
             topic.stats.forget_group(group);
         }
     }
@@ -116,7 +107,7 @@ impl Broker {
     /// counted.
     pub(crate) fn counted(&self, name: &str, key: &str) -> Option<BrokerStats> {
         let shown = |item: &Item| item.is_used().then(|| item.windows());
-        let topic_of = |topic: &str| self.topics.get(topic);
+        let topic_of = |topic: &str| self.tables.topics.get(topic);
         let cluster = self.settings().broker.broker_cluster_name == key;
         let counters = &self.counters;
         let of_broker = |item: &Item| cluster.then(|| shown(item)).flatten();
@@ -165,40 +156,40 @@ impl Broker {
 
     /// Something was counted, so samples are due from now on.
     fn counted_at(&self, now: Millis) {
-        self.last_counted.store(now.0, Ordering::Relaxed);
-        if self.next_tick.load(Ordering::Relaxed) != NO_TICK {
+        self.clock.last_counted.store(now.0, Ordering::Relaxed);
+        if self.clock.next_tick.load(Ordering::Relaxed) != NO_TICK {
             return;
         }
-        let next = (now.since(self.started) / TICK_MS).max(0) as u64 + 1;
+        let next = (now.since(self.clock.started) / TICK_MS).max(0) as u64 + 1;
         let order = Ordering::Relaxed;
-        if self.next_tick.compare_exchange(NO_TICK, next, order, order).is_ok() {
-            self.wake_at(self.tick_time(next));
+        if self.clock.next_tick.compare_exchange(NO_TICK, next, order, order).is_ok() {
+            self.clock.wake_at(self.tick_time(next));
         }
     }
 
     fn tick_time(&self, tick: u64) -> Millis {
-        self.started.plus(tick as i64 * TICK_MS)
+        self.clock.started.plus(tick as i64 * TICK_MS)
     }
 
     /// Takes samples if they are due, and notes the totals at midnight. Returns when to call this
     /// again; `None` if nothing was counted for a long time.
     pub(super) fn sample_due(&self, now: Millis) -> Option<Millis> {
-        let expected = self.next_tick.load(Ordering::Relaxed);
+        let expected = self.clock.next_tick.load(Ordering::Relaxed);
         if expected == NO_TICK {
             return None;
         }
         if now < self.tick_time(expected) {
             return Some(self.tick_time(expected));
         }
-        let tick = (now.since(self.started) / TICK_MS).max(0) as u64;
-        self.topics.for_each(|topic| topic.stats.sample(expected, tick));
+        let tick = (now.since(self.clock.started) / TICK_MS).max(0) as u64;
+        self.tables.topics.for_each(|topic| topic.stats.sample(expected, tick));
         for item in self.counters.items() {
             item.sample(expected, tick);
         }
         self.counters.note_day(now);
-        let idle_ms = now.since(Millis(self.last_counted.load(Ordering::Relaxed)));
+        let idle_ms = now.since(Millis(self.clock.last_counted.load(Ordering::Relaxed)));
         let next = if idle_ms > ALL_WINDOWS_MS { NO_TICK } else { tick + 1 };
-        self.next_tick.store(next, Ordering::Relaxed);
+        self.clock.next_tick.store(next, Ordering::Relaxed);
         (next != NO_TICK).then(|| self.tick_time(next))
     }
 }

@@ -20,40 +20,40 @@ impl Broker {
     /// Registers all topics. The future ends when the name servers know them, or after
     /// [`KNOWN_WITHIN_MS`]. The registration does not depend on the future.
     pub(crate) fn topics_registered(self: &Arc<Self>) -> BoxFuture<()> {
-        let change = self.topics.last_change();
+        let change = self.tables.topics.last_change();
         let told = self.register_topics();
         let broker = self.clone();
         Box::pin(async move {
-            let until = broker.latest_time().plus(KNOWN_WITHIN_MS);
-            let limit = Box::pin(async { broker.sleep_until(until).await });
+            let until = broker.clock.now().plus(KNOWN_WITHIN_MS);
+            let limit = Box::pin(async { broker.clock.sleep_until(until).await });
             select(told, limit).await;
-            broker.topics.set_known(change);
+            broker.tables.topics.set_known(change);
         })
     }
 
     /// Registers the changed topics soon. The future ends when that is done; callers need not wait
     /// for it.
     pub(crate) fn register_topics(&self) -> BoxFuture<()> {
-        self.wake_to_log_tables(self.latest_time());
+        self.wake_to_log_tables(self.clock.now());
         self.outside.register()
     }
 
     /// Registers all topics again, because something about the whole broker has changed.
     pub(crate) fn register_all(&self) -> BoxFuture<()> {
-        self.topics.mark_all_unregistered();
+        self.tables.topics.mark_all_unregistered();
         self.outside.register()
     }
 
     /// The registration for a name server that knows nothing yet. It has all topics.
     pub fn registration(&self) -> Registration {
         // Take the version first. Topics that change meanwhile are then registered once more.
-        let (version, _) = self.topics.take_unregistered();
-        self.registration_of(version, &self.topics.all())
+        let (version, _) = self.tables.topics.take_unregistered();
+        self.registration_of(version, &self.tables.topics.all())
     }
 
     /// The topics changed since the last registration; `None` if none did.
     pub fn changes(&self) -> Option<Registration> {
-        let (version, topics) = self.topics.take_unregistered();
+        let (version, topics) = self.tables.topics.take_unregistered();
         (!topics.is_empty()).then(|| self.registration_of(version, &topics))
     }
 
@@ -72,13 +72,14 @@ impl Broker {
 
     /// The version of the topics, for request 322 to a name server.
     pub fn data_version(&self) -> Vec<u8> {
-        json::to_vec(&self.topics.version())
+        json::to_vec(&self.tables.topics.version())
     }
 
     /// Handles a name server's answer to a registration. Its body lists the ordered topics.
     pub fn registered(&self, body: &[u8], now: Millis) {
         let topics = ordered_topics(body);
-        if let Err(error) = self.topics.mark_ordered(topics.iter().map(String::as_str), now) {
+        if let Err(error) = self.tables.topics.mark_ordered(topics.iter().map(String::as_str), now)
+        {
             tracing::error!(%error, "ordered topics not saved");
         }
     }

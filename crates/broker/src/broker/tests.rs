@@ -3,11 +3,11 @@ use std::path::PathBuf;
 use bytes::BytesMut;
 use skua_protocol::body::{RegisterBrokerBody, SubscriptionData, TopicConfig};
 use skua_protocol::command::VERSION;
-use skua_protocol::frame;
 use skua_protocol::header::Fields;
-use skua_protocol::{Command, RequestCode, ResponseCode, json};
+use skua_protocol::{Command, RequestCode, ResponseCode, frame, json};
 
 use super::*;
+use crate::identity::since_month_start;
 use crate::test_broker::TestBroker;
 use crate::test_peer::TestPeer;
 
@@ -32,7 +32,7 @@ fn as_probed() -> TestBroker {
     let subscription = SubscriptionData::by_tags("WireTJ", "*", Millis(1_795_466_194_822));
     test.beat(&test.peer, "CGJ", vec![subscription]);
     for (queue, offset) in [(0, 0), (1, 2), (2, 3), (3, 1)] {
-        test.broker.offsets.commit("CGJ", "WireTJ", queue, offset, test.now);
+        test.broker.tables.offsets.commit("CGJ", "WireTJ", queue, offset, test.now);
     }
     test
 }
@@ -224,7 +224,7 @@ fn ordered_topics_of_the_name_server_are_taken_over() {
     let test = TestBroker::new();
     test.create_topic(TopicConfig::new("T", 4, 6));
     test.broker.registered(br#"{"table":{"T":"broker-a:4","Other":"x:1"}}"#, test.now);
-    assert!(test.broker.topics.is_ordered("T"));
+    assert!(test.broker.tables.topics.is_ordered("T"));
     test.broker.registered(b"", test.now);
     test.broker.registered(b"rubbish", test.now);
 }
@@ -234,14 +234,17 @@ fn everything_is_there_again_after_a_restart() {
     let mut test = TestBroker::new();
     test.send("Orders", 0, "", "x");
     test.beat(&test.peer, "g", vec![SubscriptionData::by_tags("Orders", "*", test.now)]);
-    test.broker.offsets.commit("g", "Orders", 0, 1, test.now);
+    test.broker.tables.offsets.commit("g", "Orders", 0, 1, test.now);
     test.broker.wake_to_save_offsets(test.now);
     let next = test.run_after(0).expect("offsets are to be saved");
     assert!(next <= test.now.plus(5_000));
     let test = test.restart();
-    assert!(test.broker.topics.contains("Orders") && test.broker.topics.contains("%RETRY%g"));
-    assert!(test.broker.groups.contains("g"));
-    assert_eq!(test.broker.offsets.committed("g", "Orders", 0), Some(1));
+    assert!(
+        test.broker.tables.topics.contains("Orders")
+            && test.broker.tables.topics.contains("%RETRY%g")
+    );
+    assert!(test.broker.tables.groups.contains("g"));
+    assert_eq!(test.broker.tables.offsets.committed("g", "Orders", 0), Some(1));
     assert_eq!(test.stored("Orders", 0).len(), 1);
 }
 
@@ -267,8 +270,8 @@ fn a_deleted_topic_is_gone_with_its_offsets_and_messages() {
     let fields: Fields = [("topic", "WireTJ")].into_iter().collect();
     let delete = RequestCode::DeleteTopicInBroker as i32;
     assert_eq!(test.raw(delete, fields, "").code, ResponseCode::Success as i32);
-    assert!(!test.broker.topics.contains("WireTJ"));
-    assert_eq!(test.broker.offsets.committed("CGJ", "WireTJ", 1), None);
+    assert!(!test.broker.tables.topics.contains("WireTJ"));
+    assert_eq!(test.broker.tables.offsets.committed("CGJ", "WireTJ", 1), None);
     test.create_topic(TopicConfig::new("WireTJ", 4, 6));
     test.send("WireTJ", 0, "", "new");
     assert_eq!(test.stored("WireTJ", 0).len(), 1);

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use skua_protocol::Millis;
+use skua_protocol::names::{SCHEDULE_TOPIC, TABLES_TOPIC};
+use skua_protocol::sync::lock;
 use skua_store::{Arrival, UncheckedRecord};
 
-use super::{Broker, Traffic};
-use crate::earlier;
-use crate::files::SaveError;
+use super::Broker;
+use crate::clock::earlier;
 use crate::lite;
-use crate::names::{SCHEDULE_TOPIC, TABLES_TOPIC};
-use crate::swap_map::lock;
+use crate::stats::Traffic;
+use crate::table_change::LoggedTable;
 
 /// Most filters by properties that are evaluated when a message arrives.
 const FILTERS_AT_ARRIVAL: u32 = 64;
@@ -39,7 +40,6 @@ impl Broker {
 
     /// Handles a message that can be read now. The store's dispatch calls this.
     pub fn on_arrival(&self, arrival: &Arrival<'_>) {
-        let offset = arrival.queue_offset.0 as i64;
         let read = OnceCell::new();
         let looks = Cell::new(0);
         let record = || {
@@ -56,18 +56,9 @@ impl Broker {
             });
             read.clone()
         };
-        self.long_polls.arrived(
-            arrival.topic,
-            arrival.queue_id,
-            offset,
-            arrival.tags_code,
-            &record,
-        );
-        let queue = i32::try_from(arrival.queue_id.0).unwrap_or(i32::MAX);
-        self.pop.polls.arrived(arrival.topic, queue, arrival.tags_code, &record);
-        self.pop.notifications.arrived(arrival.topic, queue, arrival.tags_code, &record);
+        self.waiting.arrived(arrival, &record);
         if lite::is_queue(arrival.topic) {
-            self.lite_arrived(arrival.topic, self.latest_time());
+            self.lite_arrived(arrival.topic, self.clock.now());
         }
         if arrival.topic == self.pop.revive_topic {
             self.revive_entry_arrived();
@@ -78,20 +69,20 @@ impl Broker {
         if arrival.topic == SCHEDULE_TOPIC
             && let Some(at) = self.delay.arrived(arrival.queue_id, arrival.tags_code)
         {
-            self.wake_at(at);
+            self.clock.wake_at(at);
         }
     }
 
     /// Does all work that is due. Returns when to call this again, unless
-    /// [`Outside::wake`](super::Outside) asks for an earlier time. May wait for the disk. Must not
+    /// [`Outside::wake`](crate::Outside) asks for an earlier time. May wait for the disk. Must not
     /// run twice at the same time.
     pub fn run_due(&self, now: Millis) -> Option<Millis> {
-        let _running = lock(&self.running);
-        self.note_time(now);
+        let _running = lock(&self.clock.running);
+        self.clock.set(now);
         // From here on, `wake_at` reports earlier deadlines.
-        self.next_due.store(i64::MAX, Ordering::SeqCst);
-        let mut next = self.deadlines.run_due(now);
-        next = earlier(next, self.long_polls.run_due(now));
+        self.clock.next_run.clear();
+        let mut next = self.clock.deadlines.run_due(now);
+        next = earlier(next, self.waiting.pulls.run_due(now));
         // A slave copies delivered messages from its master.
         if !self.is_slave() {
             let delivered = |topic: &str, put: Traffic| self.count_delivery(topic, put, now);
@@ -100,8 +91,8 @@ impl Broker {
         next = earlier(next, self.run_pops(now));
         next = earlier(next, self.run_lite(now));
         next = earlier(next, self.transactions.run_due(self, now));
-        next = earlier(next, self.locks.run_due(now));
-        if self.locks.has_changes() {
+        next = earlier(next, self.tables.locks.run_due(now));
+        if self.tables.locks.has_changes() {
             self.wake_to_log_tables(now);
         }
         let notify = |group: &str| self.notifies_group(group);
@@ -118,48 +109,18 @@ impl Broker {
             self.audit_log.save();
         }
         if let Some(at) = next {
-            self.next_due.fetch_min(at.0, Ordering::SeqCst);
+            self.clock.next_run.set(at);
         }
         next
     }
 
     fn save_offsets_due(&self, now: Millis) -> Option<Millis> {
-        let due = self.offsets_due.load(Ordering::Relaxed);
-        if due > now.0 {
-            return (due != i64::MAX).then_some(Millis(due));
-        }
-        self.offsets_due.store(i64::MAX, Ordering::Relaxed);
-        if let Err(error) = self.save_consumed(now) {
-            tracing::error!(%error, "consumer offsets not saved");
-            self.wake_to_save_offsets(now);
-        }
-        let due = self.offsets_due.load(Ordering::Relaxed);
-        (due != i64::MAX).then_some(Millis(due))
-    }
-
-    /// Saves offsets and ordered pops. In a group, also saves the position in the group's log that
-    /// they are from.
-    fn save_consumed(&self, now: Millis) -> Result<(), SaveError> {
-        let kept = self.tables.kept();
-        self.save_offsets()?;
-        self.save_orders(now)?;
-        match self.store.has_gate() {
-            true => self.tables.save(kept, self.locks.snapshot()),
-            false => Ok(()),
-        }
-    }
-
-    pub(crate) fn save_offsets(&self) -> Result<(), SaveError> {
-        let confirmed = self.store.confirmed();
-        let Some(content) = self.offsets.encode_if_changed(confirmed) else { return Ok(()) };
-        let light = self.light_offsets_file.as_ref();
-        let saved = light
-            .map_or(Ok(()), |file| file.save(|| content.clone()))
-            .and_then(|()| self.offsets_file.save(|| content));
-        if saved.is_err() {
-            self.offsets.mark_changed();
-        }
-        saved
+        self.clock.save_offsets.run_due(now, || {
+            if let Err(error) = self.tables.save_consumed(&self.store, &self.role, now) {
+                tracing::error!(%error, "consumer offsets not saved");
+                self.wake_to_save_offsets(now);
+            }
+        })
     }
 
     /// How long the filters of a group are kept after the group has ended. Only bit maps need them then.
@@ -176,34 +137,23 @@ impl Broker {
         self.filters.groups_ended(|group| self.consumers.get(group).is_some(), now);
     }
 
-    fn save_orders(&self, now: Millis) -> Result<(), SaveError> {
-        let lives =
-            |topic: &str, group: &str| self.topics.contains(topic) && self.groups.contains(group);
-        let orders = &self.pop.orders;
-        // In a group only the leader decides which entries are removed.
-        if orders.is_changed() && (self.is_master() || !self.store.has_gate()) {
-            orders.tidy(lives, now);
-        }
-        orders.save()
-    }
-
     /// Ends all waiting requests, and writes every table. From now on clients that know `GO_AWAY`
     /// get it. Other requests are still served, but their changes may be lost.
     pub fn shutdown(&self, now: Millis) {
-        self.note_time(now);
+        self.clock.set(now);
         self.stopping.store(true, Ordering::SeqCst);
-        self.long_polls.shutdown();
+        self.waiting.shutdown();
         let span_ms = self.dead_filters_ms();
-        self.pop.polls.shutdown();
-        self.pop.notifications.shutdown();
-        self.lite.polls.shutdown();
         self.transactions.shutdown(self, now);
         self.audit_log.save();
         let saved = [
             ("filters of consumers", self.filters.save(span_ms, now)),
-            ("topics", self.topics.save()),
-            ("subscription groups", self.groups.save()),
-            ("consumer offsets and ordered pops", self.save_consumed(now)),
+            ("topics", self.tables.topics.save()),
+            ("subscription groups", self.tables.groups.save()),
+            (
+                "consumer offsets and ordered pops",
+                self.tables.save_consumed(&self.store, &self.role, now),
+            ),
             ("progress of delayed messages", self.delay.save()),
         ];
         for (what, saved) in saved {

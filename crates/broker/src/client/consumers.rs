@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex};
 use skua_protocol::body::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData};
 use skua_protocol::request::NotifyConsumerIdsChanged;
 use skua_protocol::service::{ConnectionId, Peer};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
 use super::{Member, SCAN_EVERY_MS};
 use crate::filter::Filter;
-use crate::swap_map::{SwapMap, lock};
+use crate::swap_map::SwapMap;
 
 /// One group's subscription to one topic.
 #[derive(Debug)]

@@ -8,16 +8,18 @@ mod consumers;
 mod producers;
 mod pulled_subscriptions;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use skua_protocol::Millis;
+use skua_acl::forwarded;
 use skua_protocol::body::Connection;
 use skua_protocol::command::Language;
 use skua_protocol::service::Peer;
+use skua_protocol::{Command, Millis};
 
-pub use consumers::{ConsumerBeat, ConsumerGroup, Consumers, Subscription};
-pub use producers::{ProducerGroup, Producers};
+pub use consumers::{ConsumerBeat, Consumers};
+pub use producers::Producers;
 pub use pulled_subscriptions::PulledSubscriptions;
 
 /// How often the tables are checked for silent clients.
@@ -74,4 +76,10 @@ impl Member {
             version: self.version,
         }
     }
+}
+
+/// The client's address: the address of the connection or, for a forwarded request, the address
+/// that the forwarding broker gives.
+pub(crate) fn sender(peer: &dyn Peer, request: &Command) -> SocketAddr {
+    forwarded::client(request).unwrap_or_else(|| peer.remote_addr())
 }

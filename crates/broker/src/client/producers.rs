@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::service::ConnectionId;
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
 use super::{Member, SCAN_EVERY_MS};
-use crate::swap_map::{SwapMap, lock};
+use crate::swap_map::SwapMap;
 
 /// The state of a producer group. A change creates a new value.
 #[derive(Clone, Default)]

@@ -6,8 +6,7 @@ use std::sync::Mutex;
 
 use skua_protocol::Millis;
 use skua_protocol::body::{EXPRESSION_TAG, SubscriptionData};
-
-use crate::swap_map::lock;
+use skua_protocol::sync::lock;
 
 /// The most groups whose subscriptions are kept, and the most topics of each group.
 const GROUPS_MAX: usize = 10_000;

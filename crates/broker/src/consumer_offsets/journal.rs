@@ -1,17 +1,16 @@
 //! Changes of consumer offsets that must be written to the group's log, and changes that were read
 //! from it. See [`crate::tables`].
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use serde::{Deserialize, Serialize};
 use skua_protocol::PhysicalOffset;
+use skua_protocol::sync::lock;
 
 use super::{ConsumerOffsets, GroupOffsets, SEPARATOR};
-use crate::swap_map::lock;
+use crate::table_change::{Change, LoggedTable, OFFSETS_MAX, OffsetChanges};
 
-/// The changes since the last [`take_changes`](ConsumerOffsets::take_changes). Has no values,
+/// The changes since the last [`LoggedTable::take_changes`]. Has no values,
 /// because only the newest value counts.
 #[derive(Default)]
 pub(super) struct Journal {
@@ -49,45 +48,31 @@ impl Journal {
     }
 }
 
-/// Changes in one record of the log. Topics and groups were removed before the offsets were
-/// committed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct OffsetChanges {
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub removed_topics: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub removed_groups: Vec<String>,
-    /// By `topic@group` and queue id.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub offset_table: BTreeMap<String, BTreeMap<i32, i64>>,
-    /// Entries of `offset_table` that are smaller than before. They replace larger offsets of
-    /// followers.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub set_back: BTreeMap<String, BTreeSet<i32>>,
-}
-
-impl OffsetChanges {
-    pub fn sets_back(&self) -> bool {
-        !self.set_back.is_empty()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.removed_topics.is_empty()
-            && self.removed_groups.is_empty()
-            && self.offset_table.is_empty()
-    }
-}
-
 impl ConsumerOffsets {
-    /// This broker leads its group, and notes changes from now on.
-    pub fn begin_journal(&self) {
+    /// Writes the committed offset of a queue to the log if it is not there, because an answer has
+    /// it.
+    pub fn log_committed(&self, group: &str, topic: &str, queue: i32) {
+        if !self.journal.is_kept() || self.committed(group, topic, queue).is_none() {
+            return;
+        }
+        let is_new = self.with_mut(group, topic, |progress| {
+            let marks = progress.find(queue).ok().map(|at| &mut progress.queues[at]);
+            marks.is_some_and(|marks| {
+                marks.committed.is_some() && !marks.logged && marks.is_for_log()
+            })
+        });
+        if is_new {
+            self.journal.push(topic, group, queue);
+        }
+    }
+}
+
+impl LoggedTable for ConsumerOffsets {
+    fn begin_journal(&self) {
         self.journal.is_kept.store(true, Ordering::Release);
     }
 
-    /// Another broker leads. It is unknown which of the noted changes reached the log. The group has
-    /// agreed on the log up to `confirmed`.
-    pub fn end_journal(&self, confirmed: PhysicalOffset) {
+    fn end_journal(&self, confirmed: PhysicalOffset) {
         if !self.journal.is_kept.swap(false, Ordering::AcqRel) {
             return;
         }
@@ -105,33 +90,15 @@ impl ConsumerOffsets {
         *lock(&self.journal.changes) = Changes::default();
     }
 
-    pub fn has_changes(&self) -> bool {
+    fn has_changes(&self) -> bool {
         let changes = lock(&self.journal.changes);
         !(changes.keys.is_empty() && changes.topics.is_empty() && changes.groups.is_empty())
     }
 
-    /// Writes the committed offset of a queue to the log if it is not there, because an answer has
-    /// it.
-    pub fn log_committed(&self, group: &str, topic: &str, queue: i32) {
-        if !self.journal.is_kept() || self.committed(group, topic, queue).is_none() {
-            return;
-        }
-        let is_new = self.with_mut(group, topic, |progress| {
-            let marks = progress.find(queue).ok().map(|at| &mut progress.queues[at]);
-            marks.is_some_and(|marks| {
-                marks.committed.is_some() && !marks.logged && marks.is_for_log()
-            })
-        });
-        if is_new {
-            self.journal.push(topic, group, queue);
-        }
-    }
-
-    /// Takes the oldest changes, at most `most` offsets.
-    pub fn take_changes(&self, most: usize) -> OffsetChanges {
+    fn take_changes(&self, change: &mut Change) {
         let (keys, removed_topics, removed_groups) = {
             let mut changes = lock(&self.journal.changes);
-            let len = changes.keys.len().min(most);
+            let len = changes.keys.len().min(OFFSETS_MAX);
             let keys: Vec<_> = changes.keys.drain(..len).collect();
             let topics = std::mem::take(&mut changes.topics);
             (keys, topics, std::mem::take(&mut changes.groups))
@@ -151,11 +118,11 @@ impl ConsumerOffsets {
                 taken.offset_table.entry(key).or_default().insert(queue, offset);
             }
         }
-        taken
+        change.offsets = taken;
     }
 
-    /// Notes changes again that could not be written to the log.
-    pub fn put_back(&self, taken: OffsetChanges) {
+    fn put_back(&self, change: &mut Change) {
+        let taken = std::mem::take(&mut change.offsets);
         if !self.journal.is_kept() {
             return;
         }
@@ -181,9 +148,8 @@ impl ConsumerOffsets {
         }
     }
 
-    /// Applies changes that the group has agreed on. Larger offsets that were committed here stay,
-    /// and are then sent to the leader.
-    pub fn apply_logged(&self, changes: OffsetChanges) {
+    fn apply_logged(&self, change: &mut Change) {
+        let changes = std::mem::take(&mut change.offsets);
         if changes.is_empty() {
             return;
         }

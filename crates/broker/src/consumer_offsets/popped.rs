@@ -60,6 +60,7 @@ mod tests {
     use skua_protocol::Millis;
 
     use super::*;
+    use crate::table_change::LoggedTable;
 
     #[test]
     fn a_pop_without_its_check_point_is_undone() {

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use skua_protocol::frame::FRAME_LEN_MAX;
 use skua_protocol::share::{Holder, may_take};
+use skua_protocol::sync::lock;
 
 use super::{ConsumerOffsets, GroupOffsets};
-use crate::swap_map::lock;
 
 /// The longest table. The rest of the frame is for requests that add entries at the same time.
 const LEN_MAX: u64 = FRAME_LEN_MAX as u64 - (2 << 20);

@@ -3,10 +3,9 @@
 //!
 //! Each pop writes a check point to the revive topic before the consumer gets the messages.
 //! Acknowledgements follow in the same topic ([`record`]). [`revive`] reads the topic and decides
-//! which messages must be delivered again, and [`follow`] delivers them. Ordered pops have no check
+//! which messages must be delivered again, and the broker delivers them. Ordered pops have no check
 //! points, but block their queue ([`order`]). Pops that find nothing wait in [`polls`].
 
-mod follow;
 pub mod modes;
 pub mod order;
 pub mod polls;
@@ -20,21 +19,14 @@ mod simulation;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, TryLockError};
+use std::sync::{Mutex, MutexGuard};
 
-use bytes::Bytes;
 use skua_protocol::share::may_take;
+use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 
 use crate::files::{ConfigFile, LoadError};
-use crate::filter::Filter;
-use crate::long_poll::{LongPoll, Woken};
-use crate::swap_map::lock;
-use crate::waiting::Sender;
-
 use modes::Modes;
-use order::Orders;
-use polls::Polls;
 use revive::Revival;
 
 /// Most pending check points. When few are left, pops of the groups with the most are refused as
@@ -46,40 +38,21 @@ pub const INVISIBLE_MS_MAX: i64 = 3 * 24 * 60 * 60 * 1000;
 /// Number of locks for queues. Two queues may share a lock.
 const STRIPES: usize = 1024;
 
-/// A pop or notification that waits for a message.
-pub struct Waiter {
-    pub filter: Filter,
-    pub sender: Sender<Woken>,
-}
-
-impl LongPoll for Waiter {
-    fn wants(&self, tags_code: i64, record: &dyn Fn() -> Option<Bytes>) -> bool {
-        self.filter.wants(tags_code, record)
-    }
-
-    fn wake(self, why: Woken) {
-        self.sender.send(why);
-    }
-}
-
 /// The state of pop consumption.
 pub struct PopState {
     pub revive_topic: String,
     /// The state of each revive queue, by its id.
-    revivals: Box<[Mutex<Revival>]>,
+    pub revivals: Box<[Mutex<Revival>]>,
     /// Check points that were pending in all queues after the last round.
-    pending: AtomicUsize,
+    pub pending: AtomicUsize,
     /// When the revive topic is read next; `i64::MAX` if it has no new entries.
-    read_at: AtomicI64,
+    pub read_at: AtomicI64,
     /// The end of the log when check points were due, and that time. Acknowledgements before this
     /// end count.
-    barrier: Mutex<Option<(PhysicalOffset, Millis)>>,
+    pub barrier: Mutex<Option<(PhysicalOffset, Millis)>>,
     /// Counts check points, to choose the revive queue.
     turn: AtomicU32,
-    pub orders: Orders,
     pub modes: Modes,
-    pub polls: Polls<Waiter>,
-    pub notifications: Polls<Waiter>,
     stripes: Box<[Mutex<()>]>,
     hasher: RandomState,
 }
@@ -88,7 +61,6 @@ impl PopState {
     pub fn open(
         revive_topic: String,
         revive_queues: u32,
-        order_file: ConfigFile,
         mode_file: ConfigFile,
     ) -> Result<Self, LoadError> {
         Ok(Self {
@@ -98,10 +70,7 @@ impl PopState {
             read_at: AtomicI64::new(i64::MAX),
             barrier: Mutex::new(None),
             turn: AtomicU32::new(0),
-            orders: Orders::open(order_file)?,
             modes: Modes::open(mode_file)?,
-            polls: Polls::default(),
-            notifications: Polls::default(),
             stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
             hasher: RandomState::new(),
         })
@@ -167,11 +136,7 @@ impl PopState {
         group: &str,
         queue: i32,
     ) -> Option<MutexGuard<'_, ()>> {
-        match self.stripe(topic, group, queue).try_lock() {
-            Ok(guard) => Some(guard),
-            Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
+        try_lock(self.stripe(topic, group, queue))
     }
 
     /// Like [`try_lock_queue`](Self::try_lock_queue), but waits.

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use skua_protocol::body::{MessageRequestModeConfig, MessageRequestModes};
 use skua_protocol::json;
+use skua_protocol::sync::lock;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::swap_map::lock;
 
 /// Name of the file under `config/`.
 pub const FILE: &str = "messageRequestMode.json";

@@ -9,11 +9,11 @@ use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
 use skua_protocol::body::DataVersion;
-use skua_protocol::{Millis, json};
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::swap_map::lock;
-use crate::tables::{Journal, TableChanges};
+use crate::table_change::{Change, Journal, LoggedTable, ORDERS_MAX, OrderInfo, TableChanges};
 
 /// Name of the file under `config/`.
 pub const FILE: &str = "consumerOrderInfo.json";
@@ -25,35 +25,6 @@ const MESSAGES_MAX: usize = 64;
 /// The group's log does not have longer attempt ids. Another leader takes such an attempt for a new
 /// one.
 const ATTEMPT_ID_MAX: usize = 128;
-
-/// Java: `ConsumerOrderInfoManager.OrderInfo`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct OrderInfo {
-    /// The client's id of the attempt. The client may repeat the attempt and gets the same
-    /// messages.
-    #[serde(rename = "a", skip_serializing_if = "Option::is_none")]
-    attempt_id: Option<String>,
-    /// Bit `i`: message `i` is acknowledged.
-    #[serde(rename = "cm")]
-    acked: i64,
-    #[serde(rename = "i", skip_serializing_if = "Option::is_none")]
-    invisible_time: Option<i64>,
-    #[serde(rename = "l")]
-    last_popped: i64,
-    /// The first queue offset, then the differences from it.
-    #[serde(rename = "o")]
-    offsets: Vec<i64>,
-    /// How often each message was delivered before, by queue offset.
-    #[serde(rename = "oc", skip_serializing_if = "Option::is_none")]
-    counts: Option<BTreeMap<i64, i32>>,
-    /// When each message becomes visible again, by queue offset. Only for messages whose time was
-    /// changed.
-    #[serde(rename = "ot", skip_serializing_if = "Option::is_none")]
-    visible_at: Option<BTreeMap<i64, i64>>,
-    #[serde(rename = "popTime")]
-    pop_time: i64,
-}
 
 impl OrderInfo {
     fn offset(&self, at: usize) -> Option<i64> {
@@ -501,17 +472,13 @@ impl Orders {
         }
         table.changes += 1;
     }
+}
 
-    /// Starts or stops noting changes for the group's log.
-    pub(crate) fn keep_journal(&self, is_kept: bool) {
-        lock(&self.table).journal = Journal::new(is_kept);
-    }
-
-    /// Notes all entries as changes, because it is unknown which of them the group has agreed on.
-    pub(crate) fn note_all(&self) {
+impl LoggedTable for Orders {
+    fn begin_journal(&self) {
         let mut table = lock(&self.table);
         let Table { infos, journal, .. } = &mut *table;
-        journal.mark_whole();
+        *journal = Journal::of_whole_table();
         for (key, queues) in infos {
             for queue in queues.keys() {
                 journal.note(&name(key, *queue));
@@ -519,27 +486,30 @@ impl Orders {
         }
     }
 
-    pub(crate) fn has_changes(&self) -> bool {
+    fn end_journal(&self, _: PhysicalOffset) {
+        lock(&self.table).journal = Journal::default();
+    }
+
+    fn has_changes(&self) -> bool {
         !lock(&self.table).journal.is_empty()
     }
 
-    /// Takes at most `most` changed queues.
-    pub(crate) fn take_changes(&self, most: usize) -> TableChanges<OrderInfo> {
+    fn take_changes(&self, change: &mut Change) {
         let mut table = lock(&self.table);
         let mut journal = std::mem::take(&mut table.journal);
         let info = |name: &str| table.at(name).map(OrderInfo::logged);
-        let taken = TableChanges::take(DataVersion::default(), &mut journal, most, info);
+        let taken = TableChanges::take(DataVersion::default(), &mut journal, ORDERS_MAX, info);
         table.journal = journal;
-        taken
+        change.orders = taken.if_any();
     }
 
-    /// Notes changes again that could not be written to the log.
-    pub(crate) fn put_back(&self, taken: &TableChanges<OrderInfo>) {
+    fn put_back(&self, change: &mut Change) {
+        let Some(taken) = &change.orders else { return };
         lock(&self.table).journal.put_back(taken);
     }
 
-    /// Applies changes that the group has agreed on.
-    pub(crate) fn apply_logged(&self, logged: TableChanges<OrderInfo>) {
+    fn apply_logged(&self, change: &mut Change) {
+        let Some(logged) = change.orders.take() else { return };
         let mut table = lock(&self.table);
         if logged.all_of.is_some() {
             table.retain(|key, queue, _| !logged.drops(&name(key, queue)));

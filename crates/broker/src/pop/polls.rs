@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicUsize, Ordering, fence};
 
 use bytes::Bytes;
 use skua_protocol::Millis;
+use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::service::ConnectionId;
 use skua_protocol::share::{Part, give_way, room};
+use skua_protocol::sync::lock;
 
 use super::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::long_poll::{LongPoll, PollOwner, Woken, leave};
-use crate::names::RETRY_PREFIX;
-use crate::swap_map::lock;
 
 /// The queue id of polls that wait for all queues.
 pub const ANY_QUEUE: i32 = -1;

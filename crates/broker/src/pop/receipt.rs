@@ -1,7 +1,7 @@
 //! Receipts, with which clients acknowledge popped messages (Java: `ExtraInfoUtil`). The answer to
 //! a pop has the texts from which the client builds them.
 
-use crate::names::RETRY_PREFIX;
+use skua_protocol::names::RETRY_PREFIX;
 
 /// The revive queue id in receipts of ordered pops, which have no check point.
 pub const ORDERED: i32 = 999;
@@ -78,7 +78,7 @@ impl Receipt {
             return Err(ReceiptError::Parts(parts.len()));
         };
         let number = |part, value: &str| {
-            let error = || ReceiptError::Number { part, value: crate::names::shown(value) };
+            let error = || ReceiptError::Number { part, value: skua_protocol::names::shown(value) };
             value.parse::<i64>().map_err(|_| error())
         };
         let start_offset = number("start offset", start)?;
@@ -91,7 +91,7 @@ impl Receipt {
             invisible_time: number("invisible time", invisible)?,
             revive_queue: revive.parse().map_err(|_| ReceiptError::Number {
                 part: "revive queue",
-                value: crate::names::shown(revive),
+                value: skua_protocol::names::shown(revive),
             })?,
             broker_name: broker.to_owned(),
         })

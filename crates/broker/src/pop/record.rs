@@ -251,17 +251,9 @@ impl Outgoing {
         now: Millis,
     ) -> impl Iterator<Item = NewRecord<'a>> {
         self.0.iter().map(move |(body, properties)| NewRecord {
-            topic: revive_topic,
-            queue_id: revive_queue,
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp: now,
-            born_host: host,
-            store_host: host,
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
             body,
             properties,
+            ..NewRecord::own(revive_topic, revive_queue, host, now)
         })
     }
 }

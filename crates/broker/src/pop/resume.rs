@@ -59,8 +59,8 @@ impl Resume {
             Some(Entry::CheckPoint(ck)) if !ck.again => {
                 let Some(next) = ck.next_offset() else { return };
                 let key = (ck.topic.clone(), ck.group.clone(), ck.queue_id);
-                let behind = self.0.entry(key).or_insert(next);
-                *behind = next.max(*behind);
+                let largest = self.0.entry(key).or_insert(next);
+                *largest = next.max(*largest);
             }
             Some(Entry::Ack(ack)) if ack.start_offset == MARK => {
                 self.0.retain(|(topic, group, queue), _| {
@@ -74,7 +74,7 @@ impl Resume {
     }
 
     /// The offset after the last check point, by topic, group and queue.
-    pub fn behind(&self) -> impl Iterator<Item = (&ResumeKey, i64)> {
+    pub fn next_offsets(&self) -> impl Iterator<Item = (&ResumeKey, i64)> {
         self.0.iter().map(|(key, &next)| (key, next))
     }
 }

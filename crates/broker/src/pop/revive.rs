@@ -385,7 +385,7 @@ impl Revival {
 
     /// The oldest entry that the next start needs, if more than `entries` entries follow it. If it
     /// is written again, the next start can begin later in the queue.
-    pub fn oldest_behind(&self, entries: i64) -> Option<Entry> {
+    pub fn oldest_to_rewrite(&self, entries: i64) -> Option<Entry> {
         let oldest = self.settled();
         if self.next - oldest <= entries {
             return None;
@@ -501,8 +501,8 @@ mod tests {
         revival.note(1, ack(now.0 - 1, i64::MAX));
         revival.forget_early_acks(now);
         (2..100).for_each(|entry| revival.note(entry, None));
-        assert!(revival.oldest_behind(100).is_none());
-        let again = revival.oldest_behind(50).expect("an old entry");
+        assert!(revival.oldest_to_rewrite(100).is_none());
+        let again = revival.oldest_to_rewrite(50).expect("an old entry");
         revival.note(100, Some(Stored { entry: again, from_timer: false }));
         assert_eq!(revival.settled(), 100);
         revival.forget_early_acks(now.plus(INVISIBLE_MS_MAX + TIMER_LATE_MS));

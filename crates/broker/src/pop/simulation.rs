@@ -124,7 +124,7 @@ impl World {
             resume.note(stored.as_ref());
             self.revival.note(record.queue_offset(), stored);
         }
-        for ((topic, ..), next) in resume.behind().filter(|_| recovers) {
+        for ((topic, ..), next) in resume.next_offsets().filter(|_| recovers) {
             let normal = topic == TOPIC;
             let offset = if normal { &mut self.offsets.normal } else { &mut self.offsets.retry };
             *offset = next.max(*offset);
@@ -303,7 +303,9 @@ impl World {
                 self.revival.finish(due.revive_offset, offset);
             }
         }
-        if let Some(oldest) = self.revival.oldest_behind(8.max(4 * self.revival.needed() as i64)) {
+        if let Some(oldest) =
+            self.revival.oldest_to_rewrite(8.max(4 * self.revival.needed() as i64))
+        {
             self.append(&[oldest], false);
         }
     }

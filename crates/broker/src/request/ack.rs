@@ -9,15 +9,14 @@ use skua_protocol::request::{
     AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse,
 };
 use skua_protocol::service::{Outcome, Peer};
-use skua_protocol::{Command, Millis, ResponseCode, json};
+use skua_protocol::{Command, Millis, ResponseCode, json, names};
 
-use super::error::RequestError;
+use super::bounds::{max_of, min_of};
+use super::call::{Call, blocking, reply};
 use super::lite;
-use super::offset::{max_of, min_of};
 use super::pop::check_invisible_time;
-use super::{Call, blocking, reply};
 use crate::broker::Broker;
-use crate::names;
+use crate::error::RequestError;
 use crate::pop::order::Acked;
 use crate::pop::receipt::{ORDERED, Receipt, real_topic};
 use crate::pop::record::{Ack, Entry, changed};
@@ -90,8 +89,11 @@ fn check_queue(
     topic: &str,
     queue: i32,
 ) -> Result<(), RequestError> {
-    let found =
-        broker.topics.get(topic).ok_or_else(|| RequestError::NoTopicToPull(names::shown(topic)))?;
+    let found = broker
+        .tables
+        .topics
+        .get(topic)
+        .ok_or_else(|| RequestError::NoTopicToPull(names::shown(topic)))?;
     let queues = found.config.read_queue_nums.get();
     if queue < 0 || queue >= queues {
         let (topic, peer) = (topic.to_owned(), peer.remote_addr());
@@ -107,7 +109,7 @@ fn bounds(broker: &Broker, topic: &str, queue: i32) -> (i64, i64) {
 /// The invisible time of messages that were popped before this broker started, perhaps from Java's
 /// broker.
 fn foreign(broker: &Broker, pop_time: i64, invisible_time: i64) -> Option<i64> {
-    (pop_time < broker.started().0).then_some(invisible_time)
+    (pop_time < broker.clock.started.0).then_some(invisible_time)
 }
 
 fn append(
@@ -133,7 +135,7 @@ fn ack_ordered(
     pop_time: i64,
     now: Millis,
 ) -> Result<(), RequestError> {
-    let committed = || broker.offsets.committed(group, topic, queue).unwrap_or(-1);
+    let committed = || broker.tables.offsets.committed(group, topic, queue).unwrap_or(-1);
     if offset < committed() {
         return Ok(());
     }
@@ -142,13 +144,13 @@ fn ack_ordered(
     if offset < before {
         return Ok(());
     }
-    match broker.pop.orders.ack(topic, group, queue, offset, pop_time) {
+    match broker.tables.orders.ack(topic, group, queue, offset, pop_time) {
         Acked::Commit(next) => {
-            if !broker.offsets.is_reset(group, topic, queue) {
-                broker.offsets.commit(group, topic, queue, next, now);
+            if !broker.tables.offsets.is_reset(group, topic, queue) {
+                broker.tables.offsets.commit(group, topic, queue, next, now);
             }
             broker.wake_to_save_offsets(now);
-            if !broker.pop.orders.blocks(topic, group, queue, None, 0, now) {
+            if !broker.tables.orders.blocks(topic, group, queue, None, 0, now) {
                 broker.wake_pops(topic, group, queue);
             }
             Ok(())
@@ -199,7 +201,7 @@ fn ack_item(
     let offsets = bits.iter().map(|&bit| item.start_offset.saturating_add(bit));
     let offsets: Vec<i64> = offsets.filter(|offset| (min..=max).contains(offset)).collect();
     let is_mark = item.start_offset < 0;
-    if offsets.is_empty() || is_mark || !broker.topics.contains(&topic) {
+    if offsets.is_empty() || is_mark || !broker.tables.topics.contains(&topic) {
         return Ok(());
     }
     if item.revive_queue_id == ORDERED {
@@ -311,7 +313,8 @@ fn change_ordered(
 ) -> Command {
     let (topic, group, queue) = (&*header.topic, &*header.consumer_group, header.queue_id);
     let nothing = || Command::success().with_header(&ChangeMessageInvisibleTimeResponse::default());
-    let is_past = || header.offset < broker.offsets.committed(group, topic, queue).unwrap_or(-1);
+    let is_past =
+        || header.offset < broker.tables.offsets.committed(group, topic, queue).unwrap_or(-1);
     if is_past() {
         return nothing();
     }
@@ -320,10 +323,10 @@ fn change_ordered(
         return nothing();
     }
     let visible_at = now.plus(header.invisible_time);
-    let orders = &broker.pop.orders;
+    let orders = &broker.tables.orders;
     orders.change(topic, group, queue, header.offset, receipt.pop_time, visible_at);
     broker.wake_to_save_offsets(now);
-    broker.wake_at(visible_at);
+    broker.clock.wake_at(visible_at);
     Command::success().with_header(&ChangeMessageInvisibleTimeResponse {
         pop_time: receipt.pop_time,
         invisible_time: visible_at.since(Millis(receipt.pop_time)),

@@ -10,35 +10,16 @@ use skua_protocol::service::Outcome;
 use skua_protocol::{Command, ResponseCode};
 use skua_store::Epoch;
 
-use super::error::RequestError;
-use super::table::{Agrees, Row};
-use super::{Call, forward, lock, run};
+use super::call::Call;
+use super::row::{Agrees, Row};
+use super::{forward, lock, run};
 use crate::broker::Broker;
-use crate::pop::receipt::is_of_ordered;
-use crate::tables::{NotLogged, TABLES_AT, TableAnswer};
+use crate::broker::agreement::{NotLogged, TableAnswer};
+use crate::error::RequestError;
+use crate::tables::TABLES_AT;
 
 /// Java: `maxWaitAckTimeMs` of DLedger.
 const WAIT_MS: i64 = 2_500;
-
-/// Ordered pops have no check point in the log. A table has the state of their queue.
-pub(super) fn is_ordered_pop(_: &Broker, request: &Command) -> bool {
-    request.fields.get("order") == Some("true")
-}
-
-pub(super) fn is_of_ordered_pop(_: &Broker, request: &Command) -> bool {
-    request.fields.get("extraInfo").is_some_and(is_of_ordered)
-}
-
-pub(super) fn may_be_of_ordered_pop(broker: &Broker, _: &Command) -> bool {
-    broker.pop.orders.count() > 0
-}
-
-impl Agrees {
-    /// Whether only the leader can serve the request, because the answer depends on tables.
-    pub(super) fn is_of_tables(self) -> bool {
-        matches!(self, Self::Tables | Self::TableEntries | Self::QueueLocks)
-    }
-}
 
 /// The promise of an answer. The group must agree before the client gets it.
 #[derive(Debug, PartialEq)]
@@ -108,7 +89,7 @@ fn when_agreed(
             // Read the end of the log before the epoch. If the epoch is unchanged, the end belongs
             // to it.
             let end = broker.store.appended();
-            let is_log = promised == Promised::Records && !broker.has_config_changes();
+            let is_log = promised == Promised::Records && !broker.tables.has_config_changes();
             if is_log && broker.store.epoch() == Some(epoch) && broker.store.confirmed() >= end {
                 return Outcome::Reply(answer);
             }
@@ -138,9 +119,9 @@ fn is_promise(promised: &Promised, answer: &Command) -> bool {
 }
 
 async fn agreed(broker: &Broker, epoch: Epoch, promised: Promised, answer: Command) -> Command {
-    let limit = broker.sleep_until(broker.latest_time().plus(WAIT_MS));
+    let limit = broker.clock.sleep_until(broker.clock.now().plus(WAIT_MS));
     let agreed = Box::pin(async {
-        if promised != Promised::Records || broker.has_config_changes() {
+        if promised != Promised::Records || broker.tables.has_config_changes() {
             let tells = match &promised {
                 Promised::Records | Promised::Tables => TableAnswer::Changes,
                 Promised::QueueLocks(Some(LockBatch { consumer_group, client_id, .. })) => {

@@ -7,13 +7,13 @@ use skua_protocol::body::{
     Assignment, Assignments, MessageModel, MessageQueue, MessageRequestMode,
     MessageRequestModeConfig, PERM_READ, QueryAssignmentBody, RouteData,
 };
+use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, json};
 
-use super::error::RequestError;
-use super::{Answer, Call, reply};
+use super::call::{Answer, Call, reply};
 use crate::broker::Broker;
-use crate::names::RETRY_PREFIX;
+use crate::error::RequestError;
 
 pub fn query(call: &Call<'_>, request: Command) -> Outcome {
     let broker = call.broker;
@@ -60,9 +60,9 @@ fn queues_of(topic: &str, route: &RouteData) -> Option<BTreeSet<MessageQueue>> {
 }
 
 fn own_queues(broker: &Broker, topic: &str) -> Option<BTreeSet<MessageQueue>> {
-    let found = broker.topics.get(topic)?;
+    let found = broker.tables.topics.get(topic)?;
     let queues = (0..found.config.read_queue_nums.get()).map(|queue_id| MessageQueue {
-        broker_name: broker.name().to_owned(),
+        broker_name: broker.identity.name.clone(),
         queue_id,
         topic: topic.to_owned(),
     });
@@ -173,10 +173,11 @@ pub fn set_mode(call: &Call<'_>, request: Command) -> Answer {
     if mode.topic.starts_with(RETRY_PREFIX) {
         return Err(RequestError::RetryTopicMode);
     }
-    if !broker.topics.contains(&mode.topic) {
+    if !broker.tables.topics.contains(&mode.topic) {
         return Err(RequestError::NoTopic(mode.topic));
     }
-    if broker.groups.find(&mode.consumer_group, broker.auto_create_groups(), now)?.is_none() {
+    if broker.tables.groups.find(&mode.consumer_group, broker.auto_create_groups(), now)?.is_none()
+    {
         return Err(RequestError::NoGroupForMode);
     }
     broker.pop.modes.set(mode)?;

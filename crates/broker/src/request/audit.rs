@@ -13,12 +13,14 @@ use skua_protocol::request::{GetChanges, RaftControl};
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, RequestCode, ResponseCode, json};
 
-use super::error::RequestError;
-use super::{Answer, Call, sender};
+use super::call::{Answer, Call};
 use crate::broker::Broker;
+use crate::client::sender;
+use crate::error::RequestError;
 use crate::role::Role;
-pub use target::Subject;
 use target::{Target, Values};
+
+pub use target::Subject;
 
 type Handler = fn(&Call<'_>, Command) -> Outcome;
 
@@ -97,7 +99,7 @@ fn record_roles(entry: Change, handler: Handler, call: &Call<'_>, request: Comma
         refused => return refused,
     };
     let broker = call.broker.clone();
-    let entry = Change { action: action.to_owned(), target: broker.name().to_owned(), ..entry };
+    let entry = Change { action: action.to_owned(), target: broker.identity.name.clone(), ..entry };
     Outcome::Later(Box::pin(async move {
         let old = roles(&broker).await;
         let new = "unknown, because the sender did not wait for the answer".to_owned();
@@ -123,7 +125,7 @@ impl Drop for Begun {
     fn drop(&mut self) {
         if let Some(entry) = self.entry.take() {
             self.broker.audit_log.add(entry);
-            self.broker.wake_at(self.broker.latest_time());
+            self.broker.clock.wake_at(self.broker.clock.now());
         }
     }
 }
@@ -132,7 +134,7 @@ impl Drop for Begun {
 async fn roles(broker: &Broker) -> Values {
     if !broker.store.has_gate() {
         let role = if broker.role() == Role::Master { "master" } else { "slave" };
-        return [(broker.address(), role.to_owned())].into();
+        return [(broker.identity.address.clone(), role.to_owned())].into();
     }
     let asked = RaftControl { action: "status".into(), id: None, address: None };
     let body = broker.outside().raft_control(asked).await.unwrap_or_default();

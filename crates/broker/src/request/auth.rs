@@ -10,8 +10,8 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, json};
 
-use super::error::RequestError;
-use super::{Answer, Call};
+use super::call::{Answer, Call};
+use crate::error::RequestError;
 use crate::users::Users;
 
 fn body<T: DeserializeOwned + Default>(request: &Command) -> Result<T, RequestError> {

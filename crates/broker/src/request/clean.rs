@@ -1,9 +1,9 @@
 //! Deletes unused files and queues (306, 316 and 329).
 
 use skua_protocol::Command;
+use skua_protocol::names::LMQ_PREFIX;
 
-use super::{Answer, Call};
-use crate::names::LMQ_PREFIX;
+use super::call::{Answer, Call};
 
 /// Deletes expired files of the commit log soon, at any hour.
 pub fn expired_commit_log(call: &Call<'_>, _: Command) -> Answer {
@@ -28,7 +28,7 @@ pub fn unused_topics(call: &Call<'_>, _: Command) -> Answer {
         broker.store.queue_list()?.into_iter().map(|(topic, _)| topic).collect();
     topics.dedup();
     for topic in topics {
-        let is_kept = broker.topics.contains(&topic)
+        let is_kept = broker.tables.topics.contains(&topic)
             || broker.system_topics.contains(&topic)
             || topic.starts_with(LMQ_PREFIX);
         if !is_kept {

@@ -13,14 +13,14 @@ use skua_protocol::request::{
     HeartBeatResponse, UnregisterClient,
 };
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, Millis, PhysicalOffset, json};
+use skua_protocol::{Command, Millis, PhysicalOffset, json, names};
 
-use super::error::RequestError;
-use super::{Answer, Call, reply, starts};
+use super::call::{Answer, Call, reply};
+use super::starts;
 use crate::broker::Broker;
 use crate::client::{ConsumerBeat, Member};
+use crate::error::RequestError;
 use crate::filter::SubscriptionLength;
-use crate::names;
 use crate::sql92::consumer_filters;
 use crate::topic_table::{note_new_topics, retry_topic_config};
 
@@ -36,7 +36,11 @@ pub fn heartbeat(call: &Call<'_>, request: Command) -> Outcome {
     if heartbeat.client_id.is_empty() {
         return reply(Err(RequestError::MissingMember("clientID")));
     }
-    broker.address_warnings.check(&**peer, broker.store_host().ip(), &broker.address());
+    broker.address_warnings.check(
+        &**peer,
+        broker.identity.store_host.ip(),
+        &broker.identity.address.clone(),
+    );
     let member =
         Member::new(peer.clone(), &heartbeat.client_id, request.language, request.version, now);
     let user = request.fields.get(ACCESS_KEY).filter(|_| broker.door.is_shut());
@@ -62,8 +66,8 @@ pub fn heartbeat(call: &Call<'_>, request: Command) -> Outcome {
 /// Whether the consumer's group or retry topic must be created.
 fn needs_disk(broker: &Broker, consumer: &ConsumerData, is_short: bool) -> bool {
     let group = consumer.group_name.as_str();
-    match broker.groups.get(group) {
-        None => broker.groups.would_create(group, broker.auto_create_groups()),
+    match broker.tables.groups.get(group) {
+        None => broker.tables.groups.would_create(group, broker.auto_create_groups()),
         Some(config) => retry_topic_wanted(broker, consumer, &config, is_short).is_some(),
     }
 }
@@ -77,15 +81,16 @@ fn retry_topic_wanted(
     is_short: bool,
 ) -> Option<TopicConfig> {
     let mut subscriptions = consumer.subscription_data_set.iter();
-    let order = subscriptions.any(|subscription| broker.topics.is_ordered(&subscription.topic));
+    let order =
+        subscriptions.any(|subscription| broker.tables.topics.is_ordered(&subscription.topic));
     let queues = config.retry_queue_nums.get();
     let wanted = TopicConfig {
         order,
         ..retry_topic_config(&consumer.group_name, queues, consumer.unit_mode)
     };
-    match broker.topics.get(&wanted.topic_name) {
+    match broker.tables.topics.get(&wanted.topic_name) {
         Some(there) if is_short || there.config.order == order => {
-            broker.topics.note_use(&there);
+            broker.tables.topics.note_use(&there);
             None
         }
         _ => Some(wanted),
@@ -124,18 +129,18 @@ impl Beat {
         let broker = broker.clone();
         Outcome::Later(Box::pin(async move {
             known.await;
-            self.register(&broker, broker.latest_time())
+            self.register(&broker, broker.clock.now())
         }))
     }
 
     fn make_groups(&self, broker: &Broker, now: Millis) -> Result<(), RequestError> {
         let groups = self.consumers(broker).map(|consumer| consumer.group_name.as_str());
-        broker.groups.make(groups, broker.auto_create_groups(), now)?;
+        broker.tables.groups.make(groups, broker.auto_create_groups(), now)?;
         let wanted = self.consumers(broker).filter_map(|consumer| {
-            let config = broker.groups.get(&consumer.group_name)?;
+            let config = broker.tables.groups.get(&consumer.group_name)?;
             retry_topic_wanted(broker, consumer, &config, self.is_short())
         });
-        Ok(broker.topics.ensure_all(wanted, now)?)
+        Ok(broker.tables.topics.ensure_all(wanted, now)?)
     }
 
     fn register(&self, broker: &Broker, now: Millis) -> Command {
@@ -145,7 +150,7 @@ impl Beat {
         let mut subscription_changed = heartbeat.heartbeat_fingerprint == 0;
         for consumer in self.consumers(broker) {
             let group = consumer.group_name.as_str();
-            let Some(config) = broker.groups.get(group) else { continue };
+            let Some(config) = broker.tables.groups.get(group) else { continue };
             let beat = ConsumerBeat {
                 group,
                 consume_type: consumer.consume_type,
@@ -159,7 +164,7 @@ impl Beat {
             broker.count_beat(|counters| &counters.consumer_beats, now);
             subscription_changed |= broker.consumers.beat(member.again(), &beat, now);
             if !short {
-                let exists = |topic: &str| broker.topics.contains(topic);
+                let exists = |topic: &str| broker.tables.topics.contains(topic);
                 let of = (group, &member.peer.holder());
                 broker.filters.register(of, &consumer.subscription_data_set, exists, now);
             }

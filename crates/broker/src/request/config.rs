@@ -4,8 +4,8 @@ use skua_config::{Editor, Properties};
 use skua_protocol::request::GetBrokerConfigResponse;
 use skua_protocol::{Command, json};
 
-use super::error::RequestError;
-use super::{Answer, Call};
+use super::call::{Answer, Call};
+use crate::error::RequestError;
 
 /// Keys that no request may change, whatever `configBlackList` says (Java: `initConfigBlackList`).
 const ALWAYS_FORBIDDEN: [&str; 3] = ["configBlackList", "brokerConfigPath", "rocketmqHome"];
@@ -26,8 +26,8 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
     };
     broker.update_settings(&changes, by, now)?;
     if changes.get("brokerPermission").is_some() {
-        broker.topics.bump_version(now);
-        broker.topics.mark_all_unregistered();
+        broker.tables.topics.bump_version(now);
+        broker.tables.topics.mark_all_unregistered();
     }
     Ok(Command::success())
 }
@@ -46,8 +46,8 @@ mod tests {
     use skua_protocol::request::UpdateBrokerConfig;
     use skua_protocol::{ResponseCode, request::GetBrokerConfig};
 
-    use crate::swap_map::lock;
     use crate::test_broker::{DISK_FULL, TestBroker};
+    use skua_protocol::sync::lock;
 
     fn value(broker: &TestBroker, key: &str) -> String {
         let answer = broker.request(&GetBrokerConfig {});

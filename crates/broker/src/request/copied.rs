@@ -6,10 +6,11 @@ use std::sync::Arc;
 use skua_protocol::Command;
 use skua_protocol::service::Outcome;
 
-use super::table::Row;
-use super::{Call, run};
+use super::call::Call;
+use super::row::Row;
+use super::run;
 use crate::broker::Broker;
-use crate::replication::LOG_END;
+use crate::broker::replication::LOG_END;
 
 pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     // Only Skua's slaves ask for the end of the log.

@@ -63,7 +63,7 @@ fn broker() -> TestBroker {
     }
     test.broker.tell_store_topic_kinds();
     let group = skua_protocol::body::SubscriptionGroupConfig::new("g");
-    test.broker.groups.update(vec![group], test.now).expect("saved");
+    test.broker.tables.groups.update(vec![group], test.now).expect("saved");
     test
 }
 

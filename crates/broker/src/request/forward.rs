@@ -4,17 +4,18 @@
 //! Each request is served by one broker only. It is sent again only if it was not sent at all, or
 //! if the receiver says that it has not served it.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::select;
 use skua_acl::forwarded;
-use skua_protocol::service::{Outcome, Peer};
+use skua_protocol::service::Outcome;
 use skua_protocol::{Command, Millis, RequestCode};
 
-use super::error::RequestError;
-use super::{Call, offset};
-use crate::broker::{Broker, CallFailed};
+use super::call::Call;
+use super::offset;
+use crate::broker::Broker;
+use crate::error::RequestError;
+use crate::outside::CallFailed;
 use crate::role::Role;
 
 /// A field of an answer: the broker is not the master and has done nothing.
@@ -26,12 +27,6 @@ const LOOK_MS: i64 = 2_500;
 const AGAIN_MS: i64 = 50;
 /// Longest wait for the answer, in addition to the poll time of the request.
 const ANSWER_MS: i64 = 10_000;
-
-/// The client's address: the address of the connection or, for a forwarded request, the address
-/// that the forwarding broker gives.
-pub(crate) fn sender(peer: &dyn Peer, request: &Command) -> SocketAddr {
-    forwarded::client(request).unwrap_or_else(|| peer.remote_addr())
-}
 
 /// Forwards a request to the master.
 pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
@@ -63,7 +58,7 @@ async fn call_master(broker: &Arc<Broker>, request: Command, now: Millis) -> Opt
     loop {
         let changed = broker.role_changed();
         let master = match broker.role() {
-            Role::Master => Some(broker.address()),
+            Role::Master => Some(broker.identity.address.clone()),
             Role::Slave(_) => broker.outside().master(),
             Role::Neither(_) => None,
         };
@@ -74,7 +69,7 @@ async fn call_master(broker: &Arc<Broker>, request: Command, now: Millis) -> Opt
                     Ok(answer) if answer.fields.get(NOT_TAKEN).is_none() => {
                         return Some(answer);
                     }
-                    Ok(_) | Err(CallFailed::NotSent(_)) => broker.latest_time().plus(AGAIN_MS),
+                    Ok(_) | Err(CallFailed::NotSent(_)) => broker.clock.now().plus(AGAIN_MS),
                     Err(CallFailed::NoAnswer(cause)) => {
                         return Some(RequestError::MasterUnreachable { master, cause }.answer());
                     }
@@ -82,10 +77,10 @@ async fn call_master(broker: &Arc<Broker>, request: Command, now: Millis) -> Opt
             }
             None => give_up,
         };
-        if broker.latest_time() >= give_up {
+        if broker.clock.now() >= give_up {
             return None;
         }
-        let sleep = broker.sleep_until(again_at.min(give_up));
+        let sleep = broker.clock.sleep_until(again_at.min(give_up));
         select(changed, sleep).await;
     }
 }

@@ -11,18 +11,17 @@ use skua_protocol::request::{
     DeleteSubscriptionGroup, GetAllSubscriptionGroupConfig, GetAllSubscriptionGroupConfigResponse,
     GetSubscriptionGroupConfig, QuerySubscriptionByConsumer, UpdateAndGetGroupForbidden,
 };
-use skua_protocol::{Command, json};
+use skua_protocol::{Command, json, names};
 
-use super::error::RequestError;
+use super::call::{Answer, Call};
 use super::topic::{Page, page};
-use super::{Answer, Call};
 use crate::consumer_offsets::ANSWER_LEN_MAX;
+use crate::error::RequestError;
 use crate::lite::bound_topic;
-use crate::names;
 
 pub fn update(call: &Call<'_>, request: Command) -> Answer {
     let now = call.now;
-    let groups = &call.broker.groups;
+    let groups = &call.broker.tables.groups;
     let config: SubscriptionGroupConfig = json::from_slice(&request.body)?;
     groups.update(vec![config], now)?;
     Ok(Command::success())
@@ -30,7 +29,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
 
 pub fn update_list(call: &Call<'_>, request: Command) -> Answer {
     let now = call.now;
-    let groups = &call.broker.groups;
+    let groups = &call.broker.tables.groups;
     let list: SubscriptionGroupConfigList = json::from_slice(&request.body)?;
     groups.update(list.group_config_list, now)?;
     Ok(Command::success())
@@ -40,7 +39,7 @@ pub fn update_list(call: &Call<'_>, request: Command) -> Answer {
 pub fn get(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let header: GetSubscriptionGroupConfig = request.header()?;
-    match broker.groups.find(&header.group, broker.auto_create_groups(), now)? {
+    match broker.tables.groups.find(&header.group, broker.auto_create_groups(), now)? {
         Some(config) => Ok(Command::success().with_body(json::to_vec(&*config))),
         None => Err(RequestError::NoGroupConfig(header.group.to_string())),
     }
@@ -48,7 +47,7 @@ pub fn get(call: &Call<'_>, request: Command) -> Answer {
 
 /// Returns all groups, or one page if the client asks for it.
 pub fn get_all(call: &Call<'_>, request: Command) -> Answer {
-    let groups = &call.broker.groups;
+    let groups = &call.broker.tables.groups;
     let settings = &call.broker.settings();
     let header: GetAllSubscriptionGroupConfig = request.header()?;
     let mut table = groups.snapshot();
@@ -88,10 +87,11 @@ fn keep(table: &mut SubscriptionGroupTable, range: Range<usize>) {
 pub fn delete(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let header: DeleteSubscriptionGroup = request.header()?;
-    let is_lite = broker.groups.get(&header.group_name).is_some_and(|g| bound_topic(&g).is_some());
-    broker.groups.remove(&header.group_name, now)?;
+    let is_lite =
+        broker.tables.groups.get(&header.group_name).is_some_and(|g| bound_topic(&g).is_some());
+    broker.tables.groups.remove(&header.group_name, now)?;
     if is_lite || header.clean_offset == Some(true) {
-        broker.offsets.remove_group(&header.group_name);
+        broker.tables.offsets.remove_group(&header.group_name);
     }
     broker.forget_group_counts(&header.group_name);
     broker.limits.forget_group(&header.group_name);
@@ -101,7 +101,7 @@ pub fn delete(call: &Call<'_>, request: Command) -> Answer {
 /// Java answers with an empty remark.
 pub fn forbidden(call: &Call<'_>, request: Command) -> Answer {
     let now = call.now;
-    let groups = &call.broker.groups;
+    let groups = &call.broker.tables.groups;
     let UpdateAndGetGroupForbidden { group, topic, readable } = request.header()?;
     if let Some(readable) = readable {
         names::check_group(&group)?;

@@ -9,10 +9,10 @@ use skua_protocol::request::{
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, json};
 
-use super::error::RequestError;
-use super::{Answer, Call, blocking, reply};
+use super::call::{Answer, Call, blocking, reply};
 use crate::broker::Broker;
-use crate::replication::ENDED_QUEUES;
+use crate::broker::replication::ENDED_QUEUES;
+use crate::error::RequestError;
 
 /// Answers a slave with this master's address. If the request has an address, this slave notes it as
 /// its master's.
@@ -27,7 +27,7 @@ pub fn exchange(call: &Call<'_>, request: Command) -> Answer {
     } else if !broker.is_slave() {
         answer.master_ha_address = Some(broker.ha_address().into());
         answer.master_flush_offset = Some(broker.store.recovered().end as i64);
-        answer.master_address = Some(broker.address().into());
+        answer.master_address = Some(broker.identity.address.clone().into());
     }
     Ok(Command::success().with_header(&answer))
 }

@@ -3,9 +3,9 @@
 use skua_protocol::body::{LockBatch, LockBatchResponse};
 use skua_protocol::{Command, Millis, json};
 
-use super::error::RequestError;
-use super::{Answer, Call};
+use super::call::{Answer, Call};
 use crate::broker::Broker;
+use crate::error::RequestError;
 
 /// The body of a lock request, if it can be read.
 pub(super) fn asks(request: &Command) -> Option<LockBatch> {
@@ -22,7 +22,7 @@ pub fn take(call: &Call<'_>, request: Command) -> Answer {
         }
     }
     let queues = mq_set.into_iter().collect();
-    let locked = broker.locks.take(&consumer_group, queues, &client_id, now);
+    let locked = broker.tables.locks.take(&consumer_group, queues, &client_id, now);
     wake_to_log(broker, now);
     let locked = locked.into_iter().collect();
     Ok(Command::success().with_body(json::to_vec(&LockBatchResponse { locked })))
@@ -32,7 +32,7 @@ pub fn give_back(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let LockBatch { client_id, consumer_group, mq_set, .. } = json::from_slice(&request.body)?;
     let queues: Vec<_> = mq_set.into_iter().collect();
-    broker.locks.give_back(&consumer_group, &queues, &client_id);
+    broker.tables.locks.give_back(&consumer_group, &queues, &client_id);
     wake_to_log(broker, now);
     Ok(Command::success())
 }

@@ -6,11 +6,11 @@ use skua_protocol::request::{
     CheckRocksDbCqWriteProgress, ExportRocksDbConfigToJson, NotifyMinBrokerIdChange,
     SetCommitLogReadMode,
 };
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode};
 
-use super::error::RequestError;
-use super::{Answer, Call};
-use crate::swap_map::lock;
+use super::call::{Answer, Call};
+use crate::error::RequestError;
 
 /// Sets how many bytes of cold data groups may read in a period. Java: values that are no numbers
 /// are ignored.
@@ -97,7 +97,7 @@ pub fn min_broker_id(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: NotifyMinBrokerIdChange = request.header()?;
     tracing::info!(
-        broker = broker.name(),
+        broker = broker.identity.name.as_str(),
         min_id = header.min_broker_id,
         min_addr = header.min_broker_addr.as_deref(),
         offline = header.offline_broker_addr.as_deref(),

@@ -7,13 +7,14 @@ mod allocations;
 mod assignment;
 mod audit;
 mod auth;
+mod bounds;
+mod call;
 mod clean;
 mod client;
 mod config;
 mod copied;
 #[cfg(test)]
 mod empty_store;
-pub mod error;
 mod forward;
 mod group;
 mod ha;
@@ -27,7 +28,7 @@ mod promise;
 mod pull;
 mod query;
 mod recall;
-mod reply;
+mod row;
 mod runtime;
 mod send;
 mod send_back;
@@ -42,42 +43,46 @@ mod transaction;
 
 use std::sync::Arc;
 
-use skua_protocol::service::{Outcome, Peer};
+use skua_protocol::command::VERSION_WITHOUT_GO_AWAY;
+use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::{Command, Millis, RequestCode};
 
 use crate::broker::Broker;
-use error::RequestError;
-use table::About::{ByTime, Committed, Last};
-use table::{Agrees, Row, Runs, ServedBy, Share, row};
+use crate::error::RequestError;
+use call::{Call, reply};
+use row::{Agrees, Row, ServedBy, Share};
 
 pub use forward::NOT_TAKEN;
-pub(crate) use forward::sender;
-pub(crate) use pull::ParkedPull;
-pub(crate) use send::queue_id;
 pub use table::is_consuming;
 
-/// A handler's answer, or the reason why there is none.
-pub type Answer = Result<Command, RequestError>;
+impl Service for Broker {
+    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
+        self.clock.set(now);
+        if self.is_stopping() && request.version > VERSION_WITHOUT_GO_AWAY {
+            return Outcome::Reply(RequestError::GoAway.answer());
+        }
+        serve(&self, peer, request, now)
+    }
 
-/// The sender, the broker and the time, which each handler gets with the request.
-pub(crate) struct Call<'a> {
-    pub broker: &'a Arc<Broker>,
-    pub peer: &'a Arc<dyn Peer>,
-    pub code: RequestCode,
-    pub now: Millis,
-    /// A master that hands over its role waits for this request, so the request is served although
-    /// the broker may not be master any more.
-    pub is_in_flight: bool,
+    fn round_ended(&self) {
+        self.store.dispatch_here();
+    }
+
+    fn closed(&self, peer: ConnectionId, now: Millis) {
+        self.waiting.closed(peer);
+        self.limits.closed(peer);
+        self.tables.old_offsets.closed(peer);
+        // Java: when a connection ends, all its groups are notified, whatever their own setting.
+        self.consumers.closed(peer, |_| self.notifies_clients());
+        self.expire_filters(now);
+        self.producers.closed(peer);
+    }
 }
 
 /// Serves one request as its row in [`table`] says.
-pub(crate) fn serve(
-    broker: &Arc<Broker>,
-    peer: &Arc<dyn Peer>,
-    request: Command,
-    now: Millis,
-) -> Outcome {
-    let found = RequestCode::from_i32(request.code).and_then(|code| Some((code, row(code)?)));
+fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
+    let found =
+        RequestCode::from_i32(request.code).and_then(|code| Some((code, table::row(code)?)));
     let Some((code, row)) = found else {
         return reply(Err(RequestError::NotSupported(request.code)));
     };
@@ -147,36 +152,4 @@ fn run(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
         }
         _ => promise::serve(call, row, request),
     }
-}
-
-/// Runs the handler. Only [`promise::serve`] calls this function, because it delays the answer
-/// until what the answer promises is true.
-fn handle(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
-    let asked = row.queue.filter(|queue| matches!(queue.about, Committed | Last | ByTime));
-    let asked = asked.and_then(|_| Broker::asked_offset(call, &request));
-    let outcome = match row.runs {
-        Runs::Here | Runs::Reads => (row.handler)(call, request),
-        Runs::Blocking => {
-            let (broker, peer) = (call.broker.clone(), call.peer.clone());
-            let Call { code, now, is_in_flight, .. } = *call;
-            let handler = row.handler;
-            Outcome::Blocking(Box::new(move || {
-                let call = &Call { broker: &broker, peer: &peer, code, now, is_in_flight };
-                handler(call, request)
-            }))
-        }
-    };
-    match asked {
-        Some(place) => Broker::remember_answer(call, place, outcome),
-        None => outcome,
-    }
-}
-
-fn reply(answer: Answer) -> Outcome {
-    Outcome::Reply(answer.unwrap_or_else(|error| error.answer()))
-}
-
-/// Runs a handler that may wait for the disk.
-fn blocking(handler: impl FnOnce() -> Answer + Send + 'static) -> Outcome {
-    Outcome::Blocking(Box::new(move || reply(handler())))
 }

@@ -14,11 +14,11 @@ use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, ResponseCode};
 use skua_store::{ReadLimits, ReadStatus};
 
-use super::error::RequestError;
-use super::offset::{max_of, min_of};
+use super::bounds::{max_of, min_of};
+use super::call::{Answer, Call};
 use super::pop::{check_topic_and_group, has_messages, park_in, retry_topics};
-use super::{Answer, Call};
 use crate::broker::Broker;
+use crate::error::RequestError;
 use crate::filter::Filter;
 use crate::long_poll::Woken;
 use crate::topic_table::Topic;
@@ -28,7 +28,7 @@ const ANSWER_BEFORE_MS: i64 = 50;
 
 fn check_broker(broker: &Broker) -> Result<(), RequestError> {
     if broker.settings().broker.broker_permission & PERM_READ == 0 {
-        return Err(RequestError::PopForbidden { ip: broker.ip(), what: "peeking" });
+        return Err(RequestError::PopForbidden { ip: broker.identity.ip.clone(), what: "peeking" });
     }
     Ok(())
 }
@@ -86,7 +86,7 @@ impl Waiting {
     }
 
     fn park(self) -> Outcome {
-        let polls = &self.broker.pop.notifications;
+        let polls = &self.broker.waiting.notifications;
         let wanted = (self.deadline, Filter::All);
         let has_more = || self.has_messages();
         let parked = park_in(&self.broker, polls, &self.peer, self.place(), wanted, has_more);
@@ -94,7 +94,7 @@ impl Waiting {
         Outcome::Later(Box::pin(async move {
             let why = woken.await;
             let found = self.has_messages();
-            if found || why != Woken::Arrival || self.deadline <= self.broker.latest_time() {
+            if found || why != Woken::Arrival || self.deadline <= self.broker.clock.now() {
                 return answer(found, !found && why == Woken::Crowded);
             }
             match self.park() {
@@ -121,7 +121,7 @@ pub fn polling_info(call: &Call<'_>, request: Command) -> Answer {
     if let Err(error) = checked {
         return Ok(error.answer().with_header(&PollingInfoResponse::default()));
     }
-    let waiting = broker.pop.polls.parked_at(place.0, place.1, place.2);
+    let waiting = broker.waiting.pops.parked_at(place.0, place.1, place.2);
     let polling_num = i32::try_from(waiting).unwrap_or(i32::MAX);
     Ok(Command::success().with_header(&PollingInfoResponse { polling_num }))
 }
@@ -180,7 +180,7 @@ impl Peeked<'_> {
     fn queue(&mut self, topic: &Topic, queue: i32) {
         let (broker, name) = (self.broker, &*topic.config.topic_name);
         let Some(queue_id) = broker.queue(name, queue) else { return };
-        let committed = broker.offsets.committed(self.group, name, queue);
+        let committed = broker.tables.offsets.committed(self.group, name, queue);
         let offset = committed.unwrap_or_else(|| min_of(broker, name, queue));
         self.rest += max_of(broker, name, queue).saturating_sub(offset);
         if self.messages >= self.most {

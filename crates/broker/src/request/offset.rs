@@ -14,23 +14,13 @@ use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, ResponseCode, json};
 use skua_store::Boundary;
 
-use super::error::RequestError;
-use super::{Answer, Call, blocking, reply, starts, to_client};
+use super::bounds::{max_of, min_of, offset_at};
+use super::call::{Answer, Call, blocking, reply};
+use super::{starts, to_client};
 use crate::broker::Broker;
+use crate::error::RequestError;
 use crate::lite;
 use crate::pop::resume::Mark;
-
-/// The first offset of a queue. Java answers 0 for queues that do not exist.
-pub fn min_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
-    let min = broker.queue(topic, queue).and_then(|queue| broker.store.min_offset(topic, queue));
-    min.map_or(0, |min| min.0 as i64)
-}
-
-/// The offset after the last message of a queue.
-pub fn max_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
-    let max = broker.queue(topic, queue).and_then(|queue| broker.store.max_offset(topic, queue));
-    max.map_or(0, |max| max.0 as i64)
-}
 
 /// A group's offset. For a group without one, [`starts`] finds the start, or the client decides.
 pub fn query(call: &Call<'_>, request: Command) -> Outcome {
@@ -42,8 +32,8 @@ pub fn query(call: &Call<'_>, request: Command) -> Outcome {
     let found =
         |offset| Ok(Command::success().with_header(&QueryConsumerOffsetResponse { offset }));
     let QueryConsumerOffset { consumer_group, topic, queue_id, set_zero_if_not_found } = header;
-    broker.offsets.log_committed(&consumer_group, &topic, queue_id);
-    match broker.offsets.committed(&consumer_group, &topic, queue_id) {
+    broker.tables.offsets.log_committed(&consumer_group, &topic, queue_id);
+    match broker.tables.offsets.committed(&consumer_group, &topic, queue_id) {
         Some(offset) if offset >= 0 => reply(found(offset)),
         _ if set_zero_if_not_found == Some(false) => reply(Err(RequestError::OffsetUnknown)),
         _ => {
@@ -62,7 +52,7 @@ pub fn query(call: &Call<'_>, request: Command) -> Outcome {
 pub fn known_here(broker: &Broker, request: &Command) -> Command {
     let answer = request.header().map_err(RequestError::from).and_then(|header| {
         let QueryConsumerOffset { consumer_group, topic, queue_id, .. } = header;
-        match broker.offsets.committed(&consumer_group, &topic, queue_id) {
+        match broker.tables.offsets.committed(&consumer_group, &topic, queue_id) {
             Some(offset) if offset >= 0 => {
                 Ok(Command::success().with_header(&QueryConsumerOffsetResponse { offset }))
             }
@@ -80,7 +70,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Outcome {
         Ok((answer, true)) if !request.is_one_way() && !broker.store.has_gate() => {
             let broker = broker.clone();
             blocking(move || {
-                broker.save_offsets()?;
+                broker.tables.save_offsets(&broker.store)?;
                 Ok(answer)
             })
         }
@@ -97,16 +87,16 @@ fn commit(
 ) -> Result<(Command, bool), RequestError> {
     let header: UpdateConsumerOffset = request.header()?;
     let UpdateConsumerOffset { consumer_group, topic, queue_id, commit_offset } = header;
-    if !broker.groups.contains(&consumer_group) {
+    if !broker.tables.groups.contains(&consumer_group) {
         return Err(RequestError::NoGroupToCommit(consumer_group.to_string()));
     }
-    if !broker.topics.contains(&topic) {
+    if !broker.tables.topics.contains(&topic) {
         return Err(RequestError::NoTopicToCommit(topic.to_string()));
     }
     let Some(queue) = broker.queue(&topic, queue_id) else {
         return Err(RequestError::CommitQueue { queue: queue_id, topic: topic.to_string() });
     };
-    if broker.offsets.is_reset(&consumer_group, &topic, queue_id) {
+    if broker.tables.offsets.is_reset(&consumer_group, &topic, queue_id) {
         return Ok((Command::success().with_remark("Offset has been previously reset"), false));
     }
     let place = (&*consumer_group, &*topic, queue);
@@ -115,11 +105,11 @@ fn commit(
         return Ok((Command::success().with_remark(remark), false));
     }
     let queues = std::iter::once(queue_id);
-    broker.offsets.make_room(&consumer_group, &topic, queues, || peer.holder())?;
-    let before = broker.offsets.committed(&consumer_group, &topic, queue_id);
+    broker.tables.offsets.make_room(&consumer_group, &topic, queues, || peer.holder())?;
+    let before = broker.tables.offsets.committed(&consumer_group, &topic, queue_id);
     // A slave sends an offset that was committed there while the master was away.
-    if request.fields.get(crate::replication::ONLY_FORWARD).is_some() {
-        let read = crate::replication::copied_at(request);
+    if request.fields.get(crate::broker::replication::ONLY_FORWARD).is_some() {
+        let read = crate::broker::replication::copied_at(request);
         if read.is_some_and(|read| broker.offsets_set_back_since(read)) {
             return Err(RequestError::Other("the offset was set back meanwhile".to_owned()));
         }
@@ -128,10 +118,10 @@ fn commit(
             true => commit_offset,
             false => commit_offset.min(max_of(broker, &topic, queue_id)),
         };
-        let offsets = &broker.offsets;
+        let offsets = &broker.tables.offsets;
         offsets.commit_forward(&consumer_group, &topic, queue_id, commit_offset, now);
     } else {
-        broker.offsets.commit(&consumer_group, &topic, queue_id, commit_offset, now);
+        broker.tables.offsets.commit(&consumer_group, &topic, queue_id, commit_offset, now);
     }
     broker.wake_to_save_offsets(now);
     Ok((Command::success(), before.is_some_and(|before| commit_offset < before)))
@@ -164,19 +154,6 @@ pub fn by_time(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_header(&SearchOffsetByTimestampResponse { offset }))
 }
 
-/// The first or last offset of a queue's messages for a time.
-pub fn offset_at(
-    broker: &Broker,
-    topic: &str,
-    queue: i32,
-    time: Millis,
-    boundary: Boundary,
-) -> i64 {
-    let queue = broker.queue(topic, queue);
-    let offset = queue.and_then(|queue| broker.store.offset_by_time(topic, queue, time, boundary));
-    offset.map_or(0, |offset| offset.0 as i64)
-}
-
 pub fn earliest_time(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetEarliestMsgStoreTime = request.header()?;
@@ -188,7 +165,7 @@ pub fn earliest_time(call: &Call<'_>, request: Command) -> Answer {
 
 /// The content of `consumerOffset.json`, for a slave.
 pub fn all(call: &Call<'_>, _: Command) -> Answer {
-    let offsets = &call.broker.offsets;
+    let offsets = &call.broker.tables.offsets;
     Ok(Command::success().with_body(offsets.encode_for_slaves()))
 }
 
@@ -207,13 +184,13 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
     }
     let header: InvokeBrokerToResetOffset = request.header()?;
     let (group, topic) = (&*header.group, &*header.topic);
-    let Some(config) = broker.topics.get(topic) else {
+    let Some(config) = broker.tables.topics.get(topic) else {
         return Ok(Command::error(
             ResponseCode::TopicNotExist,
             format!("Topic {topic} does not exist"),
         ));
     };
-    if !broker.groups.contains(group) {
+    if !broker.tables.groups.contains(group) {
         return Ok(Command::error(
             ResponseCode::SubscriptionGroupNotExist,
             format!("Group {group} does not exist"),
@@ -247,20 +224,20 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
         return Err(RequestError::Other("No queues to reset.".to_owned()));
     }
     let queues = targets.iter().map(|(queue, _)| *queue);
-    broker.offsets.make_room(group, topic, queues.clone(), || peer.holder())?;
+    broker.tables.offsets.make_room(group, topic, queues.clone(), || peer.holder())?;
     let mut body = ResetOffsets::default();
     let marked = if let [(queue, _)] = targets[..] { Some(queue) } else { None };
     // A pop between these steps would count as earlier than the reset.
     let guards = broker.pop.lock_queues(topic, group, queues);
     for (queue_id, offset) in targets {
-        broker.offsets.reset(group, topic, queue_id, offset);
-        let broker_name = broker.name().to_owned();
+        broker.tables.offsets.reset(group, topic, queue_id, offset);
+        let broker_name = broker.identity.name.clone();
         let queue = MessageQueue { broker_name, queue_id, topic: topic.to_owned() };
         body.offset_table.insert(queue, offset);
     }
     // Save at once. After a crash, the group would otherwise go on after the messages that it got
     // before.
-    broker.save_offsets()?;
+    broker.tables.save_offsets(&broker.store)?;
     broker.mark_pops(Mark { topic, group: Some(group), queue: marked }, now)?;
     drop(guards);
     Ok(Command::success().with_body(body.to_json()))
@@ -274,7 +251,7 @@ pub fn clone_group(call: &Call<'_>, request: Command) -> Answer {
     let (from, to) = (&*header.src_group, &*header.dest_group);
     let topics = match header.topic {
         Some(topic) if !topic.is_empty() => [topic.to_string()].into(),
-        _ => broker.offsets.topics_of(from),
+        _ => broker.tables.offsets.topics_of(from),
     };
     for topic in topics {
         // Java: for a connected group, only topics that it subscribes to.
@@ -284,21 +261,21 @@ pub fn clone_group(call: &Call<'_>, request: Command) -> Answer {
                 !group.subscriptions.is_empty()
                     && broker.subscription_data(from, &topic, now).is_none()
             });
-        if passed_over || !broker.topics.contains(&topic) {
+        if passed_over || !broker.tables.topics.contains(&topic) {
             continue;
         }
-        let offsets = broker.offsets.committed_queues(from, &topic);
+        let offsets = broker.tables.offsets.committed_queues(from, &topic);
         if offsets.is_empty() {
             continue;
         }
         let auto = broker.auto_create_groups();
-        if !broker.groups.contains(to) && !broker.groups.would_create(to, auto) {
+        if !broker.tables.groups.contains(to) && !broker.tables.groups.would_create(to, auto) {
             return Err(RequestError::NoGroupToCommit(to.to_owned()));
         }
         let queues = offsets.iter().map(|(queue, _)| *queue);
-        broker.offsets.make_room(to, &topic, queues, || peer.holder())?;
-        broker.groups.find(to, auto, now)?;
-        broker.offsets.clone_group(from, to, &topic);
+        broker.tables.offsets.make_room(to, &topic, queues, || peer.holder())?;
+        broker.tables.groups.find(to, auto, now)?;
+        broker.tables.offsets.clone_group(from, to, &topic);
     }
     broker.wake_to_save_offsets(now);
     Ok(Command::success())
@@ -309,7 +286,7 @@ pub fn clone_group(call: &Call<'_>, request: Command) -> Answer {
 pub fn correction(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: QueryCorrectionOffset = request.header()?;
-    let offsets = &broker.offsets;
+    let offsets = &broker.tables.offsets;
     let filtered = header.filter_groups.as_deref().unwrap_or("").split(',');
     let filtered: HashSet<&str> = filtered.collect();
     let mut smallest = std::collections::BTreeMap::new();

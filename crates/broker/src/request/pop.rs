@@ -10,24 +10,24 @@ use skua_protocol::body::{
 };
 use skua_protocol::request::{PopMessage, PopMessageResponse};
 use skua_protocol::service::{Outcome, Peer};
-use skua_protocol::{Command, Millis};
+use skua_protocol::{Command, Millis, names};
 
-use super::error::RequestError;
-use super::pull::may_filter_by;
-use super::{Answer, Call};
+use super::call::{Answer, Call};
+use super::pull::filter::may_filter_by;
 use crate::broker::Broker;
+use crate::error::RequestError;
 use crate::filter::{Filter, SubscriptionLength};
 use crate::long_poll::{PollOwner, Woken};
-use crate::names;
+use crate::oneshot::{Receiver, oneshot};
 use crate::pop::polls::{ANY_QUEUE, Limits, Polls, Ticket};
 use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::pop::record::MESSAGES_MAX;
-use crate::pop::{INVISIBLE_MS_MAX, PENDING_MAX, Waiter};
+use crate::pop::{INVISIBLE_MS_MAX, PENDING_MAX};
 use crate::sql92::consumer_filters;
 use crate::topic_table::Topic;
-use crate::waiting::{Receiver, oneshot};
-
+use crate::waiting::Waiter;
 use attempt::{Attempt, attempt};
+
 pub use attempt::{first_offset, has_messages};
 
 /// A request is refused if it is older than its poll time plus this.
@@ -82,7 +82,7 @@ pub fn pop(call: &Call<'_>, request: Command) -> Outcome {
         Ok(header) => header,
         Err(error) => return Outcome::Reply(RequestError::from(error).answer()),
     };
-    if broker.groups.would_create(&header.consumer_group, broker.auto_create_groups()) {
+    if broker.tables.groups.would_create(&header.consumer_group, broker.auto_create_groups()) {
         let (broker, peer) = (broker.clone(), peer.clone());
         return Outcome::Blocking(Box::new(move || start(&broker, &peer, &header, now, true)));
     }
@@ -132,8 +132,11 @@ pub fn check_topic_and_group(
     (topic, group, queue): (&str, &str, i32),
     now: Millis,
 ) -> Result<(Arc<Topic>, Arc<SubscriptionGroupConfig>), RequestError> {
-    let found =
-        broker.topics.get(topic).ok_or_else(|| RequestError::NoTopicToPull(names::shown(topic)))?;
+    let found = broker
+        .tables
+        .topics
+        .get(topic)
+        .ok_or_else(|| RequestError::NoTopicToPull(names::shown(topic)))?;
     if !found.config.is_readable() {
         return Err(RequestError::TopicNotPeekable(topic.to_owned()));
     }
@@ -143,6 +146,7 @@ pub fn check_topic_and_group(
         return Err(RequestError::PullQueue { queue, topic, queues, peer });
     }
     let config = broker
+        .tables
         .groups
         .find(group, broker.auto_create_groups(), now)?
         .ok_or_else(|| RequestError::NoGroupToPull(names::shown(group)))?;
@@ -161,16 +165,16 @@ fn check(
     let settings = broker.settings();
     let born = if header.born_time == 0 { now } else { Millis(header.born_time) };
     if now.since(born).saturating_sub(header.poll_time) > LATE_MS {
-        return Err(RequestError::PopTooLate { ip: broker.ip() });
+        return Err(RequestError::PopTooLate { ip: broker.identity.ip.clone() });
     }
     if settings.broker.broker_permission & PERM_READ == 0 {
-        return Err(RequestError::PopForbidden { ip: broker.ip(), what: "pop" });
+        return Err(RequestError::PopForbidden { ip: broker.identity.ip.clone(), what: "pop" });
     }
     if header.max_msg_nums > MESSAGES_MAX as i32 {
-        return Err(RequestError::PopTooMany { ip: broker.ip() });
+        return Err(RequestError::PopTooMany { ip: broker.identity.ip.clone() });
     }
     if !settings.store.timer_wheel_enable {
-        return Err(RequestError::PopWithoutTimer { ip: broker.ip() });
+        return Err(RequestError::PopWithoutTimer { ip: broker.identity.ip.clone() });
     }
     check_invisible_time(header.invisible_time)?;
     let place = (&*header.topic, &*header.consumer_group, header.queue_id);
@@ -180,7 +184,7 @@ fn check(
         _ => 0..topic.config.read_queue_nums.get(),
     };
     let (of_group, of_topic) = (&header.consumer_group, &header.topic);
-    broker.offsets.make_room(of_group, of_topic, queues, || peer.holder())?;
+    broker.tables.offsets.make_room(of_group, of_topic, queues, || peer.holder())?;
     let filter = filter(broker, header)?;
     let wants = match header.exp.as_deref() {
         Some(expression) if !expression.is_empty() => {
@@ -250,7 +254,7 @@ pub fn retry_topics(broker: &Broker, topic: &str, group: &str) -> Vec<Arc<Topic>
         }
         true => vec![retry_topic_v2(topic, group)],
     };
-    names.iter().filter_map(|name| broker.topics.get(name)).collect()
+    names.iter().filter_map(|name| broker.tables.topics.get(name)).collect()
 }
 
 fn first_attempt(
@@ -308,7 +312,7 @@ pub fn park_in(
     {
         waiter.sender.send(if broker.is_stopping() { Woken::Shutdown } else { Woken::Arrival });
     }
-    broker.wake_at(deadline);
+    broker.clock.wake_at(deadline);
     Some((ticket, woken))
 }
 
@@ -320,7 +324,7 @@ fn park(
     let deadline = pop.deadline.unwrap_or_default();
     let wanted = (deadline, pop.filter.clone());
     let has_more = || has_messages(broker, pop.place(), pop.ordered.then_some(&pop.attempt_id));
-    park_in(broker, &broker.pop.polls, peer, pop.place(), wanted, has_more).ok_or(Full)
+    park_in(broker, &broker.waiting.pops, peer, pop.place(), wanted, has_more).ok_or(Full)
 }
 
 /// A waiting pop. If its client gives up after the pop was woken, another pop is woken for the
@@ -334,7 +338,7 @@ struct Parking<'a> {
 
 impl Drop for Parking<'_> {
     fn drop(&mut self) {
-        let polls = &self.broker.pop.polls;
+        let polls = &self.broker.waiting.pops;
         if !self.is_over && polls.take(self.ticket).is_none() {
             let (topic, group, queue) = self.pop.place();
             polls.more(topic, group, queue);
@@ -362,11 +366,11 @@ async fn wait(
                 why
             }
             parked => {
-                broker.sleep_until(broker.latest_time().plus(BUSY_MS)).await;
+                broker.clock.sleep_until(broker.clock.now().plus(BUSY_MS)).await;
                 if let Some((ticket, _)) = parked {
                     // Remove the pop, because it must not use up a wake-up that another pop waits
                     // for.
-                    drop(broker.pop.polls.take(ticket));
+                    drop(broker.waiting.pops.take(ticket));
                 }
                 Woken::Arrival
             }
@@ -374,7 +378,7 @@ async fn wait(
         if why == Woken::Closed {
             return last.answer();
         }
-        let now = broker.latest_time();
+        let now = broker.clock.now();
         // The message that woke the pop is new, so it is still in memory.
         last = attempt(&broker, &pop, true, now);
         tries += 1;

@@ -17,10 +17,11 @@ use skua_protocol::service::{BoxFuture, Outcome};
 use skua_protocol::{Command, PhysicalOffset, ResponseCode};
 use skua_store::note_appends;
 
-use super::table::{Row, Runs};
-use super::{Call, handle};
+use super::call::Call;
+use super::row::About::{ByTime, Committed, Last};
+use super::row::{Row, Runs};
 use crate::broker::Broker;
-use crate::replication::UnsafeAnswer;
+use crate::broker::replication::UnsafeAnswer;
 use crate::topic_table::note_new_topics;
 
 /// The work of a request so far that its answer has to wait for.
@@ -60,6 +61,28 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     };
     let asked = RequestKind { late, is_one_way: request.is_one_way() };
     run(call.broker, asked, Done::default(), || handle(call, row, request))
+}
+
+/// Runs the handler on the thread that its row names.
+fn handle(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
+    let asked = row.queue.filter(|queue| matches!(queue.about, Committed | Last | ByTime));
+    let asked = asked.and_then(|_| call.broker.asked_offset(&request));
+    let outcome = match row.runs {
+        Runs::Here | Runs::Reads => (row.handler)(call, request),
+        Runs::Blocking => {
+            let (broker, peer) = (call.broker.clone(), call.peer.clone());
+            let Call { code, now, is_in_flight, .. } = *call;
+            let handler = row.handler;
+            Outcome::Blocking(Box::new(move || {
+                let call = &Call { broker: &broker, peer: &peer, code, now, is_in_flight };
+                handler(call, request)
+            }))
+        }
+    };
+    match asked {
+        Some(queue) => call.broker.remember_answer(call.peer.id(), queue, outcome),
+        None => outcome,
+    }
 }
 
 fn run(

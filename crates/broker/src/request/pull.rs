@@ -1,34 +1,33 @@
 //! Pull requests: 11 and 361.
 
+pub mod filter;
+
 use std::sync::Arc;
 
-use bytes::Bytes;
 use skua_config::Settings;
-use skua_protocol::body::{
-    ConsumeType, EXPRESSION_TAG, MessageModel, PERM_READ, SubscriptionData, SubscriptionGroupConfig,
-};
+use skua_protocol::body::{ConsumeType, EXPRESSION_TAG, PERM_READ, SubscriptionGroupConfig};
+use skua_protocol::names::{self, MASTER_ID};
 use skua_protocol::record::Record;
 use skua_protocol::request::{
     PULL_COMMIT_OFFSET, PULL_SUBSCRIPTION, PULL_SUSPEND, PullMessage, PullMessageResponse,
 };
 use skua_protocol::service::{ConnectionId, Outcome, Peer};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId, RequestCode, ResponseCode};
 use skua_store::{Entry, MoreFilters, Read, ReadLimits, ReadStatus, is_lmq};
 
-use super::Call;
-use super::error::RequestError;
-use super::offset::{max_of, min_of};
-use crate::broker::{Broker, Traffic};
+use super::bounds::{max_of, min_of};
+use super::call::Call;
+use crate::broker::Broker;
 use crate::consumer_offsets::Pulled;
+use crate::error::RequestError;
 use crate::filter::{Filter, SubscriptionLength};
 use crate::long_poll::{LongPoll, PollOwner, PullPosition, Woken};
-use crate::names;
-use crate::role::MASTER_ID;
-use crate::sql92::bloom::GroupBits;
-use crate::sql92::{CompiledFilter, consumer_filters};
-use crate::swap_map::lock;
+use crate::oneshot::oneshot;
+use crate::stats::Traffic;
 use crate::topic_table::Topic;
-use crate::waiting::{Sender, oneshot};
+use crate::waiting::Waiter;
+use filter::{filter_of_group, filter_of_request};
 
 /// A checked pull. It may wait for a long time, so it keeps no part of the request's frame.
 struct Pull {
@@ -47,29 +46,13 @@ struct Pull {
     filter: Filter,
 }
 
-/// A pull parked in the table of long polls.
-pub struct ParkedPull {
-    filter: Filter,
-    sender: Sender<Woken>,
-}
-
-impl LongPoll for ParkedPull {
-    fn wants(&self, tags_code: i64, record: &dyn Fn() -> Option<Bytes>) -> bool {
-        self.filter.wants(tags_code, record)
-    }
-
-    fn wake(self, why: Woken) {
-        self.sender.send(why);
-    }
-}
-
 pub fn pull(call: &Call<'_>, request: Command) -> Outcome {
     let Call { broker, peer, now, code, .. } = *call;
     let header: PullMessage = match request.header() {
         Ok(header) => header,
         Err(error) => return refuse(&RequestError::from(error)),
     };
-    if broker.groups.would_create(&header.consumer_group, broker.auto_create_groups()) {
+    if broker.tables.groups.would_create(&header.consumer_group, broker.auto_create_groups()) {
         let (broker, peer) = (broker.clone(), peer.clone());
         return Outcome::Blocking(Box::new(move || {
             start(&broker, &peer, code, &header, now, true)
@@ -151,10 +134,10 @@ fn read_from_disk(
     }
     let found = read(broker, &pull);
     let ends = lock(&broker.cold_data).add(&group, found.body.len() as u64, now);
-    broker.wake_at(ends);
+    broker.clock.wake_at(ends);
     match first_attempt(broker, peer, pull, found, now) {
         Outcome::Reply(answer) if held => {
-            let sleep = broker.sleep_until(now.plus(COLD_HOLD_MS));
+            let sleep = broker.clock.sleep_until(now.plus(COLD_HOLD_MS));
             Outcome::Later(Box::pin(async move {
                 sleep.await;
                 answer
@@ -188,13 +171,14 @@ fn check(
         return Err(RequestError::Slave);
     }
     if settings.broker.broker_permission & PERM_READ == 0 {
-        return Err(RequestError::BrokerNotReadable { ip: broker.ip() });
+        return Err(RequestError::BrokerNotReadable { ip: broker.identity.ip.clone() });
     }
     if code == RequestCode::LitePullMessage && !settings.broker.lite_pull_message_enable {
-        return Err(RequestError::LitePullForbidden { ip: broker.ip() });
+        return Err(RequestError::LitePullForbidden { ip: broker.identity.ip.clone() });
     }
     let name = &*header.consumer_group;
     let group = broker
+        .tables
         .groups
         .find(name, broker.auto_create_groups(), now)?
         .ok_or_else(|| RequestError::NoGroupToPull(names::shown(name)))?;
@@ -202,6 +186,7 @@ fn check(
         return Err(RequestError::GroupNotReadable(name.to_owned()));
     }
     let topic = broker
+        .tables
         .topics
         .get(&header.topic)
         .ok_or_else(|| RequestError::NoTopicToPull(names::shown(&header.topic)))?;
@@ -274,95 +259,6 @@ fn suspend_ms(settings: &Settings, asked: i64) -> i64 {
     }
 }
 
-/// Compiles the filter in the request, so that the group needs no heartbeat. Java: an expression
-/// that does not compile matches every message. This broker refuses it.
-fn filter_of_request(broker: &Broker, header: &PullMessage) -> Result<Filter, RequestError> {
-    let kind = header.expression_type.as_deref().unwrap_or(EXPRESSION_TAG);
-    let expression = header.subscription.as_deref().unwrap_or_default();
-    if kind.is_empty() || kind == EXPRESSION_TAG {
-        let subscription = SubscriptionData::by_tags("", expression, Millis(header.sub_version));
-        // Java: an expression that has only separators is an error.
-        if !expression.is_empty() && expression.split("||").all(str::is_empty) {
-            return Err(RequestError::BadSubscription);
-        }
-        return Ok(Filter::of(&subscription));
-    }
-    if expression.is_empty() {
-        return Err(RequestError::BadSubscription);
-    }
-    let compiled = may_filter_by(broker, kind).and_then(|()| {
-        consumer_filters::compile(kind, expression).map_err(RequestError::FilterSyntax)
-    })?;
-    Ok(sql_filter(broker, header, Some(Arc::new(compiled)), None))
-}
-
-pub(super) fn may_filter_by(broker: &Broker, kind: &str) -> Result<(), RequestError> {
-    if broker.settings().broker.enable_property_filter {
-        Ok(())
-    } else {
-        Err(RequestError::FilterType(names::shown(kind)))
-    }
-}
-
-fn sql_filter(
-    broker: &Broker,
-    header: &PullMessage,
-    compiled: Option<Arc<CompiledFilter>>,
-    bits: Option<Arc<GroupBits>>,
-) -> Filter {
-    if broker.settings().broker.filter_support_retry
-        && let Some(group) = header.topic.strip_prefix(names::RETRY_PREFIX)
-    {
-        return Filter::Retried { filters: broker.filters.clone(), group: group.into() };
-    }
-    compiled.map_or(Filter::All, |compiled| Filter::Sql(compiled, bits))
-}
-
-fn filter_of_group(
-    broker: &Broker,
-    peer: &Arc<dyn Peer>,
-    config: &SubscriptionGroupConfig,
-    header: &PullMessage,
-    now: Millis,
-) -> Result<Filter, RequestError> {
-    let name = &*header.consumer_group;
-    let Some(group) = broker.consumers.get(name) else {
-        return Err(RequestError::GroupNotConnected);
-    };
-    if !config.consume_broadcast_enable && group.message_model == MessageModel::Broadcasting {
-        return Err(RequestError::BroadcastForbidden(name.to_owned()));
-    }
-    if !broker.groups.may_read(name, &header.topic) {
-        return Err(RequestError::SubscriptionForbidden {
-            group: name.to_owned(),
-            topic: header.topic.to_string(),
-        });
-    }
-    let Some(subscription) = group.subscriptions.get(&*header.topic) else {
-        return Err(RequestError::NoSubscription);
-    };
-    if subscription.data.sub_version < header.sub_version {
-        return Err(RequestError::OldSubscription);
-    }
-    if subscription.data.is_by_tags() {
-        return Ok(subscription.filter.clone());
-    }
-    let found = match broker.filters.find(&header.topic, name) {
-        Some(found) => found,
-        // The topic is newer than the heartbeat with the subscription, or there was no room.
-        None => {
-            let holder = peer.holder();
-            broker.filters.register_one((name, &holder), &subscription.data, now)?;
-            broker.filters.find(&header.topic, name).ok_or(RequestError::NoFilter)?
-        }
-    };
-    if found.client_version < header.sub_version {
-        return Err(RequestError::OldFilter);
-    }
-    may_filter_by(broker, &subscription.data.expression_type)?;
-    Ok(sql_filter(broker, header, found.compiled, found.bits))
-}
-
 /// Answers the pull, or parks it if there is no message and the pull may wait.
 fn first_attempt(
     broker: &Arc<Broker>,
@@ -374,7 +270,7 @@ fn first_attempt(
     let topic = &pull.topic.config.topic_name;
     let group = &pull.group.group_name;
     let queue = pull.queue.0 as i32;
-    if let Some(offset) = broker.offsets.take_reset(group, topic, queue) {
+    if let Some(offset) = broker.tables.offsets.take_reset(group, topic, queue) {
         return Outcome::Reply(sent_to(broker, &pull, offset, now));
     }
     let place = (group.as_str(), topic.as_str(), pull.queue);
@@ -385,12 +281,12 @@ fn first_attempt(
     let exists = read.max_offset > 0 || !is_lmq(topic);
     let queues = std::iter::once(queue);
     let has_room =
-        exists && broker.offsets.make_room(group, topic, queues, || peer.holder()).is_ok();
+        exists && broker.tables.offsets.make_room(group, topic, queues, || peer.holder()).is_ok();
     let answer = answer_of(broker, &pull, read, now);
     if let Some(offset) = pull.commit.take()
         && has_room
     {
-        broker.offsets.commit(group, topic, queue, offset, now);
+        broker.tables.offsets.commit(group, topic, queue, offset, now);
         broker.wake_to_save_offsets(now);
     }
     match pull.suspend_ms {
@@ -410,8 +306,8 @@ fn park(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, pull: Pull, deadline: Millis
     let (sender, woken) = oneshot();
     let topic = &pull.topic.config.topic_name;
     let position = PullPosition { topic, queue: pull.queue, from: pull.from };
-    let parked = ParkedPull { filter: pull.filter.clone(), sender };
-    let polls = &broker.long_polls;
+    let parked = Waiter { filter: pull.filter.clone(), sender };
+    let polls = &broker.waiting.pulls;
     let Ok(ticket) = polls.park(position, PollOwner::of(&**peer), deadline, parked) else {
         let (parked, limit) = (polls.parked(), polls.parked_max());
         return refuse(&RequestError::TooManyParked { parked, limit });
@@ -421,7 +317,7 @@ fn park(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, pull: Pull, deadline: Millis
     if let Some(parked) = arrived.then(|| polls.take(ticket)).flatten() {
         parked.wake(Woken::Arrival);
     }
-    broker.wake_at(deadline);
+    broker.clock.wake_at(deadline);
     let broker = broker.clone();
     Outcome::Later(Box::pin(async move {
         let why = woken.await;
@@ -430,12 +326,12 @@ fn park(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, pull: Pull, deadline: Millis
             // Nobody reads this answer.
             Woken::Closed => Command::response(ResponseCode::PullNotFound),
             Woken::Crowded => {
-                let limit = broker.long_polls.parked_max();
+                let limit = broker.waiting.pulls.parked_max();
                 RequestError::TooManyParked { parked: limit, limit }.answer()
             }
             // The message that woke the pull is new, so it is still in memory.
             Woken::Arrival | Woken::Timeout | Woken::Shutdown => {
-                answer_of(&broker, &pull, read(&broker, &pull), broker.latest_time())
+                answer_of(&broker, &pull, read(&broker, &pull), broker.clock.now())
             }
         }
     }))
@@ -460,7 +356,7 @@ fn nothing_yet(broker: &Broker, pull: &Pull, now: Millis) -> Outcome {
     if answer.code != ResponseCode::PullNotFound as i32 || pull.suspend_ms.is_none() {
         return Outcome::Reply(answer);
     }
-    let sleep = broker.sleep_until(now.plus(OLD_QUEUES_MS));
+    let sleep = broker.clock.sleep_until(now.plus(OLD_QUEUES_MS));
     Outcome::Later(Box::pin(async move {
         sleep.await;
         answer
@@ -555,7 +451,7 @@ fn answer(broker: &Broker, pull: &Pull, found: &Found, now: Millis) -> Command {
     let queue = pull.queue.0 as i32;
     let by = (found.code != ResponseCode::PullOffsetMoved).then_some(pull.by);
     let noted = Pulled { queue, next: found.next_offset, by };
-    broker.offsets.note_pull(&group.group_name, &topic.topic_name, noted);
+    broker.tables.offsets.note_pull(&group.group_name, &topic.topic_name, noted);
     broker.counters.get(found.count, now);
     if found.count > 0 {
         let got = Traffic { queue, messages: u64::from(found.count), bytes: found.bytes };

@@ -8,8 +8,8 @@ use skua_protocol::request::{
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
 use skua_store::{KeyKind, KeyQuery, ReadLimits};
 
-use super::error::RequestError;
-use super::{Answer, Call};
+use super::call::{Answer, Call};
+use crate::error::RequestError;
 
 /// Most entries of a consume queue in one answer.
 const ENTRIES_MAX: i32 = 65_536;

@@ -1,22 +1,21 @@
 //! Recalls timer messages (370, Java: `RecallMessageProcessor`).
 
-use base64::Engine as _;
-use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use base64::{Engine as _, alphabet};
 use skua_config::Settings;
 use skua_protocol::Command;
 use skua_protocol::body::PERM_WRITE;
+use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::properties::{self, Properties, append};
 use skua_protocol::record::NewRecord;
 use skua_protocol::request::{RecallMessage, RecallMessageResponse};
 use skua_protocol::service::Outcome;
 
-use super::error::RequestError;
-use super::send::queue_id;
-use super::{Answer, Call};
-use crate::broker::{Broker, Traffic};
-use crate::later;
-use crate::names::RETRY_PREFIX;
+use super::call::{Answer, Call};
+use crate::broker::{Broker, later};
+use crate::error::RequestError;
+use crate::stats::Traffic;
+use crate::topic_table::queue_id;
 
 const HANDLE_VERSION: &str = "v1";
 const TAG: &str = "_RECALL_TAG_";
@@ -51,7 +50,7 @@ impl Handle<'_> {
 pub fn handle(broker: &Broker, topic: &str, slot: i64, unique_id: &str) -> Option<String> {
     // Java adds one, because rounding subtracts one.
     let time = slot.saturating_add(1).to_string();
-    let handle = Handle { topic, broker: broker.name(), time: &time, unique_id };
+    let handle = Handle { topic, broker: broker.identity.name.as_str(), time: &time, unique_id };
     (!topic.starts_with(RETRY_PREFIX)).then(|| handle.encode())
 }
 
@@ -73,7 +72,7 @@ fn parse(text: &str) -> Option<Handle<'_>> {
 pub fn recall(call: &Call<'_>, request: Command) -> Outcome {
     let broker = call.broker;
     let mut answer = store(call, &request).unwrap_or_else(|error| error.answer());
-    answer.fields.push(properties::MSG_REGION, broker.region());
+    answer.fields.push(properties::MSG_REGION, broker.identity.region.as_str());
     Outcome::Reply(answer)
 }
 
@@ -101,7 +100,7 @@ fn store(call: &Call<'_>, request: &Command) -> Answer {
     let header: RecallMessage = request.header()?;
     let settings = broker.settings();
     check(call, &settings)?;
-    if broker.topics.get(&header.topic).is_none() {
+    if broker.tables.topics.get(&header.topic).is_none() {
         return Err(RequestError::RecallNoTopic(header.topic.to_string()));
     }
     let text = decode(&header.recall_handle).ok_or(RequestError::RecallHandle)?;
@@ -109,7 +108,7 @@ fn store(call: &Call<'_>, request: &Command) -> Answer {
     if handle.topic != &*header.topic {
         return Err(RequestError::RecallOtherTopic);
     }
-    if handle.broker != broker.name() {
+    if handle.broker != broker.identity.name.as_str() {
         return Err(RequestError::RecallOtherBroker);
     }
     let left = handle.time.parse::<i64>().unwrap_or(-1).saturating_sub(now.0);
@@ -141,23 +140,16 @@ fn store(call: &Call<'_>, request: &Command) -> Answer {
         append(&mut encoded, name, value);
     }
     let record = NewRecord {
-        topic: waits.topic,
-        queue_id: queue_id(waits.queue),
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp: now,
         born_host: peer.remote_addr(),
-        store_host: broker.store_host(),
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
         body: b"0",
         properties: &encoded,
+        ..NewRecord::own(waits.topic, queue_id(waits.queue), broker.identity.store_host, now)
     };
     let receipt = broker.store.append(&record, now).map_err(|cause| {
         tracing::warn!(%cause, "a request to recall was not stored");
         RequestError::RecallFailed
     })?;
-    if let Some(topic) = broker.topics.get(waits.topic) {
+    if let Some(topic) = broker.tables.topics.get(waits.topic) {
         let bytes = u64::from(receipt.size);
         broker.count_put(&topic, Traffic { queue: waits.queue, messages: 1, bytes }, now);
     }

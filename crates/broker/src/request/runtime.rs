@@ -8,8 +8,8 @@ use skua_protocol::record::Record;
 use skua_protocol::{Command, json};
 use skua_store::{Store, UncheckedRecord};
 
-use super::{Answer, Call};
-use crate::Role;
+use super::call::{Answer, Call};
+use crate::role::Role;
 
 /// The counters and the state under RocketMQ's names. Names about thread pools have the values of
 /// empty queues, because there are no such pools.
@@ -25,8 +25,8 @@ pub fn info(call: &Call<'_>, _: Command) -> Answer {
     put("brokerVersionDesc", VERSION_TEXT.to_owned());
     // Java: true if delayed messages and transactions are served, which only masters do.
     put("brokerActive", (broker.role() == Role::Master).to_string());
-    put("bootTimestamp", broker.started().0.to_string());
-    put("runtime", running_time(now.since(broker.started())));
+    put("bootTimestamp", broker.clock.started.0.to_string());
+    put("runtime", running_time(now.since(broker.clock.started)));
     let starts = broker.settings().broker.start_accept_send_request_time_stamp;
     put("startAcceptSendRequestTimeStamp", starts.to_string());
 

@@ -2,6 +2,7 @@
 
 mod batch;
 mod message;
+mod reply;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,27 +11,29 @@ use skua_acl::ACCESS_KEY;
 use skua_config::Settings;
 use skua_protocol::body::{PERM_WRITE, TopicFilterType};
 use skua_protocol::message_id::offset_id;
+use skua_protocol::names::{self, HALF_TOPIC, RETRY_PREFIX};
 use skua_protocol::properties::{self, PROPERTIES_LEN_MAX, Properties, SENT_PROPERTIES_LEN_MAX};
 use skua_protocol::record::{
     FLAG_INNER_BATCH, FLAG_MULTI_TAGS, FLAG_TRANSACTION_COMMIT, FLAG_TRANSACTION_MASK, NewRecord,
 };
 use skua_protocol::request::{SendAnswer, SendHeader};
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, Millis, QueueId, RequestCode, ResponseCode};
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 use skua_store::{AppendError, Receipt, note_appends};
 
-use super::error::{RequestError, topic_text};
-use super::{Call, forward, recall};
-use crate::broker::{Broker, Traffic};
-use crate::later;
+use super::call::Call;
+use super::recall;
+use crate::broker::transactions::COPY_ROOM;
+use crate::broker::{Broker, later};
+use crate::client::sender;
+use crate::error::{RequestError, topic_text};
 use crate::lite;
-use crate::names::{self, HALF_TOPIC, RETRY_PREFIX};
 use crate::role::Role;
+use crate::stats::Traffic;
 use crate::topic_table::{
-    AutoCreate, DLQ_QUEUES, SYS_FLAG_UNIT, SYS_FLAG_UNIT_SUB, Topic, dlq_topic_config,
+    AutoCreate, DLQ_QUEUES, SYS_FLAG_UNIT, SYS_FLAG_UNIT_SUB, Topic, dlq_topic_config, queue_id,
     retry_topic_config,
 };
-use crate::transaction::COPY_ROOM;
 use message::Message;
 
 /// First client version whose own retry limit counts (Java: `V3_4_9`).
@@ -55,7 +58,7 @@ impl<E: Into<RequestError>> From<E> for Stop {
 
 pub fn send(call: &Call<'_>, request: Command) -> Outcome {
     let Call { broker, peer, now, code, is_in_flight } = *call;
-    let from = forward::sender(&**peer, &request);
+    let from = sender(&**peer, &request);
     match (Send { broker, from, code, request: &request, now, is_in_flight, on_connection: true })
         .run()
     {
@@ -89,7 +92,7 @@ pub fn send(call: &Call<'_>, request: Command) -> Outcome {
 /// Every answer to a send names the region and the trace switch, even a refusal.
 fn refuse(broker: &Broker, error: &RequestError) -> Command {
     let mut answer = error.answer();
-    answer.fields.push(properties::MSG_REGION, broker.region());
+    answer.fields.push(properties::MSG_REGION, broker.identity.region.as_str());
     answer.fields.push(properties::TRACE_ON, trace_text(&broker.settings()));
     answer
 }
@@ -213,9 +216,9 @@ impl Send<'_> {
         // Java: only ordered topics are refused. Name servers hide the queues of such a broker from
         // producers, so any other sender has an old route.
         if settings.broker.broker_permission & PERM_WRITE == 0
-            && self.broker.topics.is_ordered(header.topic)
+            && self.broker.tables.topics.is_ordered(header.topic)
         {
-            return Err(RequestError::BrokerNotWritable { ip: self.broker.ip() });
+            return Err(RequestError::BrokerNotWritable { ip: self.broker.identity.ip.clone() });
         }
         Ok(())
     }
@@ -223,8 +226,8 @@ impl Send<'_> {
     /// Returns the topic. Creates it if this is its first message and the configuration allows
     /// that.
     fn topic(&self, settings: &Settings, header: &SendHeader<'_>) -> Result<Arc<Topic>, Stop> {
-        if let Some(topic) = self.broker.topics.get(header.topic) {
-            self.broker.topics.note_use(&topic);
+        if let Some(topic) = self.broker.tables.topics.get(header.topic) {
+            self.broker.tables.topics.note_use(&topic);
             return Ok(topic);
         }
         if self.on_connection {
@@ -242,7 +245,7 @@ impl Send<'_> {
             queues: header.default_topic_queue_nums,
             sys_flag,
         };
-        let topics = &self.broker.topics;
+        let topics = &self.broker.tables.topics;
         let auto_create = settings.broker.auto_create_topic_enable;
         let mut made = topics.auto_create(asked, auto_create, self.now)?;
         if made.is_none() && retry {
@@ -284,7 +287,7 @@ impl Send<'_> {
         }
 
         let appended = [
-            (properties::MSG_REGION, self.broker.region()),
+            (properties::MSG_REGION, self.broker.identity.region.as_str()),
             (properties::TRACE_ON, trace_text(settings)),
             (properties::CLUSTER, &settings.broker.broker_cluster_name),
         ];
@@ -292,7 +295,7 @@ impl Send<'_> {
         let unique_id = match message.unique_id {
             Some(id) => id,
             None => {
-                made_id = self.broker.unique_id(self.now);
+                made_id = self.broker.identity.unique_id(self.now);
                 message.append(properties::UNIQ_KEY, &made_id);
                 &made_id
             }
@@ -349,16 +352,9 @@ impl Send<'_> {
         }
         let record = NewRecord {
             topic: target.topic,
-            queue_id: queue_id(target.queue),
-            flag: header.flag,
             sys_flag,
-            born_timestamp: Millis(header.born_timestamp),
-            born_host: self.from,
-            store_host: self.broker.store_host(),
-            reconsume_times: header.reconsume_times.unwrap_or(0),
-            prepared_transaction_offset: 0,
-            body: &self.request.body,
             properties: &properties,
+            ..self.record(header, target.queue)
         };
         self.limit(settings, &topic.config.topic_name, 1)?;
         let receipt = self.append(&record, message.waits)?;
@@ -369,7 +365,7 @@ impl Send<'_> {
         let put = Traffic { queue: target.queue, messages: 1, bytes: u64::from(receipt.size) };
         self.count(topic, target.topic, put);
         let answer = SendAnswer {
-            msg_id: &offset_id(self.broker.store_host(), receipt.physical_offset),
+            msg_id: &offset_id(self.broker.identity.store_host, receipt.physical_offset),
             queue_id: answered_queue,
             queue_offset: receipt.queue_offset.0 as i64,
             transaction_id: Some(unique_id),
@@ -398,27 +394,27 @@ impl Send<'_> {
         let group = group.split('+').next().unwrap_or(group);
         let broker = self.broker;
         let auto = broker.auto_create_groups();
-        if broker.groups.would_create(group, auto) && self.on_connection {
+        if broker.tables.groups.would_create(group, auto) && self.on_connection {
             return Err(Stop::NeedsDisk);
         }
-        let Some(config) = broker.groups.find(group, auto, self.now)? else {
+        let Some(config) = broker.tables.groups.find(group, auto, self.now)? else {
             return Err(RequestError::NoGroupToSend(group.to_owned()).into());
         };
         let limit =
             retry_limit(self.request.version, header.max_reconsume_times, config.retry_max_times);
         let spent = header.reconsume_times.unwrap_or(0) > limit;
-        if !spent && !broker.locks.any_live(group, self.now) {
+        if !spent && !broker.tables.locks.any_live(group, self.now) {
             return Ok(None);
         }
         let wanted = dlq_topic_config(group);
-        if let Some(topic) = broker.topics.get(&wanted.topic_name) {
-            broker.topics.note_use(&topic);
+        if let Some(topic) = broker.tables.topics.get(&wanted.topic_name) {
+            broker.tables.topics.note_use(&topic);
             return Ok(Some(topic));
         }
         if self.on_connection {
             return Err(Stop::NeedsDisk);
         }
-        Ok(Some(broker.topics.ensure(wanted, self.now)?.0))
+        Ok(Some(broker.tables.topics.ensure(wanted, self.now)?.0))
     }
 
     fn check_message(
@@ -433,7 +429,7 @@ impl Send<'_> {
         }
         let half = message.half && !is_old_retry(header, message);
         if half && settings.broker.reject_transaction_message {
-            return Err(RequestError::TransactionsRejected { ip: self.broker.ip() });
+            return Err(RequestError::TransactionsRejected { ip: self.broker.identity.ip.clone() });
         }
         let is_inner_batch = header.sys_flag & FLAG_INNER_BATCH != 0;
         if (message.inner_num && !is_inner_batch)
@@ -468,16 +464,28 @@ impl Send<'_> {
     fn count(&self, sent_to: &Topic, stored_to: &str, put: Traffic) {
         if sent_to.config.topic_name == stored_to {
             self.broker.count_put(sent_to, put, self.now);
-        } else if let Some(topic) = self.broker.topics.get(stored_to) {
+        } else if let Some(topic) = self.broker.tables.topics.get(stored_to) {
             self.broker.count_put(&topic, put, self.now);
         }
     }
 
     pub(super) fn answer(&self, settings: &Settings) -> SendAnswer<'_> {
         SendAnswer {
-            msg_region: Some(self.broker.region()),
+            msg_region: Some(self.broker.identity.region.as_str()),
             trace_on: Some(settings.broker.trace_on),
             ..SendAnswer::default()
+        }
+    }
+
+    /// The record as the header describes it, without system flags and properties.
+    fn record<'r>(&'r self, header: &SendHeader<'r>, queue: i32) -> NewRecord<'r> {
+        let (host, born) = (self.broker.identity.store_host, Millis(header.born_timestamp));
+        NewRecord {
+            flag: header.flag,
+            born_host: self.from,
+            reconsume_times: header.reconsume_times.unwrap_or(0),
+            body: &self.request.body,
+            ..NewRecord::own(header.topic, queue_id(queue), host, born)
         }
     }
 }
@@ -493,11 +501,6 @@ pub fn retry_limit(version: i32, asked: Option<i32>, of_group: i32) -> i32 {
         Some(asked) if version >= VERSION_WITH_OWN_RETRY_LIMIT => asked,
         _ => of_group,
     }
-}
-
-/// Converts a queue id that was checked, or chosen by the topic.
-pub fn queue_id(queue: i32) -> QueueId {
-    QueueId(u32::try_from(queue).unwrap_or(0))
 }
 
 /// Java: a missing or empty value means yes.

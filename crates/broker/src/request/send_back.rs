@@ -3,17 +3,18 @@
 use std::sync::Arc;
 
 use skua_protocol::message_id::{self, offset_id};
+use skua_protocol::names::{self, SCHEDULE_TOPIC};
 use skua_protocol::properties::{self, PropertiesEditor};
 use skua_protocol::record::{FLAG_INNER_BATCH, NewRecord, Record};
 use skua_protocol::request::ConsumerSendMsgBack;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
-use super::error::RequestError;
-use super::send::{queue_id, retry_limit};
-use super::{Answer, Call};
-use crate::broker::{Broker, Traffic};
-use crate::names::{self, SCHEDULE_TOPIC};
-use crate::topic_table::{DLQ_QUEUES, Topic, dlq_topic_config, retry_topic_config};
+use super::call::{Answer, Call};
+use super::send::retry_limit;
+use crate::broker::Broker;
+use crate::error::RequestError;
+use crate::stats::Traffic;
+use crate::topic_table::{DLQ_QUEUES, Topic, dlq_topic_config, queue_id, retry_topic_config};
 
 /// The delay level of the first retry. Each further retry uses the next level.
 const FIRST_RETRY_LEVEL: i32 = 3;
@@ -22,11 +23,11 @@ pub fn send_back(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let header: ConsumerSendMsgBack = request.header()?;
     let group = &*header.group;
-    let Some(config) = broker.groups.find(group, broker.auto_create_groups(), now)? else {
+    let Some(config) = broker.tables.groups.find(group, broker.auto_create_groups(), now)? else {
         return Err(RequestError::NoGroupToSend(group.to_owned()));
     };
     if !broker.may_write() {
-        return Err(RequestError::BrokerNotWritable { ip: broker.ip() });
+        return Err(RequestError::BrokerNotWritable { ip: broker.identity.ip.clone() });
     }
     // Java: for a group without retry queues, this does nothing and succeeds.
     if config.retry_queue_nums.get() <= 0 {
@@ -90,19 +91,14 @@ pub fn send_back(call: &Call<'_>, request: Command) -> Answer {
     let again = NewRecord {
         topic: stored_topic,
         queue_id: queue_id(stored_queue),
-        flag: record.flag(),
-        sys_flag: record.sys_flag(),
-        born_timestamp: record.born_timestamp(),
-        born_host: record.born_host(),
-        store_host: broker.store_host(),
+        store_host: broker.identity.store_host,
         reconsume_times: record.reconsume_times().saturating_add(1),
-        prepared_transaction_offset: 0,
-        body: record.body(),
         properties: properties.as_bytes(),
+        ..NewRecord::copy_of(&record)
     };
     let receipt = broker.store.append(&again, now)?;
     let bytes = u64::from(receipt.size);
-    if let Some(topic) = broker.topics.get(stored_topic) {
+    if let Some(topic) = broker.tables.topics.get(stored_topic) {
         broker.count_put(&topic, Traffic { queue: stored_queue, messages: 1, bytes }, now);
     }
     broker.count_send_back(
@@ -126,11 +122,11 @@ fn ensure(
     wanted: skua_protocol::body::TopicConfig,
     now: Millis,
 ) -> Result<Arc<Topic>, RequestError> {
-    if let Some(there) = broker.topics.get(&wanted.topic_name) {
-        broker.topics.note_use(&there);
+    if let Some(there) = broker.tables.topics.get(&wanted.topic_name) {
+        broker.tables.topics.note_use(&there);
         return Ok(there);
     }
-    Ok(broker.topics.ensure(wanted, now)?.0)
+    Ok(broker.tables.topics.ensure(wanted, now)?.0)
 }
 
 #[cfg(test)]

@@ -10,11 +10,11 @@
 //! would do next.
 
 use skua_protocol::body::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel};
+use skua_protocol::names::RETRY_PREFIX;
 use skua_store::{ReadLimits, ReadStatus};
 
-use super::offset::{max_of, min_of};
+use super::bounds::{max_of, min_of};
 use crate::broker::Broker;
-use crate::names::RETRY_PREFIX;
 
 /// Whether the group of a heartbeat starts at the end of its queues.
 ///
@@ -41,7 +41,7 @@ pub fn noted(broker: &Broker, group: &str, topic: &str, queue: i32) -> Option<i6
 
 /// The offset at which a new group starts; `None` if only the client knows. Reads the disk.
 pub fn of_new_group(broker: &Broker, group: &str, topic: &str, queue: i32) -> Option<i64> {
-    let queues = broker.topics.get(topic)?.config.read_queue_nums.get();
+    let queues = broker.tables.topics.get(topic)?.config.read_queue_nums.get();
     if !(0..queues).contains(&queue) {
         return None;
     }

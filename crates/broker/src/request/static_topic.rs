@@ -9,15 +9,15 @@ use skua_protocol::request::{
     UpdateAndCreateStaticTopic, UpdateConsumerOffset,
 };
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json, names};
 use skua_store::Boundary;
 
-use super::error::RequestError;
-use super::offset::offset_at;
-use super::table::{About, LogicalQueue, Row};
-use super::{Answer, Call, promise, reply, starts};
+use super::bounds::offset_at;
+use super::call::{Answer, Call, reply};
+use super::row::{About, LogicalQueue, Row};
+use super::{promise, starts};
 use crate::broker::Broker;
-use crate::names;
+use crate::error::RequestError;
 use crate::static_topics::{Item, Mapping, item_of, next_item};
 
 /// Creates or changes this broker's part of a static topic.
@@ -39,7 +39,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
         topic_sys_flag: header.topic_sys_flag.unwrap_or(0),
         ..TopicConfig::new(topic, header.read_queue_nums, header.perm)
     };
-    broker.topics.update(vec![config], now)?;
+    broker.tables.topics.update(vec![config], now)?;
     broker.tell_store_topic_kinds();
     broker.static_topics.set(mapping, now)?;
     Ok(Command::success())
@@ -208,7 +208,7 @@ impl LogicalRequest<'_> {
         Outcome::Later(Box::pin(async move {
             for item in items.iter().rev() {
                 let committed = if item.bname == own {
-                    broker.offsets.committed(&group, &topic, item.queue_id)
+                    broker.tables.offsets.committed(&group, &topic, item.queue_id)
                 } else {
                     let mut asked = request.clone();
                     asked.fields.set("queueId", item.queue_id.to_string());

@@ -12,21 +12,21 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, Millis, QueueOffset, json};
 
-use super::error::RequestError;
-use super::offset::{max_of, min_of};
-use super::{Answer, Call};
+use super::bounds::{max_of, min_of};
+use super::call::{Answer, Call};
 use crate::broker::Broker;
+use crate::error::RequestError;
 use crate::topic_table::Topic;
 
 /// The offsets of a topic's queues.
 pub fn topic(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetTopicStatsInfo = request.header()?;
-    let Some(topic) = broker.topics.get(&header.topic) else {
+    let Some(topic) = broker.tables.topics.get(&header.topic) else {
         return Err(RequestError::NoTopic(header.topic.to_string()));
     };
     let config = &topic.config;
-    let broker_name = broker.name().to_owned();
+    let broker_name = broker.identity.name.clone();
     let mut stats =
         TopicStats { topic_put_tps: topic.stats.put_nums.per_second(), ..TopicStats::default() };
     for queue_id in 0..config.write_queue_nums.get().max(config.read_queue_nums.get()) {
@@ -74,7 +74,7 @@ pub fn consume(call: &Call<'_>, request: Command) -> Answer {
     let topics = if listed.is_empty() {
         let mut topics = match header.topic.as_deref() {
             Some(topic) if !topic.trim().is_empty() => [topic.to_owned()].into(),
-            _ => broker.offsets.topics_of(group),
+            _ => broker.tables.offsets.topics_of(group),
         };
         if let Some(connected) = broker.consumers.get(group)
             && !connected.subscriptions.is_empty()
@@ -89,7 +89,7 @@ pub fn consume(call: &Call<'_>, request: Command) -> Answer {
         listed
     };
     let mut stats = ConsumeStats::default();
-    for topic in topics.iter().filter_map(|topic| broker.topics.get(topic)) {
+    for topic in topics.iter().filter_map(|topic| broker.tables.topics.get(topic)) {
         add_consumed(broker, group, &topic, topic.config.read_queue_nums.get(), &mut stats);
     }
     Ok(Command::success().with_body(stats.to_json()))
@@ -107,15 +107,16 @@ fn add_consumed(
     let counted = topic.stats.find_group(group);
     stats.consume_tps += counted.map_or(0.0, |group| group.get_nums.per_second());
     for queue_id in 0..queues {
-        let consumer_offset = broker.offsets.committed(group, name, queue_id).unwrap_or(-1).max(0);
-        let pulled = broker.offsets.pulled(group, name, queue_id).unwrap_or(-1);
+        let consumer_offset =
+            broker.tables.offsets.committed(group, name, queue_id).unwrap_or(-1).max(0);
+        let pulled = broker.tables.offsets.pulled(group, name, queue_id).unwrap_or(-1);
         let offset = ConsumeOffset {
             broker_offset: max_of(broker, name, queue_id),
             consumer_offset,
             last_timestamp: store_time(broker, name, queue_id, consumer_offset - 1),
             pull_offset: pulled.max(consumer_offset),
         };
-        let broker_name = broker.name().to_owned();
+        let broker_name = broker.identity.name.clone();
         let queue = MessageQueue { broker_name, queue_id, topic: name.clone() };
         stats.offset_table.insert(queue, offset);
     }
@@ -126,16 +127,17 @@ fn add_consumed(
 pub fn consume_all(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetBrokerConsumeStats = request.header()?;
-    let mut all = BrokerConsumeStats { broker_addr: broker.address(), ..Default::default() };
+    let mut all =
+        BrokerConsumeStats { broker_addr: broker.identity.address.clone(), ..Default::default() };
     let mut topics_of = HashMap::<_, BTreeSet<_>>::new();
-    for (topic, group) in broker.offsets.committed_pairs() {
+    for (topic, group) in broker.tables.offsets.committed_pairs() {
         topics_of.entry(group).or_default().insert(topic);
     }
-    for group in broker.groups.names() {
+    for group in broker.tables.groups.names() {
         let connected = broker.consumers.get(&group);
         let mut of_group = Vec::new();
         for topic in topics_of.remove(&*group).unwrap_or_default() {
-            let Some(topic) = broker.topics.get(&topic) else { continue };
+            let Some(topic) = broker.tables.topics.get(&topic) else { continue };
             let passed_over = connected.as_ref().is_some_and(|group| {
                 !group.subscriptions.is_empty()
                     && !group.subscriptions.contains_key(topic.config.topic_name.as_str())
@@ -162,13 +164,13 @@ pub fn time_span(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let header: QueryConsumeTimeSpan = request.header()?;
     let name = &*header.topic;
-    let Some(topic) = broker.topics.get(name) else {
+    let Some(topic) = broker.tables.topics.get(name) else {
         return Err(RequestError::NoTopic(name.to_owned()));
     };
     let mut spans = ConsumeTimeSpans::default();
     for queue_id in 0..topic.config.write_queue_nums.get() {
         let max = max_of(broker, name, queue_id);
-        let consumed = broker.offsets.committed(&header.group, name, queue_id).unwrap_or(-1);
+        let consumed = broker.tables.offsets.committed(&header.group, name, queue_id).unwrap_or(-1);
         let time = |offset| stored_at(broker, name, queue_id, offset).unwrap_or(-1);
         let queue = broker.queue(name, queue_id);
         let earliest = queue.and_then(|queue| broker.store.earliest_time(name, queue));
@@ -178,7 +180,7 @@ pub fn time_span(call: &Call<'_>, request: Command) -> Answer {
         let text = |time| Some(broker.local_text(Millis(time)));
         spans.consume_time_span_set.push(QueueTimeSpan {
             message_queue: MessageQueue {
-                broker_name: broker.name().to_owned(),
+                broker_name: broker.identity.name.clone(),
                 queue_id,
                 topic: name.to_owned(),
             },

@@ -4,101 +4,18 @@
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, RequestCode, served};
 
-use super::agreed::{is_of_ordered_pop, is_ordered_pop, may_be_of_ordered_pop};
 use super::audit::{self, Subject};
+use super::call::{Answer, Call, reply};
+use super::row::{About, Agrees, LogicalQueue, Row, Runs, ServedBy, Share};
 use super::{
-    Answer, Call, ack, assignment, auth, clean, client, config, group, ha, lite, lock, maintenance,
-    notification, offset, pop, pull, query, recall, reply, runtime, send, send_back, static_topic,
-    stats, timer, to_client, topic, transaction,
+    ack, assignment, auth, clean, client, config, group, ha, lite, lock, maintenance, notification,
+    offset, pop, pull, query, recall, runtime, send, send_back, static_topic, stats, timer,
+    to_client, topic, transaction,
 };
 use crate::broker::Broker;
-
-/// One request's row.
-#[derive(Clone, Copy)]
-pub struct Row {
-    pub handler: fn(&Call<'_>, Command) -> Outcome,
-    pub runs: Runs,
-    pub served_by: ServedBy,
-    pub agrees: Agrees,
-    pub share: Share,
-    /// The subject for the audit log, in brackets in the table. `handler` records its changes.
-    #[cfg(test)]
-    pub audit: Option<Subject>,
-    /// The queue that the request is about, if a static topic may have it on another broker.
-    pub queue: Option<LogicalQueue>,
-}
-
-/// The thread that a handler runs on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Runs {
-    /// The connection's thread. The handler must not wait for the disk.
-    Here,
-    /// The connection's thread, for handlers that store nothing and create no topic.
-    Reads,
-    /// A thread of the pool that may wait for the disk.
-    Blocking,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ServedBy {
-    /// The request appends to the log, or gives a queue or a message to one client alone. Other
-    /// brokers forward the request to their master.
-    Master,
-    Anyone,
-}
-
-/// A group that elects its leader has to agree on this before the broker answers.
-#[derive(Clone, Copy)]
-pub enum Agrees {
-    Nothing,
-    /// The records that the request has appended.
-    Log,
-    /// The appended records. The changed tables, too, if the function returns true.
-    LogOr(fn(&Broker, &Command) -> bool),
-    /// The tables that the request has changed.
-    Tables,
-    /// The table entries in the answer. No newer leader may have changed them.
-    TableEntries,
-    /// The queue locks of the client: no newer leader may have given them to another client.
-    QueueLocks,
-    /// The leader's progress. Followers must not get progress that the group may still roll back.
-    Progress,
-    /// A table that followers copy from the leader.
-    CopiedTable,
-}
-
-/// Whether `maxRequestsPerSecondOfConnection` limits the request, and whether the second port serves
-/// it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Share {
-    Counted,
-    /// Counted. The second port (`listenPort` - 2) refuses the request, so that sends get through
-    /// there.
-    Consumes,
-    /// Never refused, because the request keeps a client alive or gives something back.
-    Vital,
-}
-
-/// The fields that name a topic and its queue.
-#[derive(Clone, Copy, Debug)]
-pub struct LogicalQueue {
-    pub topic: &'static str,
-    pub queue: &'static str,
-    pub about: About,
-}
-
-/// The operation on the queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum About {
-    Send,
-    Pull,
-    Commit,
-    Committed,
-    First,
-    FirstTime,
-    Last,
-    ByTime,
-}
+use crate::pop::receipt::is_of_ordered;
+use About::*;
+use Agrees::*;
 
 const fn queue(topic: &'static str, queue: &'static str, about: About) -> LogicalQueue {
     LogicalQueue { topic, queue, about }
@@ -154,9 +71,6 @@ macro_rules! first {
         $first
     };
 }
-
-use About::*;
-use Agrees::*;
 
 table! {
     SendMessage => send::send, Here, Master, Log, Counted, queue("topic", "queueId", Send);
@@ -296,4 +210,17 @@ table! {
 pub fn is_consuming(code: i32) -> bool {
     let row = RequestCode::from_i32(code).and_then(row);
     row.is_some_and(|row| row.share == Share::Consumes)
+}
+
+/// Ordered pops have no check point in the log. A table has the state of their queue.
+fn is_ordered_pop(_: &Broker, request: &Command) -> bool {
+    request.fields.get("order") == Some("true")
+}
+
+fn is_of_ordered_pop(_: &Broker, request: &Command) -> bool {
+    request.fields.get("extraInfo").is_some_and(is_of_ordered)
+}
+
+fn may_be_of_ordered_pop(broker: &Broker, _: &Command) -> bool {
+    broker.tables.orders.count() > 0
 }

@@ -3,8 +3,8 @@
 use skua_protocol::request::SwitchTimerEngine;
 use skua_protocol::{Command, json};
 
-use super::error::RequestError;
-use super::{Answer, Call};
+use super::call::{Answer, Call};
+use crate::error::RequestError;
 
 pub fn check_point(call: &Call<'_>, _: Command) -> Answer {
     let now = call.now;

@@ -14,11 +14,11 @@ use skua_protocol::service::{Outcome, PeerError};
 use skua_protocol::{Command, Millis, json};
 use skua_store::Boundary;
 
-use super::error::RequestError;
-use super::offset::{max_of, offset_at};
-use super::{Answer, Call, reply};
+use super::bounds::{max_of, offset_at};
+use super::call::{Answer, Call, reply};
 use crate::broker::Broker;
 use crate::client::Member;
+use crate::error::RequestError;
 
 /// First client version that knows requests 220 and 221 (`V3_0_7_SNAPSHOT`).
 const VERSION_WITH_OFFSETS: i32 = 28;
@@ -54,9 +54,9 @@ pub fn consume_directly(call: &Call<'_>, request: Command) -> Outcome {
         let missing = || RequestError::NoMessageToView(offset.0 as i64);
         let found = broker.store.record_at(offset, None).ok().flatten().ok_or_else(missing)?;
         let body = broker.open_record(&**peer, &request, found, now)?.ok_or_else(missing)?;
-        let topic = header.topic.as_ref().and_then(|topic| broker.topics.get(topic));
-        let config = broker.groups.get(&group);
-        header.broker_name = Some(broker.name().into());
+        let topic = header.topic.as_ref().and_then(|topic| broker.tables.topics.get(topic));
+        let config = broker.tables.groups.get(&group);
+        header.broker_name = Some(broker.identity.name.as_str().into());
         if let Some(topic) = topic {
             header.topic_sys_flag = Some(topic.config.topic_sys_flag);
         }
@@ -103,19 +103,19 @@ fn call_client(broker: &Broker, group: &str, client: &str, onward: Command) -> O
 pub fn reset_offsets(broker: &Broker, language: Language, request: &Command) -> Answer {
     let header: InvokeBrokerToResetOffset = request.header()?;
     let (group, topic) = (&*header.group, &*header.topic);
-    let Some(config) = broker.topics.get(topic) else {
+    let Some(config) = broker.tables.topics.get(topic) else {
         return Err(RequestError::NoTopicToReset(topic.to_owned()));
     };
     let mut table = ResetOffsets::default();
     for queue_id in 0..config.config.write_queue_nums.get() {
-        let Some(consumed) = broker.offsets.committed(group, topic, queue_id) else {
+        let Some(consumed) = broker.tables.offsets.committed(group, topic, queue_id) else {
             return Err(RequestError::Other(format!("THe consumer group <{group}> not exist")));
         };
         let target = match header.timestamp {
             -1 => max_of(broker, topic, queue_id),
             time => offset_at(broker, topic, queue_id, Millis(time), Boundary::Lower),
         };
-        let broker_name = broker.name().to_owned();
+        let broker_name = broker.identity.name.clone();
         let queue = MessageQueue { broker_name, queue_id, topic: topic.to_owned() };
         // Without force, offsets only go back.
         table

@@ -11,13 +11,12 @@ use skua_protocol::request::{
     DeleteTopicInBroker, GetAllTopicConfig, GetAllTopicConfigResponse, GetTopicConfig,
     QueryTopicConsumeByWho, QueryTopicsByConsumer, UpdateAndCreateTopic,
 };
-use skua_protocol::{Command, Millis, json};
+use skua_protocol::{Command, Millis, json, names};
 
-use super::error::RequestError;
-use super::{Answer, Call};
+use super::call::{Answer, Call};
 use crate::broker::Broker;
+use crate::error::RequestError;
 use crate::lite;
-use crate::names::{self};
 use crate::static_topics::Mapping;
 use crate::topic_table::attributes::{self, MESSAGE_TYPE, MESSAGE_TYPE_MIXED};
 
@@ -70,13 +69,14 @@ fn change(broker: &Broker, configs: Vec<TopicConfig>, now: Millis) -> Answer {
         }
     }
     let same = |config: &TopicConfig| {
-        let there = broker.topics.get(&config.topic_name).filter(|there| there.config == *config);
-        there.inspect(|there| broker.topics.note_use(there)).is_some()
+        let there =
+            broker.tables.topics.get(&config.topic_name).filter(|there| there.config == *config);
+        there.inspect(|there| broker.tables.topics.note_use(there)).is_some()
     };
     if configs.iter().all(same) {
         return Ok(Command::success());
     }
-    broker.topics.update(configs, now)?;
+    broker.tables.topics.update(configs, now)?;
     broker.tell_store_topic_kinds();
     Ok(Command::success())
 }
@@ -110,30 +110,30 @@ pub fn delete(call: &Call<'_>, request: Command) -> Answer {
     check_not_system(broker, topic)?;
     let mut topics = vec![topic.to_owned()];
     if broker.settings().broker.clear_retry_topic_when_delete_topic {
-        for group in broker.offsets.groups_of(topic) {
+        for group in broker.tables.offsets.groups_of(topic) {
             let prefix = names::RETRY_PREFIX;
             topics.push(format!("{prefix}{group}+{topic}"));
             // The retry topic of another group can have the same name.
-            if !broker.groups.contains(&format!("{group}_{topic}")) {
+            if !broker.tables.groups.contains(&format!("{group}_{topic}")) {
                 topics.push(format!("{prefix}{group}_{topic}"));
             }
         }
-        topics.retain(|name| name == topic || broker.topics.contains(name));
+        topics.retain(|name| name == topic || broker.tables.topics.contains(name));
     }
     for topic in topics {
-        if broker.topics.get(&topic).is_some_and(|topic| lite::is_parent(&topic)) {
+        if broker.tables.topics.get(&topic).is_some_and(|topic| lite::is_parent(&topic)) {
             broker.delete_lites_of(&topic, now);
         }
-        broker.topics.remove(&topic, now)?;
+        broker.tables.topics.remove(&topic, now)?;
         broker.forget_pops_of(&topic, now)?;
         broker.tell_store_topic_kinds();
         broker.static_topics.remove(&topic, now)?;
         broker.limits.forget_topic(&topic);
-        broker.offsets.remove_topic(&topic);
+        broker.tables.offsets.remove_topic(&topic);
         broker.filters.topic_deleted(&topic);
         // Save at once. After a crash, groups would otherwise go on at offsets of the deleted
         // topic.
-        broker.save_offsets()?;
+        broker.tables.save_offsets(&broker.store)?;
         broker.delete_queues(&topic)?;
         broker.store.forget_timer_metrics(&topic);
         tracing::info!(topic, "topic deleted");
@@ -156,7 +156,7 @@ struct ConfigAndMapping<'a> {
 pub fn get(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetTopicConfig = request.header()?;
-    let Some(topic) = broker.topics.get(&header.topic) else {
+    let Some(topic) = broker.tables.topics.get(&header.topic) else {
         return Err(RequestError::NoTopicConfig(names::shown(&header.topic)));
     };
     let logical = request.fields.get("lo") != Some("false");
@@ -170,7 +170,7 @@ pub fn get_all(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetAllTopicConfig = request.header()?;
     let settings = &broker.settings();
-    let mut table = broker.topics.snapshot();
+    let mut table = broker.tables.topics.snapshot();
     table.mapping_data_version = broker.static_topics.version();
     if !broker.static_topics.is_empty() {
         let mappings = broker.static_topics.all().into_iter();
@@ -233,7 +233,7 @@ pub fn system_list(call: &Call<'_>, _: Command) -> Answer {
 /// Groups that subscribe to a topic or have consumed it.
 pub fn consumed_by(call: &Call<'_>, request: Command) -> Answer {
     let consumers = &call.broker.consumers;
-    let offsets = &call.broker.offsets;
+    let offsets = &call.broker.tables.offsets;
     let header: QueryTopicConsumeByWho = request.header()?;
     let mut groups = consumers.groups_of_topic(&header.topic);
     groups.extend(offsets.groups_of(&header.topic));
@@ -243,8 +243,8 @@ pub fn consumed_by(call: &Call<'_>, request: Command) -> Answer {
 
 /// Topics in which a group has committed offsets.
 pub fn of_consumer(call: &Call<'_>, request: Command) -> Answer {
-    let offsets = &call.broker.offsets;
-    let broker_addr = call.broker.address();
+    let offsets = &call.broker.tables.offsets;
+    let broker_addr = call.broker.identity.address.clone();
     let header: QueryTopicsByConsumer = request.header()?;
     let topic_list = offsets.topics_of(&header.group).into_iter().collect();
     let body = TopicList { broker_addr: Some(broker_addr), topic_list };

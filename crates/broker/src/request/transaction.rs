@@ -2,20 +2,19 @@
 
 use bytes::Bytes;
 use skua_protocol::message_id::{self, parse_offset_id};
-use skua_protocol::properties;
+use skua_protocol::names::{CHECK_MAX_TIME_TOPIC, HALF_TOPIC};
 use skua_protocol::record::Record;
 use skua_protocol::request::{
     EndTransaction, ResumeCheckHalfMessage, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
     TRANSACTION_UNKNOWN,
 };
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, Millis, PhysicalOffset};
+use skua_protocol::{Command, Millis, PhysicalOffset, properties};
 
-use super::error::RequestError;
-use super::{Answer, Call, blocking, reply};
+use super::call::{Answer, Call, blocking, reply};
 use crate::broker::Broker;
-use crate::names::{CHECK_MAX_TIME_TOPIC, HALF_TOPIC};
-use crate::transaction::{Decision, Ended, Ending, HalfMessage};
+use crate::broker::transactions::{Decision, Ended, Ending, HalfMessage};
+use crate::error::RequestError;
 
 const ENDED_BEFORE: &str = "The transaction has been ended before";
 

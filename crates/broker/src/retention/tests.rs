@@ -1,6 +1,7 @@
 use skua_protocol::body::TopicConfig;
 use skua_protocol::header::Fields;
-use skua_protocol::{RequestCode, ResponseCode};
+use skua_protocol::names::SCHEDULE_TOPIC;
+use skua_protocol::{QueueId, QueueOffset, RequestCode, ResponseCode};
 use skua_store::disk::Faults;
 
 use super::*;
@@ -120,17 +121,17 @@ fn what_known_groups_have_not_consumed_is_needed() {
     let test = filled();
     let at = |offset| test.store.physical_offset("TopicA", QueueId(0), QueueOffset(offset));
     assert_eq!(test.broker.needed_from(), None);
-    test.broker.offsets.commit("Unknown", "TopicA", 0, 1, test.now);
+    test.broker.tables.offsets.commit("Unknown", "TopicA", 0, 1, test.now);
     assert_eq!(test.broker.needed_from(), None);
     test.beat(&test.peer, "GroupA", Vec::new());
     test.beat(&test.peer, "GroupB", Vec::new());
-    test.broker.offsets.commit("GroupA", "TopicA", 0, 10, test.now);
+    test.broker.tables.offsets.commit("GroupA", "TopicA", 0, 10, test.now);
     assert_eq!(test.broker.needed_from(), None);
-    test.broker.offsets.commit("GroupB", "TopicA", 0, 4, test.now);
+    test.broker.tables.offsets.commit("GroupB", "TopicA", 0, 4, test.now);
     assert!(at(4).is_some());
     assert_eq!(test.broker.needed_from(), at(4));
     // Waiting delayed messages are needed, too.
-    test.broker.offsets.commit("GroupB", "TopicA", 0, 10, test.now);
+    test.broker.tables.offsets.commit("GroupB", "TopicA", 0, 10, test.now);
     test.send("TopicA", 0, "DELAY\u{1}18\u{2}", "later");
     let waiting = test.store.physical_offset(SCHEDULE_TOPIC, QueueId(17), QueueOffset(0));
     assert!(waiting.is_some());

@@ -9,7 +9,7 @@ use crate::test_broker::{TestBroker, poll, ready};
 fn pair() -> (TestBroker, TestBroker) {
     let (a, b) = (TestBroker::new(), TestBroker::with("brokerRole=SLAVE\nbrokerId=1\n"));
     a.create_topic(TopicConfig::new("T", 1, 6));
-    let topics = a.broker.topics.snapshot();
+    let topics = a.broker.tables.topics.snapshot();
     b.broker.take_topics(topics, None).expect("saved");
     lock(&a.asked.others).insert("b".to_owned(), (b.broker.clone(), b.peer.clone()));
     lock(&b.asked.others).insert("a".to_owned(), (a.broker.clone(), a.peer.clone()));
@@ -34,7 +34,8 @@ fn switch(a: &TestBroker, b: &TestBroker, name_of_b: &str) {
     a.broker.close_log(a.now);
     replicate(a, b);
     b.broker.take_offsets(
-        skua_protocol::json::from_slice(&a.broker.offsets.encode_for_slaves()).expect("its own"),
+        skua_protocol::json::from_slice(&a.broker.tables.offsets.encode_for_slaves())
+            .expect("its own"),
         None,
         b.now,
     );
@@ -73,7 +74,7 @@ fn a_send_during_a_change_of_roles_is_stored_once_by_the_new_master() {
     assert_eq!((a.broker.role(), b.broker.role()), (Role::Slave(1), Role::Master));
     let (old, new) = (a.broker.registration(), b.broker.registration());
     assert_eq!((old.header.broker_id, new.header.broker_id), (1, 0));
-    assert!(new.version.state_version > a.broker.topics.version().state_version);
+    assert!(new.version.state_version > a.broker.tables.topics.version().state_version);
 }
 
 #[test]
@@ -94,7 +95,8 @@ fn the_role_of_master_can_move_and_come_back() {
 #[test]
 fn a_master_that_resumes_serves_the_requests_that_waited() {
     let (a, _b) = pair();
-    lock(&a.asked.others).insert(a.broker.address(), (a.broker.clone(), a.peer.clone()));
+    lock(&a.asked.others)
+        .insert(a.broker.identity.address.clone(), (a.broker.clone(), a.peer.clone()));
     a.broker.forward_to_master();
     a.broker.stop_accepting();
     let Err(waiting) = a.start(&a.peer, message(&a, "")) else { panic!("no master serves it yet") };
@@ -176,16 +178,16 @@ fn a_delayed_message_is_delivered_once_by_the_master_of_that_time() {
 #[test]
 fn offsets_do_not_go_back_when_the_new_master_has_older_ones() {
     let (a, b) = pair();
-    a.broker.offsets.commit("g", "T", 0, 7, a.now);
-    b.broker.offsets.commit("g", "T", 0, 7, a.now);
-    a.broker.offsets.commit("g", "T", 0, 9, a.now);
+    a.broker.tables.offsets.commit("g", "T", 0, 7, a.now);
+    b.broker.tables.offsets.commit("g", "T", 0, 7, a.now);
+    a.broker.tables.offsets.commit("g", "T", 0, 9, a.now);
     a.broker.demote(1);
     a.broker.follow(1, a.now);
     drop(b.broker.lead(0, b.now).expect("it has the whole log"));
-    let table =
-        skua_protocol::json::from_slice(&b.broker.offsets.encode_for_slaves()).expect("its own");
+    let table = skua_protocol::json::from_slice(&b.broker.tables.offsets.encode_for_slaves())
+        .expect("its own");
     a.broker.take_offsets(table, None, a.now);
-    assert_eq!(a.broker.offsets.committed("g", "T", 0), Some(9));
+    assert_eq!(a.broker.tables.offsets.committed("g", "T", 0), Some(9));
     let told: Vec<_> = a.broker.local_commits().iter().map(|commit| commit.offset).collect();
     assert_eq!(told, [9], "the new master is told");
 }

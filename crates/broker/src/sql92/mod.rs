@@ -31,7 +31,7 @@ use evaluate::Values;
 use tree::Expression;
 
 /// Longest expression in bytes. Java's only limit is the frame.
-pub const EXPRESSION_LEN_MAX: usize = crate::filter::SUBSCRIPTION_LEN_MAX;
+pub const EXPRESSION_LEN_MAX: usize = 64 << 10;
 /// Most operators and operands in an expression. The texts of an IN list do not count.
 pub const TERMS_MAX: usize = 16 << 10;
 /// Deepest nesting of parentheses and operators. A chain of AND or of OR is one level. Java goes on

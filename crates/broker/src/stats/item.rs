@@ -6,8 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use skua_protocol::body::{BrokerStats, BrokerStatsItem};
-
-use crate::swap_map::lock;
+use skua_protocol::sync::lock;
 
 /// Time between two ticks. Samples are taken at some ticks, which count from the broker's start.
 pub const TICK_MS: i64 = 10_000;

@@ -173,6 +173,14 @@ impl Days {
     }
 }
 
+/// Messages that were stored in a queue or read from a queue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Traffic {
+    pub queue: i32,
+    pub messages: u64,
+    pub bytes: u64,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

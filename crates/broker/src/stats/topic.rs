@@ -1,7 +1,9 @@
 //! The counters of a topic, of its queues, and of the groups that read it.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
+
+use skua_protocol::sync::{read_lock, write_lock};
 
 use super::item::Item;
 
@@ -47,40 +49,40 @@ impl TopicStats {
     }
 
     pub fn find_queue(&self, queue: i32) -> Option<Arc<QueuePuts>> {
-        self.queues.read().unwrap_or_else(PoisonError::into_inner).get(&queue).cloned()
+        read_lock(&self.queues).get(&queue).cloned()
     }
 
     pub fn group(&self, group: &str) -> Arc<GroupStats> {
         if let Some(there) = self.find_group(group) {
             return there;
         }
-        let mut groups = self.groups.write().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = write_lock(&self.groups);
         groups.entry(group.into()).or_default().clone()
     }
 
     pub fn find_group(&self, group: &str) -> Option<Arc<GroupStats>> {
-        self.groups.read().unwrap_or_else(PoisonError::into_inner).get(group).cloned()
+        read_lock(&self.groups).get(group).cloned()
     }
 
     /// All groups that have read the topic.
     pub fn groups(&self) -> Vec<(Box<str>, Arc<GroupStats>)> {
-        let groups = self.groups.read().unwrap_or_else(PoisonError::into_inner);
+        let groups = read_lock(&self.groups);
         groups.iter().map(|(name, stats)| (name.clone(), stats.clone())).collect()
     }
 
     pub fn forget_group(&self, group: &str) {
-        self.groups.write().unwrap_or_else(PoisonError::into_inner).remove(group);
+        write_lock(&self.groups).remove(group);
     }
 
     pub fn sample(&self, before: u64, tick: u64) {
         self.put_nums.sample(before, tick);
         self.put_size.sample(before, tick);
-        for queue in self.queues.read().unwrap_or_else(PoisonError::into_inner).values() {
+        for queue in read_lock(&self.queues).values() {
             for item in [&queue.nums, &queue.size, &queue.latency] {
                 item.sample(before, tick);
             }
         }
-        for group in self.groups.read().unwrap_or_else(PoisonError::into_inner).values() {
+        for group in read_lock(&self.groups).values() {
             group.sample(before, tick);
         }
     }
@@ -92,14 +94,14 @@ impl GroupStats {
     }
 
     pub fn find_queue(&self, queue: i32) -> Option<Arc<QueueGets>> {
-        self.queues.read().unwrap_or_else(PoisonError::into_inner).get(&queue).cloned()
+        read_lock(&self.queues).get(&queue).cloned()
     }
 
     fn sample(&self, before: u64, tick: u64) {
         for item in [&self.get_nums, &self.get_size, &self.get_latency, &self.send_back] {
             item.sample(before, tick);
         }
-        for queue in self.queues.read().unwrap_or_else(PoisonError::into_inner).values() {
+        for queue in read_lock(&self.queues).values() {
             for item in [&queue.nums, &queue.size, &queue.latency] {
                 item.sample(before, tick);
             }
@@ -108,9 +110,9 @@ impl GroupStats {
 }
 
 fn of_queue<T: Default>(queues: &RwLock<BTreeMap<i32, Arc<T>>>, queue: i32) -> Arc<T> {
-    let there = queues.read().unwrap_or_else(PoisonError::into_inner).get(&queue).cloned();
+    let there = read_lock(queues).get(&queue).cloned();
     there.unwrap_or_else(|| {
-        let mut queues = queues.write().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = write_lock(queues);
         queues.entry(queue).or_default().clone()
     })
 }

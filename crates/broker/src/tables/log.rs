@@ -5,7 +5,7 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Epoch;
 
 #[derive(Debug, Default)]
-pub(super) struct TableLog {
+pub struct TableLog {
     /// The epoch in which this broker writes the log.
     leads: Option<Epoch>,
     /// For a leader, the offset of its next record. For a follower, the offset of the first record
@@ -27,10 +27,10 @@ pub(super) struct TableLog {
 
 /// The work that an answer waits for. With a number, all changes must be written once more after that round.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ticket(Option<u64>);
+pub struct Ticket(Option<u64>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub enum Step {
     /// Write all changes to the log.
     Append,
     /// Wait until the group agrees on the log up to here. Then ask again.

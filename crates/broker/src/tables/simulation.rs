@@ -9,6 +9,7 @@
 //! - When all members work again, all tables are equal.
 
 mod held;
+mod snapshot;
 mod world;
 
 use skua_protocol::body::SubscriptionGroupConfig;

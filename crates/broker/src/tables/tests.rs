@@ -1,7 +1,11 @@
 use std::task::Poll;
 
-use skua_protocol::body::{LockBatch, LockBatchResponse, MessageQueue, SubscriptionGroupConfig};
+use skua_protocol::body::{
+    LockBatch, LockBatchResponse, MessageQueue, SubscriptionGroupConfig, TopicConfig,
+};
 use skua_protocol::header::Fields;
+use skua_protocol::names::TABLES_TOPIC;
+use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::request::{
     AckMessage, DeleteTopicInBroker, PULL_SUBSCRIPTION, PopMessage, PullMessage,
     QueryConsumerOffset, UpdateConsumerOffset,
@@ -11,6 +15,7 @@ use skua_store::Store;
 
 use super::simulation::make_topic;
 use super::*;
+use crate::broker::agreement::{GATHER_MS, QUEUE};
 use crate::role::Role;
 use crate::test_broker::{TestBroker, poll, ready};
 
@@ -72,8 +77,8 @@ fn a_commit_is_answered_when_the_group_agrees_and_reaches_the_followers() {
     agree(&leader.store);
     assert_eq!(ready(waiting).code, 0);
     replicate(&leader, &mut follower);
-    assert_eq!(follower.broker.offsets.committed("TOOLS_CONSUMER", "T", 0), Some(5));
-    assert!(follower.broker.topics.contains("T"));
+    assert_eq!(follower.broker.tables.offsets.committed("TOOLS_CONSUMER", "T", 0), Some(5));
+    assert!(follower.broker.tables.topics.contains("T"));
     // The leader also asks the group before it answers a query, but writes nothing.
     let end = leader.store.appended();
     let Err(waiting) = leader.start(&leader.peer, query()) else { panic!("not agreed on yet") };
@@ -95,7 +100,7 @@ fn the_group_agrees_on_an_offset_before_it_is_answered() {
     assert_eq!(ready(waiting).code, 0);
     assert_eq!(ready(asked).fields.get("offset"), Some("5"));
     // A commit that no answer waits for is written to the log with the query.
-    leader.broker.offsets.commit("TOOLS_CONSUMER", "T", 0, 6, leader.now);
+    leader.broker.tables.offsets.commit("TOOLS_CONSUMER", "T", 0, 6, leader.now);
     let end = leader.store.appended();
     let asked = leader.start(&leader.peer, query()).expect_err("not agreed on yet");
     assert!(leader.store.appended() > end);
@@ -112,34 +117,34 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
     let mut leader = leader();
     let mut follower = TestBroker::with(MEMBER);
     for queue in 0..5_i32 {
-        leader.broker.offsets.commit("g", "T", queue, 7, leader.now);
+        leader.broker.tables.offsets.commit("g", "T", queue, 7, leader.now);
         leader.broker.wake_to_save_offsets(leader.now);
     }
-    leader.broker.offsets.commit("g", "Gone", 0, 7, leader.now);
+    leader.broker.tables.offsets.commit("g", "Gone", 0, 7, leader.now);
     let groups = ["kept", "dropped"].map(SubscriptionGroupConfig::new).to_vec();
-    leader.broker.groups.update(groups, leader.now).expect("saved");
+    leader.broker.tables.groups.update(groups, leader.now).expect("saved");
     leader.run_after(GATHER_MS);
     agree(&leader.store);
     assert_eq!(leader.store.max_offset(TABLES_TOPIC, QUEUE).map(|max| max.0), Some(1));
     replicate(&leader, &mut follower);
-    assert_eq!(follower.broker.offsets.committed_queues("g", "T").len(), 5);
-    assert!(follower.broker.groups.contains("dropped"));
+    assert_eq!(follower.broker.tables.offsets.committed_queues("g", "T").len(), 5);
+    assert!(follower.broker.tables.groups.contains("dropped"));
 
-    leader.broker.offsets.remove_topic("Gone");
-    leader.broker.groups.remove("dropped", leader.now).expect("saved");
-    leader.broker.groups.set_readable("kept", "T", false, leader.now).expect("saved");
+    leader.broker.tables.offsets.remove_topic("Gone");
+    leader.broker.tables.groups.remove("dropped", leader.now).expect("saved");
+    leader.broker.tables.groups.set_readable("kept", "T", false, leader.now).expect("saved");
     leader.broker.wake_to_save_offsets(leader.now);
     leader.run_after(GATHER_MS);
     agree(&leader.store);
     replicate(&leader, &mut follower);
-    assert_eq!(follower.broker.offsets.committed("g", "Gone", 0), None);
-    assert!(!follower.broker.groups.contains("dropped"));
-    assert!(!follower.broker.groups.may_read("kept", "T"));
-    assert_eq!(follower.broker.groups.version(), leader.broker.groups.version());
+    assert_eq!(follower.broker.tables.offsets.committed("g", "Gone", 0), None);
+    assert!(!follower.broker.tables.groups.contains("dropped"));
+    assert!(!follower.broker.tables.groups.may_read("kept", "T"));
+    assert_eq!(follower.broker.tables.groups.version(), leader.broker.tables.groups.version());
 
     // Nothing has changed, so nothing is written.
     let end = leader.store.appended();
-    leader.broker.offsets.commit("g", "T", 0, 7, leader.now);
+    leader.broker.tables.offsets.commit("g", "T", 0, 7, leader.now);
     leader.broker.wake_to_save_offsets(leader.now);
     leader.run_after(GATHER_MS);
     assert_eq!(leader.store.appended(), end);
@@ -154,17 +159,17 @@ fn a_member_that_was_killed_reads_on_where_its_files_end() {
     agree(&leader.store);
     ready(waiting);
     replicate(&leader, &mut follower);
-    follower.broker.save_offsets().expect("saved");
+    follower.broker.tables.save_offsets(&follower.broker.store).expect("saved");
     let waiting = leader.start(&leader.peer, commit(2)).expect_err("not agreed on yet");
     agree(&leader.store);
     ready(waiting);
     replicate(&leader, &mut follower);
     let follower = follower.crash();
-    assert_eq!(follower.broker.offsets.committed("TOOLS_CONSUMER", "T", 0), Some(1));
+    assert_eq!(follower.broker.tables.offsets.committed("TOOLS_CONSUMER", "T", 0), Some(1));
     // It does not know yet how far the log is agreed on.
     agree(&follower.store);
     lead(&follower, 2);
-    assert_eq!(follower.broker.offsets.committed("TOOLS_CONSUMER", "T", 0), Some(2));
+    assert_eq!(follower.broker.tables.offsets.committed("TOOLS_CONSUMER", "T", 0), Some(2));
 }
 
 #[test]
@@ -257,7 +262,10 @@ fn changes_from_a_lost_term_are_agreed_on_before_they_are_answered() {
     lead_again(&leader, 3);
     assert_ne!(ready(made).code, 0);
     assert_ne!(ready(gone).code, 0);
-    assert!(leader.broker.topics.contains("Again") && !leader.broker.topics.contains("Kept"));
+    assert!(
+        leader.broker.tables.topics.contains("Again")
+            && !leader.broker.tables.topics.contains("Kept")
+    );
     let made = leader.start(&leader.peer, make_topic("Again", 1)).expect_err("not agreed on yet");
     let gone = leader.start(&leader.peer, delete()).expect_err("not agreed on yet");
     for mut waiting in [made, gone] {
@@ -272,23 +280,23 @@ fn changes_from_a_lost_term_are_agreed_on_before_they_are_answered() {
         assert_eq!(answer, Some(0));
     }
     replicate(&leader, &mut follower);
-    assert!(follower.broker.topics.contains("Again"));
-    assert!(!follower.broker.topics.contains("Kept"));
+    assert!(follower.broker.tables.topics.contains("Again"));
+    assert!(!follower.broker.tables.topics.contains("Kept"));
 }
 
 #[test]
 fn a_copy_of_an_earlier_leaders_table_is_ignored() {
     let leader = leader();
     let mut follower = TestBroker::with(MEMBER);
-    let old = leader.broker.topics.snapshot();
+    let old = leader.broker.tables.topics.snapshot();
     lead_again(&leader, 7);
     let waiting = leader.start(&leader.peer, make_topic("New", 1)).expect_err("not agreed on yet");
     agree(&leader.store);
     ready(waiting);
     replicate(&leader, &mut follower);
-    assert!(follower.broker.topics.contains("New"));
+    assert!(follower.broker.tables.topics.contains("New"));
     follower.broker.take_topics(old, Some(0)).expect("nothing fails on this disk");
-    assert!(follower.broker.topics.contains("New"), "the copy is from an earlier leader");
+    assert!(follower.broker.tables.topics.contains("New"), "the copy is from an earlier leader");
 }
 
 #[test]
@@ -319,7 +327,7 @@ fn a_follower_hides_messages_of_a_deleted_topic_whose_deletion_it_has_not_read()
 
     agreed(Command::request(&DeleteTopicInBroker { topic: "T".into() }));
     agreed(make_topic("T", 1));
-    let copy = leader.broker.topics.snapshot();
+    let copy = leader.broker.tables.topics.snapshot();
     follower.broker.take_topics(copy, leader.broker.tables_written()).expect("the disk works");
     assert_eq!(follower.request(&pull).code, ResponseCode::PullNotFound as i32);
 

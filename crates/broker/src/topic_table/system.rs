@@ -1,8 +1,7 @@
 //! The topics of every broker, from its first start on.
 
 use skua_protocol::body::{PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig};
-
-use crate::names;
+use skua_protocol::names;
 
 const BENCHMARK_QUEUES: i32 = 1024;
 const SCHEDULE_QUEUES: i32 = 18;

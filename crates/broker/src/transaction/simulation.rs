@@ -10,6 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_seeds::Random;
 
@@ -17,7 +18,6 @@ use super::half_queue::{
     GiveUpReason, Half, HalfQueue, HalfState, Identity, Rules, TransactionOffsets,
 };
 use super::work::{self, Chunk, Committed, Copied, Queues, Round, Turn};
-use crate::swap_map::lock;
 
 const SEEDS: u64 = 10_000;
 const STEPS: u64 = 120;

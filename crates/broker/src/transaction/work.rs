@@ -3,12 +3,12 @@
 
 use std::sync::{Mutex, MutexGuard};
 
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
 use super::half_queue::{
     GiveUpReason, Half, HalfQueue, HalfState, Identity, NextAction, Rules, TransactionOffsets,
 };
-use crate::swap_map::lock;
 
 /// Half messages that are checked before other timed work gets its turn.
 const LOOKED_AT_MAX: usize = 512;

@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
-use std::time::Instant;
 
 use super::floor::record_len;
 use super::report::Rate;
 use super::rig::{Folder, QUEUES, Rig, body, record, wait};
 use super::{BenchError, Pace};
+use crate::meter::Meter;
 use crate::moment::now_ms as now;
 
 /// Most threads that append.
@@ -32,15 +32,15 @@ pub fn rate(
     let count = AtomicU64::new(0);
     // This creates the first file before the measurement starts.
     rig.store.append(&record(0, &body), now())?;
-    let started = Instant::now();
+    let mut meter = Meter::start();
     let threads = writers.clamp(1, THREADS);
     thread::scope(|scope| -> Result<(), BenchError> {
         let work = |nth: usize| {
-            let (store, body, count) = (&rig.store, &body, &count);
+            let (store, body, count, meter) = (&rig.store, &body, &count, &meter);
             let share = (writers + nth) / threads;
             move || -> Result<(), BenchError> {
                 let (mut queue, mut in_flight) = (nth as u32, VecDeque::with_capacity(share));
-                while started.elapsed() < pace.duration && count.load(Ordering::Relaxed) < most {
+                while meter.is_within(pace.duration) && count.load(Ordering::Relaxed) < most {
                     let free = share - in_flight.len();
                     for _ in 0..free {
                         queue = (queue + 1) % QUEUES;
@@ -71,8 +71,9 @@ pub fn rate(
         }
         Ok(())
     })?;
-    let seconds = started.elapsed().as_secs_f64();
     let count = count.into_inner();
+    meter.add(count, count * record_len(size));
+    let speed = meter.speed();
     rig.close()?;
-    Ok(Rate { size, writers, sync, count, bytes: count * record_len(size), seconds })
+    Ok(Rate { size, writers, sync, speed })
 }

@@ -1,7 +1,6 @@
 //! Bare loops of system calls, which show what the disk can do.
 
 use std::path::Path;
-use std::time::Instant;
 
 use skua_store::disk::Allocation;
 use skua_store::{Disk, RealDisk};
@@ -9,6 +8,7 @@ use skua_store::{Disk, RealDisk};
 use super::report::Rate;
 use super::rig::{Folder, body, record};
 use super::{BenchError, Pace};
+use crate::meter::Meter;
 
 /// Bytes of a stored message with a body of `size`.
 pub fn record_len(size: usize) -> u64 {
@@ -44,17 +44,15 @@ fn run(
     let file = RealDisk.create(&folder.path().join("bare"), file_len, Allocation::Reserved)?;
     file.sync()?;
     let bytes = body(len as usize);
-    let (mut at, mut count) = (0, 0);
-    let started = Instant::now();
-    while started.elapsed() < pace.duration && at + len * writers as u64 <= file_len {
+    let mut meter = Meter::start();
+    while meter.is_within(pace.duration) && meter.bytes + len * writers as u64 <= file_len {
         for _ in 0..writers {
-            file.write_at(&bytes, at)?;
-            at += len;
-            count += 1;
+            file.write_at(&bytes, meter.bytes)?;
+            meter.add(1, len);
         }
         if sync {
             file.sync()?;
         }
     }
-    Ok(Rate { size, writers, sync, count, bytes: at, seconds: started.elapsed().as_secs_f64() })
+    Ok(Rate { size, writers, sync, speed: meter.speed() })
 }

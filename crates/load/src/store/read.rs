@@ -5,18 +5,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use hdrhistogram::Histogram;
 use skua_protocol::QueueId;
 use skua_store::{MoreFilters, Read, ReadLimits, ReadStatus, Store};
 
 use super::floor::record_len;
-use super::report::{Latency, ReadRate};
+use super::report::{ReadRate, SendTimes};
 use super::rig::{Folder, QUEUES, Rig, TOPIC, body, forget_cache, record};
 use super::{BenchError, Pace};
+use crate::meter::{Latency, Meter, histogram};
 use crate::moment::now_ms as now;
 
-/// Longest latency of the histogram, in nanoseconds.
-const MINUTE_NS: u64 = 60_000_000_000;
 const BODY: usize = 1024;
 const LIMITS: ReadLimits = ReadLimits { max_messages: 32 };
 
@@ -66,8 +64,7 @@ fn pull(store: &Store, queue: QueueId, from: i64, limits: ReadLimits) -> Read {
 /// Reads all queues in turn from beginning to end, like consumers that are far behind.
 fn sequential(store: &Store, each: u64, cold: bool) -> Result<ReadRate, BenchError> {
     let mut next = [0_i64; QUEUES as usize];
-    let (mut count, mut bytes) = (0, 0);
-    let started = Instant::now();
+    let mut meter = Meter::start();
     let mut is_done = false;
     while !is_done {
         is_done = true;
@@ -75,36 +72,34 @@ fn sequential(store: &Store, each: u64, cold: bool) -> Result<ReadRate, BenchErr
             let read = pull(store, QueueId(queue as u32), *from, LIMITS);
             if read.status == ReadStatus::Found {
                 is_done = false;
-                count += u64::from(read.count);
-                bytes += read.body.len() as u64;
+                meter.add(u64::from(read.count), read.body.len() as u64);
                 *from = read.next_offset;
             }
         }
     }
     let wanted = each * u64::from(QUEUES);
-    if count != wanted {
-        return Err(BenchError::Read(count, wanted));
+    if meter.count != wanted {
+        return Err(BenchError::Read(meter.count, wanted));
     }
-    Ok(ReadRate { random: false, cold, count, bytes, seconds: started.elapsed().as_secs_f64() })
+    Ok(ReadRate { random: false, cold, speed: meter.speed() })
 }
 
 /// Reads single messages at random offsets.
 fn random(store: &Store, each: u64, cold: bool, duration: Duration) -> ReadRate {
-    let (mut count, mut bytes, mut state) = (0, 0, 1_u64);
-    let started = Instant::now();
-    while started.elapsed() < duration {
+    let mut state = 1;
+    let mut meter = Meter::start();
+    while meter.is_within(duration) {
         let state = crate::random(&mut state);
         let queue = QueueId((state >> 33) as u32 % QUEUES);
         let from = ((state >> 20) % each) as i64;
         let read = pull(store, queue, from, ReadLimits { max_messages: 1 });
-        count += u64::from(read.count);
-        bytes += read.body.len() as u64;
+        meter.add(u64::from(read.count), read.body.len() as u64);
     }
-    ReadRate { random: true, cold, count, bytes, seconds: started.elapsed().as_secs_f64() }
+    ReadRate { random: true, cold, speed: meter.speed() }
 }
 
 /// Latencies of appends alone, and while old data is read from the disk.
-pub fn sends_beside_reads(dir: &Path, pace: Pace) -> Result<[Latency; 2], BenchError> {
+pub fn sends_beside_reads(dir: &Path, pace: Pace) -> Result<[SendTimes; 2], BenchError> {
     let folder = Folder::new(dir)?;
     let (rig, each) = filled(&folder, pace)?;
     forget_cache(folder.path())?;
@@ -127,22 +122,22 @@ pub fn sends_beside_reads(dir: &Path, pace: Pace) -> Result<[Latency; 2], BenchE
                 }
             }
         });
-        let started = Instant::now();
+        let mut meter = Meter::start();
         let latency = sends(&rig.store, pace.duration);
         over.store(true, Ordering::Relaxed);
-        let seconds = started.elapsed().as_secs_f64();
-        let read = read_bytes.load(Ordering::Relaxed) as f64 / seconds;
-        latency.map(|latency| Latency { read_bytes_per_second: read, ..latency })
+        meter.add(0, read_bytes.load(Ordering::Relaxed));
+        let read = meter.speed().bytes_per_second;
+        latency.map(|latency| SendTimes { read_bytes_per_second: read, ..latency })
     })?;
     rig.close()?;
     Ok([alone, beside])
 }
 
 /// Appends a thousand messages a second and measures how long each takes.
-fn sends(store: &Store, duration: Duration) -> Result<Latency, BenchError> {
+fn sends(store: &Store, duration: Duration) -> Result<SendTimes, BenchError> {
     const EVERY: Duration = Duration::from_millis(1);
     let body = body(BODY);
-    let mut histogram = Histogram::<u64>::new_with_bounds(1, MINUTE_NS, 3).expect("they fit");
+    let mut histogram = histogram();
     let started = Instant::now();
     let mut due = started;
     while started.elapsed() < duration {
@@ -156,12 +151,12 @@ fn sends(store: &Store, duration: Duration) -> Result<Latency, BenchError> {
         store.dispatch_here();
         due += EVERY;
     }
-    let at = |quantile: f64| histogram.value_at_quantile(quantile) as f64 / 1000.0;
-    Ok(Latency {
+    let Latency { p50, p99, p999, .. } = Latency::of(&histogram).unwrap_or_default();
+    Ok(SendTimes {
         count: histogram.len(),
-        p50_us: at(0.5),
-        p99_us: at(0.99),
-        p999_us: at(0.999),
+        p50_us: p50 * 1e3,
+        p99_us: p99 * 1e3,
+        p999_us: p999 * 1e3,
         read_bytes_per_second: 0.0,
     })
 }

@@ -5,48 +5,30 @@ use std::fmt::Write;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::meter::Speed;
+
 /// The rate of appends, or of a bare loop.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Rate {
+    #[serde(rename = "bodyBytes")]
     pub size: usize,
     pub writers: usize,
     pub sync: bool,
-    pub count: u64,
-    pub bytes: u64,
-    pub seconds: f64,
+    #[serde(flatten)]
+    pub speed: Speed,
 }
 
-impl Rate {
-    fn per_second(&self) -> f64 {
-        self.count as f64 / self.seconds
-    }
-
-    fn bytes_per_second(&self) -> f64 {
-        self.bytes as f64 / self.seconds
-    }
-
-    fn json(&self) -> Value {
-        json!({
-            "bodyBytes": self.size,
-            "writers": self.writers,
-            "sync": self.sync,
-            "perSecond": self.per_second(),
-            "bytesPerSecond": self.bytes_per_second(),
-        })
-    }
-}
-
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub struct ReadRate {
     pub random: bool,
     pub cold: bool,
-    pub count: u64,
-    pub bytes: u64,
-    pub seconds: f64,
+    #[serde(flatten)]
+    pub speed: Speed,
 }
 
-#[derive(Clone, Debug, Default)]
-pub struct Latency {
+#[derive(Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SendTimes {
     pub count: u64,
     pub p50_us: f64,
     pub p99_us: f64,
@@ -54,7 +36,7 @@ pub struct Latency {
     pub read_bytes_per_second: f64,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Start {
     pub killed: bool,
     pub records: u64,
@@ -100,7 +82,7 @@ pub struct Report {
     pub floors: Vec<Rate>,
     pub appends: Vec<Rate>,
     pub reads: Vec<ReadRate>,
-    pub beside: [Latency; 2],
+    pub beside: [SendTimes; 2],
     pub starts: Vec<Start>,
 }
 
@@ -129,17 +111,17 @@ impl Report {
             "appends: body bytes, writers, flush; a second, MiB/s, bare loop, share of it"
         )?;
         for append in &self.appends {
-            let floor = self.floor_of(append).map_or(0.0, Rate::per_second);
+            let floor = self.floor_of(append).map_or(0.0, |floor| floor.speed.per_second);
             writeln!(
                 out,
                 "  {:>6} {:>4} {:5} {:>11.0} {:>9.1} {:>11.0} {:>6.0} %",
                 append.size,
                 append.writers,
                 if append.sync { "SYNC" } else { "ASYNC" },
-                append.per_second(),
-                append.bytes_per_second() / MIB,
+                append.speed.per_second,
+                append.speed.bytes_per_second / MIB,
                 floor,
-                100.0 * append.per_second() / floor
+                100.0 * append.speed.per_second / floor
             )?;
         }
         writeln!(out, "reads of 1 KiB messages: a second, MiB/s")?;
@@ -149,14 +131,14 @@ impl Report {
                 "  {:10} {:6} {:>11.0} {:>9.1}",
                 if read.random { "random" } else { "sequential" },
                 if read.cold { "disk" } else { "cached" },
-                read.count as f64 / read.seconds,
-                read.bytes as f64 / read.seconds / MIB
+                read.speed.per_second,
+                read.speed.bytes_per_second / MIB
             )?;
         }
         let [alone, beside] = &self.beside;
         writeln!(out, "sends of 1 KiB, a thousand a second: p50, p99, p99.9 in microseconds")?;
         for (name, latency) in [("alone", alone), ("old data is read", beside)] {
-            let Latency { p50_us, p99_us, p999_us, .. } = latency;
+            let SendTimes { p50_us, p99_us, p999_us, .. } = latency;
             writeln!(out, "  {name:17} {p50_us:>9.1} {p99_us:>9.1} {p999_us:>9.1}")?;
         }
         writeln!(
@@ -175,44 +157,19 @@ impl Report {
 
     pub fn json(&self) -> Value {
         let appends = self.appends.iter().map(|append| {
-            let mut value = append.json();
-            let floor = self.floor_of(append).map_or(0.0, Rate::per_second);
+            let mut value = json!(append);
+            let floor = self.floor_of(append).map_or(0.0, |floor| floor.speed.per_second);
             value["barePerSecond"] = json!(floor);
-            value["share"] = json!(append.per_second() / floor);
+            value["share"] = json!(append.speed.per_second / floor);
             value
         });
-        let reads = self.reads.iter().map(|read| {
-            json!({
-                "random": read.random,
-                "cold": read.cold,
-                "perSecond": read.count as f64 / read.seconds,
-                "bytesPerSecond": read.bytes as f64 / read.seconds,
-            })
-        });
-        let latency = |latency: &Latency| {
-            json!({
-                "count": latency.count,
-                "p50Us": latency.p50_us,
-                "p99Us": latency.p99_us,
-                "p999Us": latency.p999_us,
-                "readBytesPerSecond": latency.read_bytes_per_second,
-            })
-        };
-        let starts = self.starts.iter().map(|start| {
-            json!({
-                "killed": start.killed,
-                "seconds": start.seconds,
-                "records": start.records,
-                "bytes": start.bytes,
-            })
-        });
         json!({
-            "bare": self.floors.iter().map(Rate::json).collect::<Vec<_>>(),
+            "bare": self.floors,
             "appends": appends.collect::<Vec<_>>(),
-            "reads": reads.collect::<Vec<_>>(),
-            "sendsAlone": latency(&self.beside[0]),
-            "sendsBesideReads": latency(&self.beside[1]),
-            "starts": starts.collect::<Vec<_>>(),
+            "reads": self.reads,
+            "sendsAlone": self.beside[0],
+            "sendsBesideReads": self.beside[1],
+            "starts": self.starts,
         })
     }
 }

@@ -82,19 +82,7 @@ impl Rig {
 
 pub fn record(queue: u32, body: &[u8]) -> NewRecord<'_> {
     let host = ([127, 0, 0, 1], 10911).into();
-    NewRecord {
-        topic: TOPIC,
-        queue_id: QueueId(queue),
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp: now(),
-        born_host: host,
-        store_host: host,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body,
-        properties: PROPERTIES,
-    }
+    NewRecord { body, properties: PROPERTIES, ..NewRecord::own(TOPIC, QueueId(queue), host, now()) }
 }
 
 /// A body that does not compress well.

@@ -8,12 +8,9 @@ use skua_protocol::body::{
     BrokerData, BrokerMemberGroup, ClusterInfo, PERM_WRITE, QueueData, RouteData, TopicList,
 };
 use skua_protocol::json;
+use skua_protocol::names::SYNC_BROKER_MEMBER_PREFIX;
 
 use super::{Broker, MASTER_ID, RouteTable, Row, Rules, Topic};
-
-/// Prefix of the topics in which the members of a broker name exchange their list. Their routes
-/// never show a slave as master (Java: `TopicValidator.SYNC_BROKER_MEMBER_GROUP_PREFIX`).
-const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
 
 /// Topic system flag bits (Java: `TopicSysFlag`).
 const FLAG_UNIT: i32 = 1;

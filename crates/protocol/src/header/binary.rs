@@ -161,7 +161,7 @@ fn text<'a>(
 ) -> Result<&'a str, HeaderError> {
     need(rest, all, part, len)?;
     let at = all - rest.len();
-    let (text, behind) = rest.split_at(len);
-    *rest = behind;
+    let (text, after) = rest.split_at(len);
+    *rest = after;
     std::str::from_utf8(text).map_err(|error| HeaderError::NotUtf8 { at: at + error.valid_up_to() })
 }

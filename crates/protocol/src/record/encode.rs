@@ -5,7 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::{
     FLAG_BORN_HOST_V6, FLAG_STORE_HOST_V6, MAGIC_V1, MAGIC_V2, Offsets, PHYSICAL_OFFSET_AT,
-    QUEUE_OFFSET_AT, RecordError, SYS_FLAG_AT, TOPIC_LEN_V1_MAX, body_crc, check_seal, seal,
+    QUEUE_OFFSET_AT, Record, RecordError, SYS_FLAG_AT, TOPIC_LEN_V1_MAX, body_crc, check_seal,
+    seal,
 };
 use crate::properties::PROPERTIES_LEN_MAX;
 use crate::units::{Millis, PhysicalOffset, QueueId, QueueOffset};
@@ -31,7 +32,41 @@ pub struct NewRecord<'a> {
     pub properties: &'a [u8],
 }
 
-impl NewRecord<'_> {
+impl<'a> NewRecord<'a> {
+    /// An empty message that the broker at `host` creates itself.
+    pub fn own(topic: &'a str, queue_id: QueueId, host: SocketAddr, now: Millis) -> Self {
+        Self {
+            topic,
+            queue_id,
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp: now,
+            born_host: host,
+            store_host: host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body: &[],
+            properties: &[],
+        }
+    }
+
+    /// A stored message, to be stored again. The copy refers to no half message.
+    pub fn copy_of(record: &Record<'a>) -> Self {
+        Self {
+            topic: record.topic(),
+            queue_id: QueueId(record.queue_id().max(0) as u32),
+            flag: record.flag(),
+            sys_flag: record.sys_flag(),
+            born_timestamp: record.born_timestamp(),
+            born_host: record.born_host(),
+            store_host: record.store_host(),
+            reconsume_times: record.reconsume_times(),
+            prepared_transaction_offset: 0,
+            body: record.body(),
+            properties: record.properties().encoded(),
+        }
+    }
+
     /// `sys_flag` with the right bits for IPv6 hosts.
     pub fn stored_sys_flag(&self) -> i32 {
         let mut sys_flag = self.sys_flag & !(FLAG_BORN_HOST_V6 | FLAG_STORE_HOST_V6);

@@ -123,8 +123,8 @@ impl Group {
                 // The last run removed its entries to start at a later offset, but ended before it
                 // had removed the bytes.
                 let file = store.commit_log_file_size();
-                let behind = (store.appended().0 / file + 1) * file;
-                store.restart_log(PhysicalOffset(behind), &[])?;
+                let next_file = (store.appended().0 / file + 1) * file;
+                store.restart_log(PhysicalOffset(next_file), &[])?;
             }
         } else if last < hint {
             // A committed entry is missing. With `SYNC_FLUSH` a power cut cannot cause that, so the

@@ -6,7 +6,7 @@ use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use skua_broker::{CallFailed, Outside};
@@ -14,6 +14,7 @@ use skua_config::Settings;
 use skua_protocol::body::RouteData;
 use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
 use skua_protocol::service::BoxFuture;
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
 use super::{Machine, Process};
@@ -47,7 +48,7 @@ impl<T> Default for Slot<T> {
 impl<T> Slot<T> {
     fn change(&self, change: impl FnOnce(&mut Option<T>)) {
         let waker = {
-            let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut slot = lock(&self.0);
             change(&mut slot.0);
             slot.1.take()
         };
@@ -64,7 +65,7 @@ impl<T> Future for Taking<T> {
     type Output = T;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        let mut slot = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = lock(&self.0.0);
         match slot.0.take() {
             Some(value) => Poll::Ready(value),
             None => {
@@ -112,7 +113,7 @@ pub async fn carry(machine: Rc<Machine>, process: Rc<Process>) {
 
 impl SimulatedOutside {
     pub fn set_master(&self, addr: Option<String>) {
-        *self.master.lock().unwrap_or_else(PoisonError::into_inner) = addr;
+        *lock(&self.master) = addr;
     }
 
     pub fn has_wake(&self) -> bool {
@@ -150,7 +151,7 @@ impl Outside for SimulatedOutside {
     }
 
     fn master(&self) -> Option<String> {
-        self.master.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.master).clone()
     }
 
     fn call(&self, addr: &str, request: Command, timeout_ms: u64) -> BoxFuture<Answer> {

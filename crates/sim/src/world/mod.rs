@@ -11,10 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
 use skua_protocol::Millis;
+use skua_protocol::sync::lock;
 use skua_seeds::Random;
 
 /// The time at the start of every history.
@@ -45,7 +46,7 @@ struct TaskWaker {
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        self.ready.0.lock().unwrap_or_else(PoisonError::into_inner).insert(self.task);
+        lock(&self.ready.0).insert(self.task);
     }
 }
 
@@ -204,7 +205,7 @@ impl World {
     }
 
     fn take_ready(&self) -> Option<u64> {
-        let mut ready = self.0.ready.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ready = lock(&self.0.ready.0);
         let id = match ready.len() {
             0 => return None,
             1 => *ready.first()?,

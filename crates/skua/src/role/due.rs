@@ -4,6 +4,7 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use skua_protocol::Millis;
+use skua_protocol::sync::lock;
 
 use crate::clock;
 
@@ -36,7 +37,7 @@ impl Due {
     }
 
     fn ask(&self, what: Request) {
-        let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut asked = lock(&self.asked);
         if *asked != Request::Stop {
             *asked = what;
         }
@@ -49,7 +50,7 @@ impl Due {
     pub fn run(&self, work: impl Fn(Millis) -> Option<Millis>) {
         loop {
             let sleep = work(clock::now()).map_or(SLEEP_MAX, clock::until).min(SLEEP_MAX);
-            let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+            let asked = lock(&self.asked);
             let waited =
                 self.changed.wait_timeout_while(asked, sleep, |asked| *asked == Request::Nothing);
             let (mut asked, _) = waited.unwrap_or_else(PoisonError::into_inner);

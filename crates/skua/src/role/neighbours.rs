@@ -1,11 +1,12 @@
 //! Calls the other brokers of the cluster. Finds their addresses at the name servers.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use skua_protocol::body::BrokerMemberGroupResponse;
 use skua_protocol::request::GetBrokerMemberGroup;
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, json};
 use skua_remoting::Client;
 
@@ -42,7 +43,7 @@ impl Neighbours {
     }
 
     fn addrs(&self) -> std::sync::MutexGuard<'_, HashMap<String, (String, Instant)>> {
-        self.addrs.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.addrs)
     }
 
     async fn find(&self, name: &str, timeout_ms: u64) -> Result<String, String> {

@@ -1,11 +1,12 @@
 //! Routes of topics from the name servers, kept for a short time.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use skua_protocol::body::RouteData;
 use skua_protocol::request::GetRouteInfoByTopic;
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode, json};
 use skua_remoting::Client;
 
@@ -31,7 +32,7 @@ impl Routes {
 
     /// The topic's route; `None` if no name server knows the topic or answers.
     pub async fn of(&self, topic: &str) -> Option<Arc<RouteData>> {
-        let kept = || self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = || lock(&self.kept);
         if let Some((at, route)) = kept().get(topic)
             && at.elapsed() < KEPT
         {

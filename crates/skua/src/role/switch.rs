@@ -13,6 +13,7 @@ use skua_broker::{Broker, Role};
 use skua_config::BrokerRole;
 use skua_ha::Replicas;
 use skua_protocol::Command;
+use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::{HandOver, HandOverResponse, TakeOver, TakeOverResponse};
 use skua_protocol::service::BoxFuture;
 use skua_remoting::{CallError, Client};
@@ -285,7 +286,7 @@ impl Switch {
             .map_err(|_| "the broker is stopping")?;
         let copied = tables::copy_once(broker.clone(), &asked.master_address);
         copied.await.map_err(|error| format!("the master's tables cannot be copied: {error:#}"))?;
-        note(broker, role, skua_broker::MASTER_ID).await?;
+        note(broker, role, MASTER_ID).await?;
         broker.await_slaves(clock::now().plus(SLAVE_COMES_MS));
         let (leading, store) = (broker.clone(), self.store.clone());
         let led = tokio::task::spawn_blocking(move || {
@@ -315,7 +316,7 @@ async fn note(broker: &Arc<Broker>, role: BrokerRole, id: i64) -> Result<(), Str
 
 /// Goes on as master, because the role was not moved.
 async fn resume_accepting(broker: &Arc<Broker>, role: BrokerRole) {
-    if let Err(error) = note(broker, role, skua_broker::MASTER_ID).await {
+    if let Err(error) = note(broker, role, MASTER_ID).await {
         tracing::error!(error, "the role for the next start cannot be saved");
     }
     broker.resume_accepting(clock::now());

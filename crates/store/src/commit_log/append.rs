@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{Ordering, compiler_fence};
 
 use skua_protocol::record::{MAGIC_END_OF_FILE, seal, stamp};
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueOffset};
 
 use super::{CommitLog, END_OF_FILE_LEN, Tail};
 use crate::consume_queue::Queue;
-use crate::disk::{DiskError, DiskResult, lock};
+use crate::disk::{DiskError, DiskResult};
 use crate::error::AppendError;
 use crate::gate::Epoch;
 

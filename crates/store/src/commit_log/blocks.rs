@@ -13,8 +13,10 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use skua_protocol::sync::lock;
+
 use super::CommitLog;
-use crate::disk::{DiskResult, Wait, lock};
+use crate::disk::{DiskResult, Wait};
 use crate::error::ReadError;
 
 /// Bytes of a block. Each begins at a multiple of this in its file.

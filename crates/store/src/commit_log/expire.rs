@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
+use skua_protocol::sync::{lock, write_lock};
+
 use super::{CommitLog, LOG};
-use crate::disk::{DiskResult, lock};
+use crate::disk::DiskResult;
 
 impl CommitLog {
     /// Deletes the first file if it begins at `base` and is not the last one.
     pub(crate) fn remove_first(&self, base: u64) -> DiskResult<()> {
         {
             // Remove the file from the list first, so that no reader opens it.
-            let mut files = self.files.write().unwrap_or_else(|e| e.into_inner());
+            let mut files = write_lock(&self.files);
             if files.len() < 2 || files[0] != base {
                 return Ok(());
             }
@@ -19,7 +21,7 @@ impl CommitLog {
         if let Err(cause) = self.disk.remove(&self.path(base)) {
             // The file still exists. Without it in the list, the next deletion would leave a gap in
             // the log.
-            self.files.write().unwrap_or_else(|e| e.into_inner()).insert(0, base);
+            write_lock(&self.files).insert(0, base);
             return Err(cause);
         }
         let min = self.min();

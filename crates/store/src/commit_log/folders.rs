@@ -8,6 +8,8 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::RwLock;
 
+use skua_protocol::sync::{read_lock, write_lock};
+
 use crate::disk::{Disk, DiskResult, Listed};
 use crate::options::StoreOptions;
 
@@ -77,7 +79,7 @@ impl Folders {
         if self.all.len() == 1 {
             return self.first();
         }
-        let elsewhere = self.elsewhere.read().unwrap_or_else(|e| e.into_inner());
+        let elsewhere = read_lock(&self.elsewhere);
         &self.all[elsewhere.get(&base).copied().unwrap_or(0)]
     }
 
@@ -86,7 +88,7 @@ impl Folders {
         if self.writable == 1 {
             return self.first();
         }
-        let full = self.full.read().unwrap_or_else(|e| e.into_inner());
+        let full = read_lock(&self.full);
         let mut able: Vec<_> = (0..self.writable).filter(|nth| !full.contains(nth)).collect();
         if able.is_empty() {
             able = (0..self.writable).collect();
@@ -108,7 +110,7 @@ impl Folders {
     /// Sets the nearly full folders, as indexes into [`writable`](Self::writable). New files go
     /// elsewhere as long as another folder has space.
     pub(crate) fn set_full(&self, full: Vec<usize>) {
-        *self.full.write().unwrap_or_else(|e| e.into_inner()) = full;
+        *write_lock(&self.full) = full;
     }
 
     /// Syncs all folders.
@@ -123,6 +125,6 @@ impl Folders {
     }
 
     fn elsewhere(&self) -> std::sync::RwLockWriteGuard<'_, HashMap<u64, usize>> {
-        self.elsewhere.write().unwrap_or_else(|e| e.into_inner())
+        write_lock(&self.elsewhere)
     }
 }

@@ -12,10 +12,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use skua_protocol::PhysicalOffset;
 use skua_protocol::record::{self, MAGIC_END_OF_FILE, MAGIC_V1, MAGIC_V2, Peek, Record};
+use skua_protocol::sync::lock;
 
 use super::CommitLog;
 use super::window::HotWindow;
-use crate::disk::{Wait, lock};
+use crate::disk::Wait;
 use crate::dispatch::{Checks, RECORD_LEN_MAX, Trust, check};
 use crate::error::{ReadError, ReplicateError};
 

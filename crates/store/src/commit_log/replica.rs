@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use skua_protocol::Millis;
+use skua_protocol::sync::{lock, write_lock};
 
 use super::append::{publish, put_whole};
 use super::{CommitLog, LOG};
-use crate::disk::{DiskResult, Wait, lock};
+use crate::disk::{DiskResult, Wait};
 use crate::error::{ReadError, ReplicateError};
 use crate::handles::FileKey;
 
@@ -78,7 +79,7 @@ impl CommitLog {
             self.disk.sync_dir(self.folders.of(base))?;
             self.folders.forget(base);
         }
-        self.files.write().unwrap_or_else(|e| e.into_inner()).clear();
+        write_lock(&self.files).clear();
         prepared.take();
         tail.windows.clear();
         self.hot.store(Arc::default());

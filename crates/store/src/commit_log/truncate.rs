@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use skua_protocol::sync::{lock, write_lock};
+
 use super::{CommitLog, LOG};
-use crate::disk::{Allocation, DiskResult, lock};
+use crate::disk::{Allocation, DiskResult};
 use crate::error::ReplicateError;
 use crate::gate::Epoch;
 use crate::handles::FileKey;
@@ -42,7 +44,7 @@ impl CommitLog {
             self.disk.remove(&self.path(base))?;
             self.disk.sync_dir(self.folders.of(base))?;
             self.folders.forget(base);
-            self.files.write().unwrap_or_else(|e| e.into_inner()).pop();
+            write_lock(&self.files).pop();
         }
         tail.end = at;
         tail.wake_at = u64::MAX;
@@ -90,7 +92,7 @@ impl CommitLog {
             self.disk.remove(&self.path(last))?;
             self.disk.sync_dir(self.folders.of(last))?;
             self.folders.forget(last);
-            self.files.write().unwrap_or_else(|e| e.into_inner()).pop();
+            write_lock(&self.files).pop();
         }
         if let Some(base) = self.file_of(to) {
             let file = self.file(base)?;

@@ -5,8 +5,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use skua_protocol::sync::lock;
+
 use super::{CommitLog, Tail};
-use crate::disk::{DiskResult, WindowReader, WindowWriter, WriteBy, lock};
+use crate::disk::{DiskResult, WindowReader, WindowWriter, WriteBy};
 
 /// The writing side of the active window or of the prepared one.
 #[derive(Debug)]

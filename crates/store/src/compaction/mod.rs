@@ -17,15 +17,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use skua_protocol::record::Record;
+use skua_protocol::sync::{lock, read_lock, write_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueOffset};
-
-pub(crate) use file::Compacted;
 
 use crate::Store;
 use crate::consume_queue::{Entry, Queue};
-use crate::disk::{DiskError, DiskResult, Wait, lock};
+use crate::disk::{DiskError, DiskResult, Wait};
 use crate::dispatch::tags_code;
 use crate::read::{Read, ReadFilters, ReadLimits, ReadStatus};
+
+pub(crate) use file::Compacted;
 
 /// State of compaction in the store.
 #[derive(Debug)]
@@ -49,8 +50,7 @@ impl Compaction {
     }
 
     fn has(&self, topic: &str) -> bool {
-        self.any.load(Ordering::Relaxed)
-            && self.topics.read().unwrap_or_else(|e| e.into_inner()).contains(topic)
+        self.any.load(Ordering::Relaxed) && read_lock(&self.topics).contains(topic)
     }
 }
 
@@ -59,7 +59,7 @@ impl Store {
     pub fn set_compacted_topics(&self, topics: Vec<String>) {
         self.compaction.any.store(!topics.is_empty(), Ordering::Relaxed);
         let topics = topics.into_iter().map(Arc::from).collect();
-        *self.compaction.topics.write().unwrap_or_else(|e| e.into_inner()) = topics;
+        *write_lock(&self.compaction.topics) = topics;
     }
 
     fn compaction_dir(&self, topic: &str) -> PathBuf {

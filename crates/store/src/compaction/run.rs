@@ -5,12 +5,13 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use skua_protocol::record::Record;
+use skua_protocol::sync::{lock, read_lock};
 use skua_protocol::{Millis, QueueId};
 
 use super::file::Writer;
 use crate::Store;
 use crate::consume_queue::{Entry, Queue};
-use crate::disk::{DiskError, DiskResult, Wait, lock};
+use crate::disk::{DiskError, DiskResult, Wait};
 use crate::error::ReadError;
 
 /// Maximum number of new messages in one round. Limits the memory for their keys, about 48 bytes
@@ -53,7 +54,7 @@ impl Store {
 
     fn compact_all(&self, log_end: Option<u64>) -> DiskResult<()> {
         let topics: Vec<Arc<str>> = {
-            let topics = self.compaction.topics.read().unwrap_or_else(|e| e.into_inner());
+            let topics = read_lock(&self.compaction.topics);
             topics.iter().cloned().collect()
         };
         for topic in topics {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use skua_protocol::QueueId;
+use skua_protocol::sync::read_lock;
 
 use super::entry::ENTRY_LEN;
 use super::queue::QueueState;
@@ -14,7 +15,7 @@ impl Queues {
     pub(crate) fn known_queues(&self) -> Vec<Arc<Queue>> {
         let mut known = Vec::new();
         for shard in &self.shards {
-            let topics = shard.read().unwrap_or_else(|e| e.into_inner());
+            let topics = read_lock(shard);
             known.extend(topics.values().flatten().cloned());
         }
         known

@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use skua_protocol::sync::lock;
+
 use super::entry::{ENTRY_LEN, Slot};
 use super::queue::{Queue, QueueState};
 use super::{Entry, Queues};
 use crate::commit_log::base_of;
-use crate::disk::{Allocation, Disk, DiskFile, DiskResult, Wait, lock};
+use crate::disk::{Allocation, Disk, DiskFile, DiskResult, Wait};
 use crate::handles::FileKey;
 
 /// Page size for the flush rules.

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, Peek, Record, RecordError, next};
+use skua_protocol::sync::lock;
 
 use super::entry::{ENTRY_LEN, Slot};
 use super::queue::Queue;
 use super::{Entry, Queues, has_place};
-use crate::disk::{DiskError, DiskResult, lock};
+use crate::disk::{DiskError, DiskResult};
 use crate::dispatch::tags_code;
 use crate::error::ReadError;
 use crate::multi_dispatch::is_lmq;

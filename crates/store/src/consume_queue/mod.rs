@@ -27,6 +27,16 @@ use skua_protocol::record::{
     FLAG_INNER_BATCH, FLAG_TRANSACTION_MASK, FLAG_TRANSACTION_PREPARED, FLAG_TRANSACTION_ROLLBACK,
     Record,
 };
+use skua_protocol::sync::{lock, read_lock, write_lock};
+
+use crate::commit_log::CommitLog;
+use crate::disk::{Disk, DiskError, DiskResult, FileSystem};
+use crate::error::OpenError;
+use crate::handles::Handles;
+use crate::multi_dispatch::is_lmq;
+use crate::options::StoreOptions;
+use queue::merge;
+use recent::mix;
 
 pub(crate) use batch::{BATCH_ENTRY_LEN, BatchSlot, inner_messages};
 pub use entry::Entry;
@@ -34,16 +44,7 @@ pub(crate) use entry::{ENTRY_LEN, Slot};
 pub(crate) use extension::ExtensionUnit;
 pub(crate) use load::bisect;
 pub(crate) use queue::Queue;
-use queue::merge;
 pub(crate) use recent::RecentQueues;
-use recent::mix;
-
-use crate::commit_log::CommitLog;
-use crate::disk::{Disk, DiskError, DiskResult, FileSystem, lock};
-use crate::error::OpenError;
-use crate::handles::Handles;
-use crate::multi_dispatch::is_lmq;
-use crate::options::StoreOptions;
 
 const SHARDS: usize = 64;
 /// Owner number of a queue without files.
@@ -211,13 +212,13 @@ impl Queues {
     /// Returns the queue, which may not be loaded yet.
     fn known(&self, topic: &str, id: QueueId) -> Arc<Queue> {
         let shard = self.shard(topic);
-        if let Some(queues) = shard.read().unwrap_or_else(|e| e.into_inner()).get(topic)
+        if let Some(queues) = read_lock(shard).get(topic)
             && let Ok(at) = queues.binary_search_by_key(&id, |queue| queue.id)
         {
             return Arc::clone(&queues[at]);
         }
         let is_batch = self.is_batch(topic);
-        let mut topics = shard.write().unwrap_or_else(|e| e.into_inner());
+        let mut topics = write_lock(shard);
         let name = match topics.get_key_value(topic) {
             Some((name, _)) => Arc::clone(name),
             None => Arc::from(topic),
@@ -236,8 +237,7 @@ impl Queues {
 
     /// Returns true if the topic has batch queues.
     pub(crate) fn is_batch(&self, topic: &str) -> bool {
-        self.any_batch.load(Ordering::Relaxed)
-            && self.batch_topics.read().unwrap_or_else(|e| e.into_inner()).contains(topic)
+        self.any_batch.load(Ordering::Relaxed) && read_lock(&self.batch_topics).contains(topic)
     }
 
     /// Declares that the topic has batch queues. It must have no messages yet.
@@ -245,7 +245,7 @@ impl Queues {
         if self.is_batch(topic) {
             return;
         }
-        self.batch_topics.write().unwrap_or_else(|e| e.into_inner()).insert(Arc::from(topic));
+        write_lock(&self.batch_topics).insert(Arc::from(topic));
         self.any_batch.store(true, Ordering::SeqCst);
         // A reader may have added them to the table as normal queues.
         self.forget(topic);
@@ -253,7 +253,7 @@ impl Queues {
 
     /// Removes the topic's queues from memory.
     fn forget(&self, topic: &str) {
-        let gone = self.shard(topic).write().unwrap_or_else(|e| e.into_inner()).remove(topic);
+        let gone = write_lock(self.shard(topic)).remove(topic);
         for queue in gone.into_iter().flatten() {
             queue.mark_deleted();
             self.forget_files(&queue);
@@ -319,7 +319,7 @@ impl Queues {
 
     /// Returns the queue if it is loaded.
     pub(crate) fn get_loaded(&self, topic: &str, id: QueueId) -> Option<Arc<Queue>> {
-        let topics = self.shard(topic).read().unwrap_or_else(|e| e.into_inner());
+        let topics = read_lock(self.shard(topic));
         let queues = topics.get(topic)?;
         let at = queues.binary_search_by_key(&id, |queue| queue.id).ok()?;
         queues[at].is_loaded().then(|| Arc::clone(&queues[at]))
@@ -329,7 +329,7 @@ impl Queues {
     pub(crate) fn loaded(&self) -> Vec<Arc<Queue>> {
         let mut loaded = Vec::new();
         for shard in &self.shards {
-            for queues in shard.read().unwrap_or_else(|e| e.into_inner()).values() {
+            for queues in read_lock(shard).values() {
                 loaded.extend(queues.iter().filter(|queue| queue.is_loaded()).cloned());
             }
         }
@@ -339,7 +339,7 @@ impl Queues {
     /// Removes all queues from memory, for a recovery that starts again.
     pub(crate) fn unload(&self) {
         for shard in &self.shards {
-            let mut topics = shard.write().unwrap_or_else(|e| e.into_inner());
+            let mut topics = write_lock(shard);
             for queue in topics.values().flatten() {
                 // Others may still hold the queue; this tells them not to use it.
                 queue.mark_deleted();
@@ -399,7 +399,7 @@ impl Queues {
         let is_batch = self.is_batch(topic);
         let dir = self.topic_dir(topic, is_batch);
         if is_batch {
-            self.batch_topics.write().unwrap_or_else(|e| e.into_inner()).remove(topic);
+            write_lock(&self.batch_topics).remove(topic);
             // Otherwise a new topic of the same name would get these queues.
             self.forget(topic);
         }

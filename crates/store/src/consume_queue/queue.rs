@@ -5,11 +5,11 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use skua_protocol::sync::lock;
 use skua_protocol::{QueueId, QueueOffset};
 
 use super::entry::Slot;
 use super::extension::Extension;
-use crate::disk::lock;
 
 /// One queue. [`super::Queues`] finds, loads and fills it.
 #[derive(Debug)]

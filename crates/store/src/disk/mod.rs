@@ -8,18 +8,18 @@ mod real;
 mod sim;
 mod window;
 
-use std::fmt;
-use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fmt, io};
+
+use skua_protocol::Millis;
+use skua_protocol::sync::lock;
 
 pub use real::{RealDisk, physical_memory};
 pub use sim::{Crash, Faults, SimDisk};
 pub(crate) use window::WindowSlice;
 pub use window::{Window, WindowReader, WindowWriter};
-
-use skua_protocol::Millis;
 
 /// Error of a call to the disk.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -281,10 +281,4 @@ impl WindowsInUse {
         in_use.push((range, Arc::downgrade(writer.reader())));
         Ok(writer)
     }
-}
-
-/// Locks a mutex, also if a thread panicked while it held the lock. This is safe because every
-/// invariant is restored before a call that could panic.
-pub(crate) fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

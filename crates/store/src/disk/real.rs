@@ -6,18 +6,18 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
 use memmap2::MmapOptions;
 use rustix::fs::{FallocateFlags, FlockOperation};
 use skua_protocol::Millis;
+use skua_protocol::sync::lock;
 
 use super::{
     Allocation, Disk, DiskError, DiskFile, DiskLock, DiskResult, FileSystem, Listed, Space,
-    WINDOW_ALIGNMENT, WindowWriter, WindowsInUse, WriteBy, lock,
+    WINDOW_ALIGNMENT, WindowWriter, WindowsInUse, WriteBy,
 };
 
 /// Zeros for file systems that cannot zero or reserve blocks themselves.

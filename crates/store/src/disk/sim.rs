@@ -15,14 +15,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::Millis;
-
-use file::SimFile;
-use state::{Inode, NameChange, State};
+use skua_protocol::sync::lock;
 
 use super::{
     Allocation, Disk, DiskError, DiskFile, DiskLock, DiskResult, FileSystem, Listed, Space,
-    WindowsInUse, lock,
+    WindowsInUse,
 };
+use file::SimFile;
+use state::{Inode, NameChange, State};
 
 /// How the machine went down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

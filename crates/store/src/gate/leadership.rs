@@ -2,15 +2,15 @@
 //! outside the log, which may be out of date after another broker became leader. One round of
 //! heartbeats answers many checks.
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use skua_protocol::sync::{Wait, Wakers, lock};
+
 use super::{Epoch, Gate};
 use crate::Store;
-use crate::disk::lock;
 use crate::error::Unconfirmed;
 
 /// All checks that were requested. Their numbers continue over all epochs.
@@ -19,13 +19,13 @@ pub(super) struct LeadershipChecks {
     asked: u64,
     /// Checks up to this number were successful, if their epoch still lasts.
     answered: u64,
-    waiting: BTreeMap<u64, Waker>,
+    waiting: Wakers<u64>,
 }
 
 impl LeadershipChecks {
     /// Returns everyone who waits, because an epoch begins or ends and their checks fail.
     pub fn take_waiting(&mut self) -> impl Iterator<Item = Waker> + use<> {
-        std::mem::take(&mut self.waiting).into_values()
+        self.waiting.take_all()
     }
 }
 
@@ -36,35 +36,36 @@ impl LeadershipChecks {
 pub struct LeadershipCheck {
     gate: Arc<Gate>,
     epoch: Epoch,
-    number: u64,
+    wait: Wait<u64>,
 }
 
 impl Future for LeadershipCheck {
     type Output = Result<(), Unconfirmed>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        if !self.gate.is_on {
+        let this = self.get_mut();
+        if !this.gate.is_on {
             return Poll::Ready(Ok(()));
         }
-        let mut state = lock(&self.gate.state);
+        let mut state = lock(&this.gate.state);
         // Check this first, because `answered` belongs to the current epoch only.
-        if state.epoch != self.epoch {
+        if state.epoch != this.epoch {
             return Poll::Ready(Err(Unconfirmed));
         }
-        if state.checks.answered >= self.number {
+        if state.checks.answered >= this.wait.mark {
             return Poll::Ready(Ok(()));
         }
         if state.ended_at.is_some() {
             return Poll::Ready(Err(Unconfirmed));
         }
-        state.checks.waiting.insert(self.number, context.waker().clone());
+        state.checks.waiting.register(&mut this.wait, context.waker());
         Poll::Pending
     }
 }
 
 impl Drop for LeadershipCheck {
     fn drop(&mut self) {
-        lock(&self.gate.state).checks.waiting.remove(&self.number);
+        lock(&self.gate.state).checks.waiting.remove(&self.wait);
     }
 }
 
@@ -83,7 +84,7 @@ impl Store {
         {
             tell();
         }
-        LeadershipCheck { gate: Arc::clone(&self.gate), epoch, number }
+        LeadershipCheck { gate: Arc::clone(&self.gate), epoch, wait: Wait::until(number) }
     }
 
     /// Returns how many checks were requested, for the code that asks the group.
@@ -99,11 +100,8 @@ impl Store {
             return;
         }
         state.checks.answered = number;
-        let later = state.checks.waiting.split_off(&(number + 1));
-        let served = std::mem::replace(&mut state.checks.waiting, later);
+        let served = state.checks.waiting.take_until(number);
         drop(state);
-        for waker in served.into_values() {
-            waker.wake();
-        }
+        served.for_each(Waker::wake);
     }
 }

@@ -123,8 +123,8 @@ fn runs<T>(items: &[T], slot: impl Fn(&T) -> u32 + Copy) -> impl Iterator<Item =
             last = at;
             is_far && at != first
         });
-        let (run, behind) = rest.split_at(end.unwrap_or(rest.len()));
-        rest = behind;
+        let (run, after) = rest.split_at(end.unwrap_or(rest.len()));
+        rest = after;
         Some(run)
     })
 }

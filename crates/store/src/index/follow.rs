@@ -5,11 +5,12 @@ use skua_protocol::properties::{KEYS, TAGS, UNIQ_KEY, index_keys};
 use skua_protocol::record::{
     self, FLAG_TRANSACTION_MASK, FLAG_TRANSACTION_ROLLBACK, Peek, Record, RecordError,
 };
+use skua_protocol::sync::lock;
 
 use super::layout::{entry_hash, hash_on};
 use super::{Following, Index, Keys, State};
 use crate::commit_log::CommitLog;
-use crate::disk::{DiskResult, lock};
+use crate::disk::DiskResult;
 use crate::error::ReadError;
 
 /// Bytes of log read at a time.

@@ -188,24 +188,10 @@ pub(crate) fn entry_hash(hash: i32) -> u32 {
 /// In UTC, although Java uses local time. Names only show which file is newer, and local time goes
 /// back by an hour every autumn.
 pub(crate) fn name_at(now: Millis) -> u64 {
-    let millis = now.0.max(0) as u64;
-    let (days, in_day) = (millis / 86_400_000, millis % 86_400_000);
-    // Converts days since 0000-03-01 to a date. Years have 365.2425 days on average and begin in
-    // March.
-    let shifted = days + 719_468;
-    let era = shifted / 146_097;
-    let day_of_era = shifted % 146_097;
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * from_march + 2) / 5 + 1;
-    let month = if from_march < 10 { from_march + 3 } else { from_march - 9 };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    let (hour, minute) = (in_day / 3_600_000, in_day / 60_000 % 60);
-    let (second, milli) = (in_day / 1000 % 60, in_day % 1000);
-    let date = (year * 100 + month) * 100 + day;
-    (((date * 100 + hour) * 100 + minute) * 100 + second) * 1000 + milli
+    let at = now.max(Millis(0)).utc();
+    let parts = [at.month(), at.day(), at.hour(), at.minute(), at.second()];
+    let seconds = parts.iter().fold(at.year() as u64, |name, part| name * 100 + *part as u64);
+    seconds * 1000 + at.millisecond() as u64
 }
 
 /// Parses the name of an index file; `None` for other files.

@@ -23,19 +23,20 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::Millis;
-
-use batch::Batch;
-pub(crate) use follow::key_hashes;
-pub(crate) use handed::Keys;
-use layout::{Header, IndexEntry, Layout, entry_hash, hash_on, name_at};
-pub use query::{Found, KeyKind, KeyQuery};
+use skua_protocol::sync::lock;
 
 use crate::checkpoint::{Checkpoint, IndexMark};
-use crate::disk::{Allocation, Disk, DiskFile, DiskResult, lock};
+use crate::disk::{Allocation, Disk, DiskFile, DiskResult};
 use crate::error::OpenError;
 use crate::handles::{FileKey, Handles};
 use crate::options::{IndexOptions, StoreOptions};
 use crate::recovery::LastRun;
+use batch::Batch;
+use layout::{Header, IndexEntry, Layout, entry_hash, hash_on, name_at};
+
+pub(crate) use follow::key_hashes;
+pub(crate) use handed::Keys;
+pub use query::{Found, KeyKind, KeyQuery};
 
 /// Owner number of the index files among the open files. No queue has it.
 const OWNER: u64 = u64::MAX;

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use skua_protocol::Millis;
-use skua_protocol::PhysicalOffset;
 use skua_protocol::properties::{TAGS, UNIQ_KEY};
 use skua_protocol::record::Record;
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset};
 
 use super::layout::{ENTRY_LEN, Header, IndexEntry, Layout, SLOT_LEN};
 use super::{Index, key_hash};
-use crate::disk::{DiskFile, DiskResult, lock};
+use crate::disk::{DiskFile, DiskResult};
 use crate::error::ReadError;
 use crate::store::Store;
 

@@ -5,13 +5,14 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwap;
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
 use super::decide::{DiskFull, OldestFile, RetentionRules, Situation, Verdict, deletes, judge};
 use super::forecast::Forecast;
 use crate::Store;
 use crate::consume_queue::Queue;
-use crate::disk::{DiskResult, Space, lock};
+use crate::disk::{DiskResult, Space};
 
 /// Milliseconds between two checks of the disk usage.
 const LOOK_MS: i64 = 1000;

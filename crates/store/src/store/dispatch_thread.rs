@@ -1,13 +1,14 @@
 //! Dispatch: adds new records of the log to their queues, on the dispatch thread or on the thread
 //! of a connection.
 
-use std::sync::{MutexGuard, TryLockError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use skua_protocol::Millis;
+use skua_protocol::sync::{lock, try_lock};
 
 use super::{LONG_SLEEP, Store};
-use crate::disk::{DiskError, DiskResult, lock};
+use crate::disk::{DiskError, DiskResult};
 use crate::dispatch::{Arrival, DispatchError, Dispatcher, Stop, Trust};
 use crate::error::ReadError;
 use crate::timer::TIMER_TOPIC;
@@ -34,12 +35,8 @@ impl Store {
             if self.dispatched().0 >= self.end.visible() {
                 return;
             }
-            let dispatcher = match self.dispatcher.try_lock() {
-                Ok(dispatcher) => dispatcher,
-                Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-                // The thread that holds the lock checks for new records again before it sleeps.
-                Err(TryLockError::WouldBlock) => return,
-            };
+            // The thread that holds the lock checks for new records again before it sleeps.
+            let Some(dispatcher) = try_lock(&self.dispatcher) else { return };
             if self.dispatch_round(dispatcher).is_err() {
                 break;
             }

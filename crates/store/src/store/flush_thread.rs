@@ -3,10 +3,11 @@
 use std::sync::atomic::Ordering;
 
 use skua_protocol::Millis;
+use skua_protocol::sync::lock;
 
 use super::{Store, until};
 use crate::checkpoint::{Checkpoint, Marks};
-use crate::disk::{DiskError, DiskResult, lock};
+use crate::disk::{DiskError, DiskResult};
 use crate::flush::FlushState;
 
 impl Store {

@@ -17,13 +17,14 @@ use skua_protocol::properties::{
     TIMER_DEQUEUE_MS, TIMER_ENQUEUE_MS, TIMER_OUT_MS, TIMER_ROLL_TIMES, UNIQ_KEY, append,
 };
 use skua_protocol::record::{NewRecord, Record};
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId};
 
 use super::layout::{NONE, TimerUnit};
 use super::log::TimerLog;
 use super::messages::Stored;
 use super::{Messages, TIMER_TOPIC, Timer, TimerOptions, Work};
-use crate::disk::{DiskResult, lock};
+use crate::disk::DiskResult;
 
 /// Units of a piece.
 const PIECE: u64 = if cfg!(test) { 3 } else { 1024 };
@@ -468,15 +469,8 @@ pub(super) fn store_again(
     let message = NewRecord {
         topic,
         queue_id: QueueId(queue),
-        flag: record.flag(),
-        sys_flag: record.sys_flag(),
-        born_timestamp: record.born_timestamp(),
-        born_host: record.born_host(),
-        store_host: record.store_host(),
-        reconsume_times: record.reconsume_times(),
-        prepared_transaction_offset: 0,
-        body: record.body(),
         properties: &work.properties,
+        ..NewRecord::copy_of(record)
     };
     match messages.put(&message, now) {
         Ok(()) => {

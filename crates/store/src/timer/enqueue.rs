@@ -3,13 +3,14 @@
 use skua_protocol::Millis;
 use skua_protocol::properties::{REAL_TOPIC, TIMER_DEL_UNIQKEY, TIMER_OUT_MS};
 use skua_protocol::record::{Record, java_hash};
+use skua_protocol::sync::lock;
 
 use super::dequeue::{ON_ITS_WAY_MS, Sent, store_again};
 use super::layout::{MAGIC_DEFAULT, MAGIC_DELETE, MAGIC_ROLL, TimerUnit, WheelSlot};
 use super::messages::Stored;
 use super::{Messages, RETRY_AFTER_MS, TIMER_TOPIC, Timer, Work};
 use crate::consume_queue::Entry;
-use crate::disk::{DiskResult, lock};
+use crate::disk::DiskResult;
 
 /// Queue entries handled in one step.
 const ENTRIES: usize = if cfg!(test) { 3 } else { 256 };

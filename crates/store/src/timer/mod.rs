@@ -40,15 +40,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::Millis;
-
-pub use layout::TimerCheckpoint;
-pub(crate) use messages::Messages;
-pub use messages::TIMER_TOPIC;
-pub use moved::copy_timer;
+use skua_protocol::sync::lock;
 
 use crate::config_files::ConfigFiles;
 use crate::consume_queue::Entry;
-use crate::disk::{Disk, DiskFile, DiskResult, lock};
+use crate::disk::{Disk, DiskFile, DiskResult};
 use crate::options::FileSize;
 use crate::signal::Signal;
 use dequeue::SlotWork;
@@ -56,6 +52,11 @@ use enqueue::Late;
 use log::TimerLog;
 use metrics::Metrics;
 use wheel::Wheel;
+
+pub use layout::TimerCheckpoint;
+pub(crate) use messages::Messages;
+pub use messages::TIMER_TOPIC;
+pub use moved::copy_timer;
 
 /// Number of slots of half a turn: the seconds of a week (Java: `TIMER_WHEEL_TTL_DAY`).
 const WEEK_SLOTS: u32 = 7 * 24 * 3600;

@@ -9,11 +9,11 @@ use skua_protocol::body::{
     AclInfo, MessageRequestModeConfig, SubscriptionGroupConfig, SubscriptionGroupConfigList,
     TopicConfigList,
 };
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, RequestCode, json};
 
 use super::Call;
 use crate::broker::Broker;
-use crate::swap_map::lock;
 
 /// The values of a target by name. Empty if the target does not exist.
 pub type Values = BTreeMap<String, String>;
@@ -75,8 +75,8 @@ impl Subject {
             Self::NamedGroup => vec![Target::Group(field("groupName"))],
             Self::Offsets => vec![Target::Offsets(field("group"), field("topic"))],
             Self::ClonedOffsets => {
-                let (only, to) = (field("topic"), crate::names::shown(&field("destGroup")));
-                let mut topics = call.broker.offsets.topics_of(&field("srcGroup"));
+                let (only, to) = (field("topic"), skua_protocol::names::shown(&field("destGroup")));
+                let mut topics = call.broker.tables.offsets.topics_of(&field("srcGroup"));
                 topics.retain(|topic| only.is_empty() || *topic == only);
                 topics.into_iter().map(|topic| Target::Offsets(to.clone(), topic)).collect()
             }
@@ -112,21 +112,25 @@ impl Target {
         let mut values = Values::new();
         match self {
             Self::Topic(name) => {
-                add(&mut values, "", broker.topics.get(name).as_ref().map(|topic| &topic.config));
+                add(
+                    &mut values,
+                    "",
+                    broker.tables.topics.get(name).as_ref().map(|topic| &topic.config),
+                );
                 add(&mut values, "mapping", broker.static_topics.get(name).as_deref());
                 values.remove("topicName");
             }
             Self::Group(name) => {
-                add(&mut values, "", broker.groups.get(name).as_deref());
+                add(&mut values, "", broker.tables.groups.get(name).as_deref());
                 values.remove("groupName");
             }
             Self::Offsets(group, topic) => {
-                for (queue, offset) in broker.offsets.committed_queues(group, topic) {
+                for (queue, offset) in broker.tables.offsets.committed_queues(group, topic) {
                     add(&mut values, &format!("queue {queue}"), offset);
                 }
             }
             Self::Subscription(group, topic) => {
-                add(&mut values, "readable", broker.groups.may_read(group, topic));
+                add(&mut values, "readable", broker.tables.groups.may_read(group, topic));
                 add(&mut values, "", broker.pop.modes.get(topic, group));
             }
             Self::User(name) => {
@@ -181,9 +185,9 @@ impl Target {
             Self::Subscription(group, topic) => {
                 ("change subscription".into(), format!("{group}@{topic}"))
             }
-            Self::Configuration => ("change configuration".into(), broker.name().into()),
-            Self::ColdData => ("change cold data limits".into(), broker.name().into()),
-            Self::Files(action) => ((*action).into(), broker.name().into()),
+            Self::Configuration => ("change configuration".into(), broker.identity.name.clone()),
+            Self::ColdData => ("change cold data limits".into(), broker.identity.name.clone()),
+            Self::Files(action) => ((*action).into(), broker.identity.name.clone()),
         }
     }
 }

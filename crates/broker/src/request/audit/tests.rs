@@ -1,7 +1,8 @@
 use skua_protocol::request_code::Effect;
 use skua_protocol::right::{Action, Body, Right};
 
-use super::super::table::{Runs, row};
+use super::super::row::Runs;
+use super::super::table::row;
 use super::*;
 use crate::audit_log::{FILE, FILE_LEN_MAX};
 use crate::test_broker::TestBroker;

@@ -10,16 +10,14 @@ use skua_protocol::body::{
 use skua_protocol::request::{
     GetLiteClientInfo, GetLiteGroupInfo, GetLiteTopicInfo, GetParentTopicInfo, TriggerLiteDispatch,
 };
-use skua_protocol::{Command, QueueId, json};
+use skua_protocol::{Command, QueueId, json, names};
 use skua_store::is_lmq;
 
 use crate::broker::Broker;
+use crate::error::RequestError;
 use crate::lite::clients::BrokerView;
 use crate::lite::{self, QUEUE};
-use crate::names;
-use crate::request::Answer;
-use crate::request::Call;
-use crate::request::error::RequestError;
+use crate::request::call::{Answer, Call};
 use crate::topic_table::Topic;
 
 /// Most lite topics of a client in one answer.
@@ -28,13 +26,14 @@ const SHOWN_BY_DEFAULT: i32 = 1_000;
 
 fn parent(broker: &Broker, topic: &str) -> Result<Arc<Topic>, RequestError> {
     let shown = || names::shown(topic);
-    let found = broker.topics.get(topic).ok_or_else(|| RequestError::NoParentTopic(shown()))?;
+    let found =
+        broker.tables.topics.get(topic).ok_or_else(|| RequestError::NoParentTopic(shown()))?;
     if lite::is_parent(&found) { Ok(found) } else { Err(RequestError::NotParentTopic(shown())) }
 }
 
 fn group(broker: &Broker, name: &str) -> Result<Arc<SubscriptionGroupConfig>, RequestError> {
     let auto = broker.auto_create_groups();
-    let found = broker.groups.find(name, auto, broker.latest_time())?;
+    let found = broker.tables.groups.find(name, auto, broker.clock.now())?;
     found.ok_or_else(|| RequestError::NoLiteGroup(names::shown(name)))
 }
 
@@ -56,7 +55,7 @@ fn number(count: usize) -> i32 {
 /// Groups by the topic that they are bound to.
 fn groups_of_parents(broker: &Broker) -> BTreeMap<String, std::collections::BTreeSet<String>> {
     let mut by_topic: BTreeMap<String, std::collections::BTreeSet<String>> = BTreeMap::new();
-    for (name, config) in broker.groups.snapshot().subscription_group_table {
+    for (name, config) in broker.tables.groups.snapshot().subscription_group_table {
         if let Some(topic) = lite::bound_topic(&config) {
             by_topic.entry(topic.to_owned()).or_default().insert(name);
         }
@@ -69,8 +68,8 @@ pub fn broker_info(call: &Call<'_>, _: Command) -> Answer {
     let queues = broker.store.queue_list()?;
     let mut topics: Vec<&String> = queues.iter().map(|(topic, _)| topic).collect();
     topics.dedup();
-    let parents = broker.topics.snapshot().topic_config_table.into_keys();
-    let parents = parents.filter_map(|name| broker.topics.get(&name));
+    let parents = broker.tables.topics.snapshot().topic_config_table.into_keys();
+    let parents = parents.filter_map(|name| broker.tables.topics.get(&name));
     let parents = parents.filter(|topic| lite::is_parent(topic));
     let (subscriptions, events) =
         broker.lite.read(|clients| (clients.subscriptions(), clients.clients_with_events()));
@@ -81,7 +80,7 @@ pub fn broker_info(call: &Call<'_>, _: Command) -> Answer {
         group_meta: groups_of_parents(broker),
         lite_subscription_count: number(subscriptions),
         max_lmq_num: broker.settings().store.max_lmq_consume_queue_num,
-        offset_table_size: number(broker.offsets.committed_pairs().len()),
+        offset_table_size: number(broker.tables.offsets.committed_pairs().len()),
         order_info_count: number(broker.lite.orders.count()),
         // The store in RocksDB is refused at the start.
         store_type: Some("default".to_owned()),
@@ -233,7 +232,8 @@ fn of_queue(broker: &Broker, group: &str, queue: &str, body: &mut LiteGroupInfo)
 /// The lite topics in which the group lacks the most messages, and those in which it lacks the
 /// oldest.
 fn lags(broker: &Broker, group: &str, most: usize, body: &mut LiteGroupInfo) {
-    let behind = broker.offsets.topics_of(group).into_iter().filter(|topic| lite::is_queue(topic));
+    let behind =
+        broker.tables.offsets.topics_of(group).into_iter().filter(|topic| lite::is_queue(topic));
     let mut lags: Vec<LiteLag> = behind
         .filter_map(|queue| {
             let committed = broker.committed(group, &queue);

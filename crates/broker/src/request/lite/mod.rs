@@ -12,9 +12,9 @@ use skua_protocol::body::{
 use skua_protocol::service::Peer;
 use skua_protocol::{Command, Millis, json};
 
-use super::error::RequestError;
-use super::{Answer, Call};
+use super::call::{Answer, Call};
 use crate::broker::Broker;
+use crate::error::RequestError;
 use crate::lite::clients::{Start, Subscriber};
 use crate::lite::queue_name;
 
@@ -56,7 +56,7 @@ fn subscribe_one(
     let queues: Vec<Arc<str>> =
         queues.filter_map(|lite| queue_name(&parent, lite)).map(Into::into).collect();
     let adds = matches!(entry.action, Action::PartialAdd | Action::CompleteAdd);
-    let may_consume = || broker.groups.get(&group).is_some_and(|group| group.consume_enable);
+    let may_consume = || broker.tables.groups.get(&group).is_some_and(|group| group.consume_enable);
     if adds && !may_consume() {
         return Err(RequestError::LiteGroupForbidden);
     }

@@ -12,24 +12,24 @@ use skua_protocol::request::{
 };
 use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::share::Holder;
-use skua_protocol::{Command, Millis, QueueId, ResponseCode};
+use skua_protocol::{Command, Millis, QueueId, ResponseCode, names};
 use skua_store::{Read, ReadLimits, ReadStatus};
 
-use crate::broker::{Broker, Traffic};
+use crate::broker::Broker;
+use crate::error::RequestError;
 use crate::filter::Filter;
 use crate::lite::clients::BrokerView;
 use crate::lite::{self, QUEUE, REVIVE_QUEUE};
 use crate::long_poll::Woken;
-use crate::names;
+use crate::oneshot::Receiver;
 use crate::pop::order::{Acked, Counts, OrderedPop};
 use crate::pop::polls::{ANY_QUEUE, Ticket};
 use crate::pop::receipt::Receipt;
 use crate::pop::record::MESSAGES_MAX;
-use crate::request::Call;
-use crate::request::error::RequestError;
+use crate::request::call::Call;
 use crate::request::pop::{check_invisible_time, first_offset, park_in};
+use crate::stats::Traffic;
 use crate::topic_table::Topic;
-use crate::waiting::Receiver;
 
 /// A request is refused if it is older than its poll time plus this.
 const LATE_MS: i64 = 500;
@@ -116,18 +116,19 @@ fn check(
 ) -> Result<Pop, RequestError> {
     let born = if header.born_time == 0 { now } else { Millis(header.born_time) };
     if now.since(born).saturating_sub(header.poll_time) > LATE_MS {
-        return Err(RequestError::PopTooLate { ip: broker.ip() });
+        return Err(RequestError::PopTooLate { ip: broker.identity.ip.clone() });
     }
     if broker.settings().broker.broker_permission & PERM_READ == 0 {
-        return Err(RequestError::PopForbidden { ip: broker.ip(), what: "pop" });
+        return Err(RequestError::PopForbidden { ip: broker.identity.ip.clone(), what: "pop" });
     }
     if header.max_msg_num > MESSAGES_MAX as i32 {
-        return Err(RequestError::LitePopTooMany { ip: broker.ip() });
+        return Err(RequestError::LitePopTooMany { ip: broker.identity.ip.clone() });
     }
     check_invisible_time(header.invisible_time)?;
     let topic = &*header.topic;
     let shown = || names::shown(topic);
-    let found = broker.topics.get(topic).ok_or_else(|| RequestError::NoTopicToPop(shown()))?;
+    let found =
+        broker.tables.topics.get(topic).ok_or_else(|| RequestError::NoTopicToPop(shown()))?;
     if !found.config.is_readable() {
         return Err(RequestError::TopicNotPeekable(shown()));
     }
@@ -136,6 +137,7 @@ fn check(
     }
     let group = &*header.consumer_group;
     let config = broker
+        .tables
         .groups
         .find(group, broker.auto_create_groups(), now)?
         .ok_or_else(|| RequestError::NoGroupToPop(names::shown(group)))?;
@@ -183,7 +185,7 @@ fn park(
     deadline: Millis,
 ) -> Option<(Ticket, Receiver<Woken>)> {
     let has_more = || broker.lite.read(|clients| clients.has_event(&pop.client, pop.group()));
-    let polls = &broker.lite.polls;
+    let polls = &broker.waiting.lite_pops;
     park_in(broker, polls, peer, pop.place(), (deadline, Filter::All), has_more)
 }
 
@@ -198,11 +200,11 @@ async fn wait(
         let why = match parked.take() {
             Some((_, woken)) => woken.await,
             None => {
-                broker.sleep_until(broker.latest_time().plus(BUSY_MS)).await;
+                broker.clock.sleep_until(broker.clock.now().plus(BUSY_MS)).await;
                 Woken::Arrival
             }
         };
-        let now = broker.latest_time();
+        let now = broker.clock.now();
         if why == Woken::Closed {
             return Attempt::default().answer(&pop, ResponseCode::PollingTimeout, now);
         }
@@ -261,15 +263,16 @@ fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, no
     if orders.blocks(queue, group, QUEUE, id, pop.invisible_time, now) {
         return true;
     }
-    let room = broker.offsets.make_room(group, queue, QUEUE..QUEUE + 1, || pop.holder.clone());
+    let room =
+        broker.tables.offsets.make_room(group, queue, QUEUE..QUEUE + 1, || pop.holder.clone());
     if let Err(error) = room {
         tracing::warn!(%error, group, queue, "a lite topic is passed over");
         return true;
     }
-    let offset = match broker.offsets.take_reset(group, queue, QUEUE) {
+    let offset = match broker.tables.offsets.take_reset(group, queue, QUEUE) {
         Some(offset) => {
             orders.clear(queue, group, QUEUE);
-            broker.offsets.commit(group, queue, QUEUE, offset, now);
+            broker.tables.offsets.commit(group, queue, QUEUE, offset, now);
             offset
         }
         None => first_offset(broker, queue, group, QUEUE, INIT_MAX, now),
@@ -292,7 +295,7 @@ fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, no
     let counts = orders.popped(queue, group, QUEUE, &popped, now);
     add_counts(&mut attempt.counts, &counts, offsets.len());
     if let Some(at) = now.0.checked_add(pop.invisible_time) {
-        broker.wake_at(Millis(at));
+        broker.clock.wake_at(Millis(at));
     }
     attempt.messages += offsets.len();
     broker.counters.get(offsets.len() as u32, now);
@@ -330,7 +333,7 @@ fn read(
                 to = read.next_offset,
                 "a group goes on at another offset of a lite topic"
             );
-            broker.offsets.commit(group, queue, QUEUE, read.next_offset, now);
+            broker.tables.offsets.commit(group, queue, QUEUE, read.next_offset, now);
             at(read.next_offset)
         }
         _ => read,
@@ -361,7 +364,7 @@ fn add_counts(text: &mut String, counts: &Counts, messages: usize) {
 /// Acknowledges a message of a lite topic.
 pub fn ack(broker: &Broker, header: &AckMessage, lite: &str, now: Millis) -> super::Answer {
     let (topic, group) = (&*header.topic, &*header.consumer_group);
-    let config = broker.groups.get(group);
+    let config = broker.tables.groups.get(group);
     if config.as_deref().and_then(lite::bound_topic) != Some(topic) {
         return Err(RequestError::LiteAckBinding);
     }
@@ -385,8 +388,8 @@ pub fn ack(broker: &Broker, header: &AckMessage, lite: &str, now: Millis) -> sup
     let orders = &broker.lite.orders;
     match orders.ack(&queue, group, QUEUE, header.offset, receipt.pop_time) {
         Acked::Commit(next) => {
-            if !broker.offsets.is_reset(group, &queue, QUEUE) {
-                broker.offsets.commit(group, &queue, QUEUE, next, now);
+            if !broker.tables.offsets.is_reset(group, &queue, QUEUE) {
+                broker.tables.offsets.commit(group, &queue, QUEUE, next, now);
             }
             broker.wake_to_save_offsets(now);
             if !orders.blocks(&queue, group, QUEUE, None, receipt.invisible_time, now) {
@@ -428,7 +431,7 @@ pub fn change_invisible_time(
     } else {
         orders.change(&queue, group, QUEUE, header.offset, receipt.pop_time, visible_at);
     }
-    broker.wake_at(visible_at);
+    broker.clock.wake_at(visible_at);
     Ok(Command::success().with_header(&ChangeMessageInvisibleTimeResponse {
         pop_time: receipt.pop_time,
         invisible_time: visible_at.since(Millis(receipt.pop_time)),

@@ -8,6 +8,7 @@ fn with_offset(conf: &str) -> TestBroker {
     let test = TestBroker::with(conf);
     test.send("T", 0, "", "x");
     test.broker
+        .tables
         .groups
         .update(vec![skua_protocol::body::SubscriptionGroupConfig::new("from")], test.now)
         .expect("memory");
@@ -35,12 +36,12 @@ fn clone_to(test: &TestBroker, group: &str) -> i32 {
 fn offsets_are_copied_to_groups_that_exist_or_that_their_first_use_creates() {
     let test = with_offset("");
     assert_eq!(clone_to(&test, "new"), ResponseCode::Success as i32);
-    assert!(test.broker.groups.contains("new"));
-    assert_eq!(test.broker.offsets.committed("new", "T", 0), Some(1));
+    assert!(test.broker.tables.groups.contains("new"));
+    assert_eq!(test.broker.tables.offsets.committed("new", "T", 0), Some(1));
 
     let test = with_offset("autoCreateSubscriptionGroup=false");
     assert_eq!(clone_to(&test, "new"), ResponseCode::SubscriptionGroupNotExist as i32);
-    assert_eq!(test.broker.offsets.committed("new", "T", 0), None);
+    assert_eq!(test.broker.tables.offsets.committed("new", "T", 0), None);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
+use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::properties::{self, PropertiesEditor};
 use skua_protocol::record::{NewRecord, Record, stamp};
 use skua_protocol::request::PopMessageResponse;
@@ -10,14 +11,14 @@ use skua_protocol::{Command, Millis, PhysicalOffset, QueueId, QueueOffset, Respo
 use skua_store::{AppendError, Entry, MoreFilters, Read, ReadLimits, ReadStatus, RecordFilter};
 
 use super::{Pop, retry_topics};
-use crate::broker::{Broker, Traffic};
-use crate::names::RETRY_PREFIX;
+use crate::broker::Broker;
+use crate::error::RequestError;
 use crate::pop::order::OrderedPop;
 use crate::pop::receipt::{ORDERED, Receipt, Texts};
-use crate::pop::record::{self, CheckPoint, Outgoing, is_retried_for};
-use crate::request::error::RequestError;
-use crate::request::offset::{max_of, min_of};
+use crate::pop::record::{self, CheckPoint, is_retried_for};
+use crate::request::bounds::{max_of, min_of};
 use crate::request::starts;
+use crate::stats::Traffic;
 use crate::topic_table::Topic;
 
 /// Value of `initMode`: a new group starts at the first message of the queue.
@@ -127,7 +128,7 @@ pub fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Atte
     }
     if attempt.messages > 0 && attempt.rest > 0 {
         let (topic, group, queue) = pop.place();
-        broker.pop.polls.more(topic, group, queue);
+        broker.waiting.pops.more(topic, group, queue);
     }
     attempt
 }
@@ -165,10 +166,10 @@ fn from_queue(
         attempt.rest += rest(offset_of(broker, name, group, queue, pop.init_mode));
         return;
     }
-    let mut offset = match broker.offsets.take_reset(group, name, queue) {
+    let mut offset = match broker.tables.offsets.take_reset(group, name, queue) {
         Some(offset) => {
-            broker.pop.orders.clear(name, group, queue);
-            broker.offsets.commit(group, name, queue, offset, now);
+            broker.tables.orders.clear(name, group, queue);
+            broker.tables.offsets.commit(group, name, queue, offset, now);
             offset
         }
         None => first_offset(broker, name, group, queue, pop.init_mode, now),
@@ -177,7 +178,7 @@ fn from_queue(
     if pop.ordered {
         let attempt_id = pop.attempt_id.as_deref();
         let invisible_time = pop.invisible_time;
-        if broker.pop.orders.blocks(name, group, queue, attempt_id, invisible_time, now) {
+        if broker.tables.orders.blocks(name, group, queue, attempt_id, invisible_time, now) {
             return;
         }
     }
@@ -223,7 +224,7 @@ fn from_queue(
             "a pop goes on at another offset"
         );
         offset = read.next_offset;
-        broker.offsets.commit(group, name, queue, offset, now);
+        broker.tables.offsets.commit(group, name, queue, offset, now);
         let Some(again) = read_at(offset) else {
             attempt.needs_disk = true;
             attempt.rest += rest(offset);
@@ -246,7 +247,7 @@ fn from_queue(
         | ReadStatus::MessageWasRemoving
         | ReadStatus::NoMatchedLogicQueue => {
             if read.next_offset != offset {
-                broker.offsets.commit(group, name, queue, read.next_offset, now);
+                broker.tables.offsets.commit(group, name, queue, read.next_offset, now);
             }
         }
         ReadStatus::OffsetOverflowBadly
@@ -282,14 +283,14 @@ fn take(
             invisible_time: pop.invisible_time,
             offsets: &offsets,
         };
-        let counts = broker.pop.orders.popped(topic, group, queue, &popped, now);
+        let counts = broker.tables.orders.popped(topic, group, queue, &popped, now);
         attempt.texts.add_counts(topic, queue, &counts.each, counts.least);
-        broker.offsets.commit(group, topic, queue, start, now);
+        broker.tables.offsets.commit(group, topic, queue, start, now);
         if let Some(at) = now.0.checked_add(pop.invisible_time) {
-            broker.wake_at(Millis(at));
+            broker.clock.wake_at(Millis(at));
         }
     } else {
-        let place = (broker.name(), topic, group, queue);
+        let place = (broker.identity.name.as_str(), topic, group, queue);
         let check_point = CheckPoint::of(place, start, &offsets, now.0, pop.invisible_time);
         let revive_queue = attempt.header.revive_qid;
         broker.append_pop_entries(
@@ -299,15 +300,15 @@ fn take(
             now,
         )?;
         let (end, confirmed) = (broker.store.appended(), broker.store.confirmed());
-        broker.offsets.note_pop((group, topic, queue), start, end, confirmed);
-        broker.offsets.commit(group, topic, queue, read.next_offset, now);
+        broker.tables.offsets.note_pop((group, topic, queue), start, end, confirmed);
+        broker.tables.offsets.commit(group, topic, queue, read.next_offset, now);
     }
     attempt.texts.add(topic, queue, start, &offsets);
     attempt.messages += offsets.len();
     broker.counters.get(offsets.len() as u32, now);
     let messages = offsets.len() as u64;
     let got = Traffic { queue, messages, bytes: read.body.len() as u64 };
-    if let Some(topic) = broker.topics.get(topic) {
+    if let Some(topic) = broker.tables.topics.get(topic) {
         broker.count_got(&topic, group, got, now);
     }
     let most = broker.settings().broker.max_messages_per_second_of_group;
@@ -322,7 +323,7 @@ fn take(
             pop_time: now.0,
             invisible_time: pop.invisible_time,
             revive_queue: attempt.header.revive_qid,
-            broker_name: broker.name().to_owned(),
+            broker_name: broker.identity.name.clone(),
         };
         let original = |record: &Record<'_>| {
             under_its_topic(
@@ -351,15 +352,9 @@ fn under_its_topic(record: &Record<'_>, topic: &str, receipt: &str) -> Vec<u8> {
     let message = NewRecord {
         topic,
         queue_id: QueueId(record.queue_id() as u32),
-        flag: record.flag(),
-        sys_flag: record.sys_flag(),
-        born_timestamp: record.born_timestamp(),
-        born_host: record.born_host(),
-        store_host: record.store_host(),
-        reconsume_times: record.reconsume_times(),
         prepared_transaction_offset: record.prepared_transaction_offset(),
-        body: record.body(),
         properties: properties.as_bytes(),
+        ..NewRecord::copy_of(record)
     };
     let mut bytes = Vec::with_capacity(message.encoded_len());
     if message.encode(&mut bytes).is_err() {
@@ -389,17 +384,21 @@ pub fn first_offset(
     init_mode: i32,
     now: Millis,
 ) -> i64 {
-    if let Some(committed) = broker.offsets.committed(group, topic, queue).filter(|&o| o >= 0) {
+    if let Some(committed) =
+        broker.tables.offsets.committed(group, topic, queue).filter(|&o| o >= 0)
+    {
         return committed;
     }
     let start = offset_of(broker, topic, group, queue, init_mode);
-    broker.offsets.commit(group, topic, queue, start, now);
+    broker.tables.offsets.commit(group, topic, queue, start, now);
     start
 }
 
 /// Where the group goes on or, if it is new, where it would start.
 fn offset_of(broker: &Broker, topic: &str, group: &str, queue: i32, init_mode: i32) -> i64 {
-    if let Some(committed) = broker.offsets.committed(group, topic, queue).filter(|&o| o >= 0) {
+    if let Some(committed) =
+        broker.tables.offsets.committed(group, topic, queue).filter(|&o| o >= 0)
+    {
         return committed;
     }
     let min = min_of(broker, topic, queue);
@@ -423,10 +422,10 @@ pub fn has_messages(
     (topic, group, queue): (&str, &str, i32),
     ordered: Option<&Option<ByteString>>,
 ) -> bool {
-    let now = broker.latest_time();
+    let now = broker.clock.now();
     let in_queue = |topic: &str, queue: i32| {
         if let Some(attempt_id) = ordered
-            && broker.pop.orders.blocks(topic, group, queue, attempt_id.as_deref(), 0, now)
+            && broker.tables.orders.blocks(topic, group, queue, attempt_id.as_deref(), 0, now)
         {
             return false;
         }
@@ -439,30 +438,8 @@ pub fn has_messages(
     };
     let own = match queue {
         0.. => in_queue(topic, queue),
-        _ => broker.topics.get(topic).is_some_and(|topic| in_topic(&topic)),
+        _ => broker.tables.topics.get(topic).is_some_and(|topic| in_topic(&topic)),
     };
     own || ordered.is_none()
         && retry_topics(broker, topic, group).iter().any(|topic| in_topic(topic))
-}
-
-impl Broker {
-    /// Stores entries in a queue of the revive topic. With `on_connection`, the connection
-    /// dispatches them after its answers.
-    pub(crate) fn append_pop_entries(
-        &self,
-        revive_queue: i32,
-        entries: &[record::Entry],
-        on_connection: bool,
-        now: Millis,
-    ) -> Result<(), AppendError> {
-        let outgoing = Outgoing::new(entries, now);
-        let queue = self.pop.revive_queue(revive_queue).unwrap_or(QueueId(0));
-        let topic = &self.pop.revive_topic;
-        let records: Vec<_> = outgoing.records(topic, queue, self.store_host(), now).collect();
-        match on_connection {
-            true => self.store.append_batch_only(&records, now)?,
-            false => self.store.append_batch(&records, now)?,
-        };
-        Ok(())
-    }
 }

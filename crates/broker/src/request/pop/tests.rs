@@ -1,3 +1,4 @@
+use skua_protocol::ResponseCode;
 use skua_protocol::body::TopicConfig;
 use skua_protocol::record::Message;
 use skua_protocol::request::{AckMessage, ChangeMessageInvisibleTime};
@@ -6,7 +7,6 @@ use super::*;
 use crate::pop::receipt::{ORDERED, Receipt};
 use crate::test_broker::{TestBroker, Waiting, poll, ready};
 use crate::test_peer::TestPeer;
-use skua_protocol::ResponseCode;
 
 const INVISIBLE_MS: i64 = 10_000;
 const POLL_MS: i64 = 15_000;

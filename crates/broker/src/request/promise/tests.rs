@@ -4,6 +4,7 @@
 mod routes;
 
 use skua_protocol::body::{BatchAck, BatchAckBody, PERM_READ, PERM_WRITE, TopicConfig};
+use skua_protocol::names::{CHECK_MAX_TIME_TOPIC, HALF_TOPIC};
 use skua_protocol::record::encode_batch_item;
 use skua_protocol::request::{
     BatchAckMessage, CheckTransactionState, ConsumerSendMsgBack, EndTransaction,
@@ -14,7 +15,6 @@ use skua_protocol::request::{
 use skua_protocol::{RequestCode, json};
 
 use super::*;
-use crate::names::{CHECK_MAX_TIME_TOPIC, HALF_TOPIC};
 use crate::pop::receipt::Receipt;
 use crate::request::pop::tests::{Popped, ack, change, popped, request};
 use crate::test_broker::{TestBroker, Waiting, poll, ready};

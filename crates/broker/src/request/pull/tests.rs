@@ -1,4 +1,6 @@
-use skua_protocol::body::{ConsumerData, HeartbeatData, TopicConfig};
+use skua_protocol::body::{
+    ConsumerData, HeartbeatData, MessageModel, SubscriptionData, TopicConfig,
+};
 use skua_protocol::header::Fields;
 use skua_protocol::json;
 use skua_protocol::record::Message;
@@ -134,7 +136,7 @@ fn a_waiting_pull_is_answered_by_the_message_that_comes() {
     assert!(poll(&mut waiting).is_pending());
     test.send("T", 0, "", "here");
     assert_eq!(bodies(&ready(waiting)), ["here"]);
-    assert_eq!(test.broker.long_polls.parked(), 0);
+    assert_eq!(test.broker.waiting.pulls.parked(), 0);
 }
 
 #[test]
@@ -188,7 +190,7 @@ fn pulls_of_a_connection_that_ended_are_dropped() {
     let test = with_topic();
     let waiting = parked(&test, &waiting_pull("*", 0));
     test.broker.closed(test.peer.id(), test.now);
-    assert_eq!(test.broker.long_polls.parked(), 0);
+    assert_eq!(test.broker.waiting.pulls.parked(), 0);
     ready(waiting);
 }
 
@@ -261,20 +263,20 @@ fn who_forbids_a_pull_is_named() {
     assert_eq!(forbidden(&answer).as_deref(), Some("3"));
 
     test.beat(&test.peer, "g", vec![SubscriptionData::by_tags("T", "*", Millis(1))]);
-    test.broker.groups.set_readable("g", "T", false, test.now).expect("saved");
+    test.broker.tables.groups.set_readable("g", "T", false, test.now).expect("saved");
     let answer = test.request(&PullMessage { sys_flag: 0, ..pull_with("", 0) });
     assert_eq!(forbidden(&answer).as_deref(), Some("5"));
 
     let config =
         SubscriptionGroupConfig { consume_enable: false, ..SubscriptionGroupConfig::new("g") };
-    test.broker.groups.update(vec![config], test.now).expect("saved");
+    test.broker.tables.groups.update(vec![config], test.now).expect("saved");
     assert_eq!(forbidden(&test.request(&pull_with("*", 0))).as_deref(), Some("2"));
 
     let config = SubscriptionGroupConfig {
         consume_broadcast_enable: false,
         ..SubscriptionGroupConfig::new("b")
     };
-    test.broker.groups.update(vec![config], test.now).expect("saved");
+    test.broker.tables.groups.update(vec![config], test.now).expect("saved");
     let heartbeat = HeartbeatData {
         client_id: "c".into(),
         consumer_data_set: vec![ConsumerData {
@@ -299,11 +301,11 @@ fn a_pull_commits_its_offset_the_first_time_only() {
         ..waiting_pull("*", 0)
     };
     let waiting = parked(&test, &pull);
-    assert_eq!(test.broker.offsets.committed("g", "T", 0), Some(3));
-    test.broker.offsets.commit("g", "T", 0, 5, test.now);
+    assert_eq!(test.broker.tables.offsets.committed("g", "T", 0), Some(3));
+    test.broker.tables.offsets.commit("g", "T", 0, 5, test.now);
     test.send("T", 0, "", "x");
     ready(waiting);
-    assert_eq!(test.broker.offsets.committed("g", "T", 0), Some(5));
+    assert_eq!(test.broker.tables.offsets.committed("g", "T", 0), Some(5));
 }
 
 #[test]
@@ -312,9 +314,13 @@ fn an_offset_reset_is_returned_once_and_commits_before_that_are_ignored() {
     for body in ["one", "two"] {
         test.send("T", 0, "", body);
     }
-    test.broker.groups.update(vec![SubscriptionGroupConfig::new("g")], test.now).expect("saved");
-    test.broker.offsets.commit("g", "T", 0, 2, test.now);
-    test.broker.offsets.reset("g", "T", 0, 1);
+    test.broker
+        .tables
+        .groups
+        .update(vec![SubscriptionGroupConfig::new("g")], test.now)
+        .expect("saved");
+    test.broker.tables.offsets.commit("g", "T", 0, 2, test.now);
+    test.broker.tables.offsets.reset("g", "T", 0, 1);
     let commit = UpdateConsumerOffset {
         consumer_group: "g".into(),
         topic: "T".into(),
@@ -329,7 +335,7 @@ fn an_offset_reset_is_returned_once_and_commits_before_that_are_ignored() {
     assert_eq!(header(&answer).next_begin_offset, 1);
     assert_eq!(bodies(&test.request(&pull_with("*", 1))), ["two"]);
     test.request(&commit);
-    assert_eq!(test.broker.offsets.committed("g", "T", 0), Some(2));
+    assert_eq!(test.broker.tables.offsets.committed("g", "T", 0), Some(2));
 }
 
 #[test]

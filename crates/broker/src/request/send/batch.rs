@@ -2,21 +2,21 @@
 //! batch as one record.
 
 use skua_config::Settings;
+use skua_protocol::Command;
 use skua_protocol::body::TopicFilterType;
 use skua_protocol::message_id::offset_id;
+use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::properties::{self, Properties, PropertiesEditor};
 use skua_protocol::record::{
     BatchItem, BatchItems, FLAG_INNER_BATCH, FLAG_MULTI_TAGS, FLAG_NEED_UNWRAP, NewRecord,
 };
 use skua_protocol::request::{SendAnswer, SendHeader};
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, Millis};
 use skua_store::note_appends;
 
-use super::{Send, Stop, queue_id, trace_text, waits};
-use crate::broker::Traffic;
-use crate::names::RETRY_PREFIX;
-use crate::request::error::RequestError;
+use super::{Send, Stop, trace_text, waits};
+use crate::error::RequestError;
+use crate::stats::Traffic;
 use crate::topic_table::Topic;
 
 /// A queue entry counts its messages in 16 bits.
@@ -65,17 +65,11 @@ impl Send<'_> {
             let BatchItem { flag, body, properties } = item.map_err(RequestError::Batch)?;
             self.check_further_queues(settings, properties)?;
             records.push(NewRecord {
-                topic: header.topic,
-                queue_id: queue_id(queue),
                 flag,
                 sys_flag,
-                born_timestamp: Millis(header.born_timestamp),
-                born_host: self.from,
-                store_host: self.broker.store_host(),
-                reconsume_times: header.reconsume_times.unwrap_or(0),
-                prepared_transaction_offset: 0,
                 body,
                 properties: properties.encoded(),
+                ..self.record(header, queue)
             });
         }
         self.limit(settings, &topic.config.topic_name, records.len())?;
@@ -95,7 +89,7 @@ impl Send<'_> {
         let put = Traffic { queue, messages: receipts.len() as u64, bytes };
         self.count(topic, &topic.config.topic_name, put);
 
-        let host = self.broker.store_host();
+        let host = self.broker.identity.store_host;
         let mut ids = String::new();
         for receipt in &receipts {
             if !ids.is_empty() {
@@ -132,25 +126,14 @@ impl Send<'_> {
         }
         let given = header.properties.unwrap_or_default();
         let mut editor = PropertiesEditor::from(Properties::new(given));
-        editor.set(properties::MSG_REGION, self.broker.region());
+        editor.set(properties::MSG_REGION, self.broker.identity.region.as_str());
         editor.set(properties::TRACE_ON, trace_text(settings));
         editor.set(properties::CLUSTER, &settings.broker.broker_cluster_name);
         editor.set(properties::INNER_NUM, messages.to_string());
         let properties = editor.encode();
         self.check_size(settings, self.request.body.len(), properties.len())?;
-        let record = NewRecord {
-            topic: header.topic,
-            queue_id: queue_id(queue),
-            flag: header.flag,
-            sys_flag,
-            born_timestamp: Millis(header.born_timestamp),
-            born_host: self.from,
-            store_host: self.broker.store_host(),
-            reconsume_times: header.reconsume_times.unwrap_or(0),
-            prepared_transaction_offset: 0,
-            body: &self.request.body,
-            properties: properties.as_bytes(),
-        };
+        let record =
+            NewRecord { sys_flag, properties: properties.as_bytes(), ..self.record(header, queue) };
         self.limit(settings, &topic.config.topic_name, messages)?;
         let wait = Properties::new(given).get(properties::WAIT);
         let receipt = self.append(&record, waits(wait))?;
@@ -158,7 +141,7 @@ impl Send<'_> {
         let put = Traffic { queue, messages: messages as u64, bytes };
         self.count(topic, &topic.config.topic_name, put);
         let answer = SendAnswer {
-            msg_id: &offset_id(self.broker.store_host(), receipt.physical_offset),
+            msg_id: &offset_id(self.broker.identity.store_host, receipt.physical_offset),
             queue_id: queue,
             queue_offset: receipt.queue_offset.0 as i64,
             transaction_id: Some(unique_id),

@@ -1,10 +1,10 @@
 //! Properties of a message that change how the broker stores it.
 
+use skua_protocol::names;
 use skua_protocol::properties::{self, Properties, PropertiesEditor};
 
 use super::waits;
-use crate::names;
-use crate::request::error::RequestError;
+use crate::error::RequestError;
 
 /// A message's properties, and what they ask for.
 pub(super) struct Message<'a> {

@@ -1,5 +1,6 @@
+use skua_protocol::QueueId;
 use skua_protocol::body::TopicConfig;
-use skua_protocol::record::{FLAG_INNER_BATCH, encode_batch_item};
+use skua_protocol::record::{FLAG_INNER_BATCH, Message, encode_batch_item};
 use skua_protocol::request::{SendBatchMessage, SendMessage, SendMessageResponse};
 
 use super::*;
@@ -24,7 +25,7 @@ fn a_first_send_makes_the_topic_and_tells_the_name_servers() {
     assert_eq!(header.transaction_id.as_deref(), Some("ID1"));
     assert_eq!(header.msg_region.as_deref(), Some("DefaultRegion"));
     assert_eq!(header.trace_on, Some(true));
-    assert_eq!(test.broker.topics.get("Orders").expect("made").config.write_queue_nums, 4);
+    assert_eq!(test.broker.tables.topics.get("Orders").expect("made").config.write_queue_nums, 4);
     let registration = test.broker.changes().expect("a new topic");
     let text = String::from_utf8(registration.body.to_vec()).expect("JSON");
     assert!(text.contains("\"Orders\"") && !text.contains("BenchmarkTest"), "{text}");
@@ -179,8 +180,6 @@ fn a_batch_is_stored_in_a_row_and_answered_with_all_ids() {
     assert_eq!(&stored[3].body[..], b"three");
 }
 
-use skua_protocol::record::Message;
-
 #[test]
 fn a_broken_batch_stores_nothing() {
     let test = TestBroker::new();
@@ -212,7 +211,7 @@ fn a_retry_beyond_the_limit_goes_to_the_dead_letter_topic() {
     let dead = test.stored("%DLQ%g", 0);
     assert_eq!(dead.len(), 2);
     assert_eq!(dead[0].property("DELAY"), Some("-1"));
-    assert_eq!(test.broker.topics.get("%DLQ%g").expect("made").config.perm, 6);
+    assert_eq!(test.broker.tables.topics.get("%DLQ%g").expect("made").config.perm, 6);
 }
 
 #[test]

@@ -6,9 +6,9 @@ use skua_protocol::request::{
     SendMessageResponse, UpdateConsumerOffset,
 };
 use skua_protocol::service::Peer;
+use skua_protocol::sync::lock;
 
 use super::*;
-use crate::swap_map::lock;
 use crate::test_broker::TestBroker;
 
 fn item(generation: i32, bname: &str, queue_id: i32, logic_offset: i64) -> Item {
@@ -18,7 +18,7 @@ fn item(generation: i32, bname: &str, queue_id: i32, logic_offset: i64) -> Item 
 /// Sets `queues` as this broker's part of the static topic `S`.
 fn set(test: &TestBroker, epoch: i64, queues: &[(i32, Vec<Item>)]) -> Command {
     let mapping = Mapping {
-        bname: test.broker.name().to_owned(),
+        bname: test.broker.identity.name.clone(),
         epoch,
         hosted_queues: queues.iter().cloned().collect(),
         topic: "S".into(),
@@ -181,9 +181,9 @@ fn committed_offsets_are_kept_where_the_messages_are() {
         commit_offset,
     };
     assert_eq!(new.request(&commit(3)).code, 0);
-    assert_eq!(old.broker.offsets.committed("g", "S", 1), Some(3));
+    assert_eq!(old.broker.tables.offsets.committed("g", "S", 1), Some(3));
     assert_eq!(new.request(&commit(12)).code, 0);
-    assert_eq!(new.broker.offsets.committed("g", "S", 0), Some(2));
+    assert_eq!(new.broker.tables.offsets.committed("g", "S", 0), Some(2));
     assert_eq!(committed(), 12);
     lock(&new.asked.others).clear();
     let lost = new.request(&commit(1));
@@ -196,7 +196,7 @@ fn a_static_topic_is_registered_shown_and_kept_over_a_restart() {
     let test = TestBroker::new();
     let refused = set(&test, 1, &[(0, vec![item(-1, "broker-a", 0, 0)])]);
     assert_eq!(refused.code, ResponseCode::SystemError as i32);
-    assert!(!test.broker.topics.contains("S"), "a bad mapping makes no topic");
+    assert!(!test.broker.tables.topics.contains("S"), "a bad mapping makes no topic");
     assert_eq!(set(&test, 1, &[(5, vec![item(0, "broker-a", 3, 0)])]).code, 0);
     let test = test.restart();
     let body = test.broker.registration().body;

@@ -62,7 +62,8 @@ fn the_sender_gets_the_clients_answer() {
 fn a_message_is_carried_to_the_client_that_is_to_consume_it() {
     let test = consuming("");
     let stored = &test.stored("T", 0)[1];
-    let id = offset_id(test.broker.store_host(), PhysicalOffset(stored.physical_offset as u64));
+    let id =
+        offset_id(test.broker.identity.store_host, PhysicalOffset(stored.physical_offset as u64));
     let header = ConsumeMessageDirectly {
         consumer_group: "g".into(),
         client_id: Some("client-1".into()),
@@ -90,7 +91,8 @@ fn a_message_is_carried_to_the_client_that_is_to_consume_it() {
 fn a_client_does_not_get_the_senders_signature() {
     let test = consuming("");
     let stored = &test.stored("T", 0)[1];
-    let id = offset_id(test.broker.store_host(), PhysicalOffset(stored.physical_offset as u64));
+    let id =
+        offset_id(test.broker.identity.store_host, PhysicalOffset(stored.physical_offset as u64));
     let directly = ConsumeMessageDirectly {
         consumer_group: "g".into(),
         client_id: Some("client-1".into()),

@@ -355,7 +355,7 @@ impl World {
     /// Whether the first queue has the known holder, or its lock has expired.
     pub fn is_lock_as_known(&self, nth: usize, known: Option<i32>) -> bool {
         let name = format!("{GROUP}\n{TOPIC}\nbroker-a\n{LOCK}");
-        let there = self.group.at(nth).broker.locks.snapshot().remove(&name);
+        let there = self.group.at(nth).broker.tables.locks.snapshot().remove(&name);
         there == known.map(|client| client_name(client as usize))
             || there.is_none() && self.group.now.since(self.held.granted) > LOCK_LIVE_MS
     }
@@ -387,7 +387,7 @@ impl World {
                 self.settle_all(leader);
             }
         }
-        let committed = self.group.at(leader).broker.offsets.committed(POPPERS, POPPED, 0);
+        let committed = self.group.at(leader).broker.tables.offsets.committed(POPPERS, POPPED, 0);
         assert_eq!(committed, Some(MESSAGES), "all is popped and acknowledged");
         let passed = (0..MESSAGES).find(|offset| !self.held.asked.contains(offset));
         assert_eq!(passed, None, "all was popped");

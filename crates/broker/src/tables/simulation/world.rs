@@ -3,26 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-use skua_protocol::body::{
-    ConsumerOffsets, DataVersion, SubscriptionGroupTable, TopicConfigSerializeWrapper,
-};
+use skua_protocol::body::{ConsumerOffsets, SubscriptionGroupTable, TopicConfigSerializeWrapper};
 use skua_protocol::header::Fields;
+use skua_protocol::names::TABLES_TOPIC;
 use skua_protocol::record::Message;
 use skua_protocol::service::{BoxFuture, Outcome};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 use skua_seeds::Random;
 use skua_store::ReadLimits;
 
-use super::super::{Change, QUEUE};
 use super::held::{self, Held};
+use super::snapshot::Tables;
 use super::{FREE_GROUP, GROUP, TOPIC, is_success, make_group, make_topic};
+use crate::broker::agreement::QUEUE;
+use crate::broker::replication::copied_at;
 use crate::consumer_offsets::LocalCommit;
-use crate::names::TABLES_TOPIC;
-use crate::pop::order::OrderInfo;
-use crate::queue_locks::Holders;
-use crate::replication::copied_at;
 use crate::role::Role;
-use crate::swap_map::lock;
+use crate::table_change::Change;
 use crate::test_broker::poll;
 use crate::test_group::TestGroup;
 
@@ -34,7 +32,6 @@ pub const COPIED: [RequestCode; 5] = [
     RequestCode::GetAllHeld,
     RequestCode::UpdateConsumerOffset,
 ];
-const SYSTEM_GROUP: &str = "@CID_RMQ_SYS_";
 pub const QUEUES: usize = 3;
 /// A member that finds no leader answers from its own table after this time.
 const LOOK_MS: i64 = 2_500;
@@ -94,20 +91,6 @@ enum State {
     Work(Box<dyn FnOnce() -> Outcome + Send>),
     Waits(BoxFuture<Command>),
     Answered(Command),
-}
-
-/// The tables that the records describe, as this test reads them.
-#[derive(Clone, Debug, Default, PartialEq)]
-struct Tables {
-    topics: BTreeMap<String, i32>,
-    groups: BTreeMap<String, i32>,
-    forbidden: BTreeMap<String, BTreeMap<String, i32>>,
-    offsets: BTreeMap<(String, i32), i64>,
-    orders: BTreeMap<String, OrderInfo>,
-    locks: Holders,
-    topics_at: DataVersion,
-    /// The term of the last leader that has written all its entries.
-    term: i64,
 }
 
 pub struct World {
@@ -407,15 +390,19 @@ impl World {
         for (key, (value, records)) in self.known.iter().filter(|(_, (_, at))| !behind(*at)) {
             let there = match *key {
                 Key::Topic(name) => {
-                    broker.topics.get(name).map(|topic| topic.config.read_queue_nums.get())
+                    broker.tables.topics.get(name).map(|topic| topic.config.read_queue_nums.get())
                 }
-                Key::Group(name) => broker.groups.get(name).map(|group| group.retry_max_times),
+                Key::Group(name) => {
+                    broker.tables.groups.get(name).map(|group| group.retry_max_times)
+                }
                 Key::Readable(group, topic) => {
-                    Some(i32::from(broker.groups.may_read(group, topic)))
+                    Some(i32::from(broker.tables.groups.may_read(group, topic)))
                 }
                 // A follower may have a larger offset from clients until the leader has it.
                 Key::Offset(_) if !broker.is_master() => *value,
-                Key::Offset(group) => broker.offsets.committed(group, TOPIC, 0).map(|at| at as i32),
+                Key::Offset(group) => {
+                    broker.tables.offsets.committed(group, TOPIC, 0).map(|at| at as i32)
+                }
                 Key::Lock if self.is_lock_as_known(nth, *value) => *value,
                 Key::Lock => Some(-1),
             };
@@ -425,7 +412,7 @@ impl World {
             assert_eq!(there, *value, "{key:?} at {nth}, answered with {records} records");
         }
         for (topic, _) in self.sent.iter().filter(|(_, records)| !behind(*records)) {
-            assert!(broker.topics.contains(topic), "{topic} is not at {nth}");
+            assert!(broker.tables.topics.contains(topic), "{topic} is not at {nth}");
         }
         let follows = matches!(broker.role(), Role::Slave(_)) && self.ahead[nth] <= next;
         let has_led = &mut self.has_led[nth];
@@ -520,107 +507,5 @@ impl From<Outcome> for State {
             Outcome::Blocking(work) => Self::Work(work),
             Outcome::Later(waiting) => Self::Waits(waiting),
         }
-    }
-}
-
-/// The first difference between two tables.
-fn differ<K: Ord + Clone + Debug, V: PartialEq + Debug>(
-    a: &BTreeMap<K, V>,
-    b: &BTreeMap<K, V>,
-) -> Option<String> {
-    let names = a.keys().chain(b.keys());
-    let different = names.filter(|name| a.get(name) != b.get(name));
-    let mut shown = different.map(|name| format!("{name:?}: {:?}, {:?}", a.get(name), b.get(name)));
-    shown.next()
-}
-
-fn take<C>(table: &mut BTreeMap<String, C>, entries: BTreeMap<String, Option<C>>) {
-    for (name, entry) in entries {
-        match entry {
-            Some(entry) => drop(table.insert(name, entry)),
-            None => drop(table.remove(&name)),
-        }
-    }
-}
-
-impl Tables {
-    fn assert_are(&self, others: &Self, what: &str) {
-        let first = differ(&self.topics, &others.topics)
-            .or_else(|| differ(&self.groups, &others.groups))
-            .or_else(|| differ(&self.forbidden, &others.forbidden))
-            .or_else(|| differ(&self.offsets, &others.offsets))
-            .or_else(|| differ(&self.orders, &others.orders))
-            .or_else(|| differ(&self.locks, &others.locks));
-        assert_eq!(first, None, "{what}");
-        assert_eq!(self.topics_at, others.topics_at, "{what}");
-    }
-
-    fn take(&mut self, change: Change) {
-        for topic in &change.offsets.removed_topics {
-            self.offsets.retain(|(key, _), _| !key.starts_with(&format!("{topic}@")));
-        }
-        for group in &change.offsets.removed_groups {
-            self.offsets.retain(|(key, _), _| !key.ends_with(&format!("@{group}")));
-        }
-        let offsets = change.offsets.offset_table.into_iter();
-        for (key, queues) in offsets.filter(|(key, _)| !key.contains(SYSTEM_GROUP)) {
-            let queues = queues.into_iter();
-            self.offsets.extend(queues.map(|(queue, offset)| ((key.clone(), queue), offset)));
-        }
-        if let Some(topics) = change.topics {
-            self.topics.retain(|name, _| !topics.drops(name));
-            for (name, config) in topics.entries {
-                match config {
-                    Some(config) => self.topics.insert(name, config.read_queue_nums.get()),
-                    None => self.topics.remove(&name),
-                };
-            }
-            self.topics_at = topics.version;
-            if topics.all_of.is_some() {
-                self.term = topics.version.state_version;
-            }
-        }
-        if let Some(groups) = change.groups {
-            self.groups.retain(|name, _| !groups.drops(name));
-            for (name, config) in groups.entries {
-                match config {
-                    Some(config) => self.groups.insert(name, config.retry_max_times),
-                    None => self.groups.remove(&name),
-                };
-            }
-            self.forbidden = change.forbidden;
-        }
-        if let Some(orders) = change.orders {
-            self.orders.retain(|name, _| !orders.drops(name));
-            take(&mut self.orders, orders.entries);
-        }
-        if let Some(locks) = change.locks {
-            self.locks.retain(|name, _| !locks.drops(name));
-            take(&mut self.locks, locks.entries);
-        }
-    }
-
-    /// The tables of a broker.
-    fn of(group: &TestGroup, nth: usize) -> Self {
-        let broker = &group.at(nth).broker;
-        let mut tables = Self { topics_at: broker.topics.version(), ..Self::default() };
-        broker.topics.for_each(|topic| {
-            let config = &topic.config;
-            tables.topics.insert(config.topic_name.clone(), config.read_queue_nums.get());
-        });
-        let groups = broker.groups.snapshot();
-        tables.forbidden = groups.forbidden_table;
-        let groups = groups.subscription_group_table.into_iter();
-        tables.groups = groups.map(|(name, config)| (name, config.retry_max_times)).collect();
-        tables.orders = broker.pop.orders.snapshot().queues();
-        tables.locks = broker.locks.snapshot();
-        let offsets = json::from_slice::<ConsumerOffsets>(&broker.offsets.encode_for_slaves());
-        let offsets = offsets.expect("own table").offset_table.into_iter();
-        // The broker's own offsets follow from the messages in the log.
-        for (key, queues) in offsets.filter(|(key, _)| !key.contains(SYSTEM_GROUP)) {
-            let queues = queues.into_iter();
-            tables.offsets.extend(queues.map(|(queue, offset)| ((key.clone(), queue), offset)));
-        }
-        tables
     }
 }

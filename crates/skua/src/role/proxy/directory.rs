@@ -149,8 +149,8 @@ impl Directory {
             match clusters.is_empty() {
                 true => format!("no broker of cluster {own} is registered yet"),
                 false => format!(
-                    "no broker of cluster {own} is registered, but there are brokers of cluster {}; \
-                     rocketMQClusterName names the cluster",
+                    "no broker of cluster {own} is registered, but there are brokers of cluster \
+                     {}; rocketMQClusterName names the cluster",
                     clusters.into_iter().collect::<Vec<_>>().join(" and ")
                 ),
             }

@@ -4,7 +4,9 @@
 //! 2010).
 
 use std::sync::atomic::{AtomicBool, Ordering, fence};
-use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
+use std::sync::{Mutex, MutexGuard};
+
+use skua_protocol::sync::{lock, try_lock};
 
 /// The most turns that one caller takes for others.
 const TURNS_MAX: usize = 16;
@@ -27,11 +29,7 @@ impl<T> Combiner<T> {
     pub fn work(&self, mut turn: impl FnMut(&mut T)) -> bool {
         self.want();
         for _ in 0..TURNS_MAX {
-            let mut value = match self.value.try_lock() {
-                Ok(value) => value,
-                Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-                Err(TryLockError::WouldBlock) => return true,
-            };
+            let Some(mut value) = try_lock(&self.value) else { return true };
             if self.is_wanted.swap(false, Ordering::SeqCst) {
                 turn(&mut value);
             }
@@ -58,7 +56,7 @@ impl<T> Combiner<T> {
     }
 
     fn lock(&self) -> MutexGuard<'_, T> {
-        self.value.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.value)
     }
 
     // Because of the fences, a thread that finds the value in use has set `is_wanted` before the

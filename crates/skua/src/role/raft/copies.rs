@@ -9,14 +9,14 @@
 //! running, because a member also asks before its store is open.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
-use std::thread;
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use bytes::Bytes;
 use skua_protocol::PhysicalOffset;
+use skua_protocol::sync::lock;
 use skua_raft::{GroupOptions, LogHint, PeerId};
 use skua_remoting::dial;
 use skua_remoting::tls::Stream;
@@ -69,10 +69,6 @@ pub struct Copies {
     /// Damaged offsets that some member could not be asked about, with the time of the first
     /// question.
     waiting: Mutex<BTreeMap<u64, Instant>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Copies {

@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use skua_protocol::PhysicalOffset;
+use skua_protocol::sync::lock;
 use skua_raft::{
     Change, ChangeError, ColdReader, Effect, Group, GroupError, LogRead, PeerId, Role, Status,
     is_append_or_heartbeat,
@@ -68,10 +69,6 @@ struct Inner {
 /// A handle through which other tasks use the member.
 #[derive(Clone)]
 pub struct Handle(Arc<Inner>);
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 impl Handle {
     /// Tells the group that the log has grown. Does not wait.

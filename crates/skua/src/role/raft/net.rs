@@ -19,10 +19,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use skua_ha::Versions;
+use skua_protocol::sync::lock;
 use skua_raft::{FRAME_HEAD, PeerId, frame_len};
 use skua_remoting::canonical;
 use skua_remoting::tls::Stream;
@@ -103,10 +104,6 @@ pub struct PeerNetwork {
     held: Arc<AtomicUsize>,
     /// The way to intact copies of damaged records.
     pub copies: Arc<Copies>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl PeerNetwork {

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use skua_broker::{Broker, Elected, ElectedRole, SlaveView};
+use skua_protocol::sync::lock;
 use skua_raft::{PeerId, Role};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::member::lock;
 use super::net::PeerNetwork;
 use crate::clock;
 use crate::role::outside::OutboundCalls;

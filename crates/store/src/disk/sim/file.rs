@@ -4,9 +4,11 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use skua_protocol::sync::lock;
+
 use super::{SimDisk, State};
 use crate::disk::{
-    Allocation, DiskError, DiskFile, DiskResult, WindowWriter, WindowsInUse, WriteBy, lock,
+    Allocation, DiskError, DiskFile, DiskResult, WindowWriter, WindowsInUse, WriteBy,
 };
 
 #[derive(Debug)]

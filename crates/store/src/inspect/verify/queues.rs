@@ -132,8 +132,8 @@ impl Verify<'_> {
                 || entry.tags_code != tags_code(record, levels);
             if queue.is_batch && has_other_fields {
                 return Some(format!(
-                    "says {} messages, stored at {}, tags code {}; the record at {at} has {messages}, \
-                     {} and {}",
+                    "says {} messages, stored at {}, tags code {}; the record at {at} has \
+                     {messages}, {} and {}",
                     entry.messages,
                     entry.store_time,
                     entry.tags_code,

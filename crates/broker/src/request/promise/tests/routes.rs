@@ -12,7 +12,7 @@ use crate::test_peer::TestPeer;
 fn with_hanging_name_servers() -> TestBroker {
     let test = TestBroker::new();
     test.create_topic(TopicConfig::new("T", 1, PERM_READ | PERM_WRITE));
-    test.broker.topics.set_known(test.broker.topics.last_change());
+    test.broker.tables.topics.set_known(test.broker.tables.topics.last_change());
     test.asked.hang_name_servers();
     test
 }
@@ -106,7 +106,7 @@ fn messages_given_back_and_dead_letters() {
     };
     let waiting = begin(&test, Command::request(&spent).with_body("x"));
     ends(&test, waiting);
-    assert!(test.broker.topics.contains("%DLQ%h"));
+    assert!(test.broker.tables.topics.contains("%DLQ%h"));
 }
 
 #[test]

@@ -2,15 +2,15 @@
 //! `HookUtils.handleScheduleMessage`).
 
 use skua_config::Settings;
+use skua_protocol::Millis;
+use skua_protocol::names::{SCHEDULE_TOPIC, TIMER_TOPIC};
 use skua_protocol::properties::{
-    REAL_QID, REAL_TOPIC, TIMER_DEL_UNIQKEY, TIMER_DELAY_MS, TIMER_DELAY_SEC, TIMER_DELIVER_MS,
-    TIMER_OUT_MS,
+    Properties, REAL_QID, REAL_TOPIC, TIMER_DEL_UNIQKEY, TIMER_DELAY_MS, TIMER_DELAY_SEC,
+    TIMER_DELIVER_MS, TIMER_OUT_MS,
 };
-use skua_protocol::{Millis, properties::Properties};
 
-use crate::broker::Broker;
-use crate::names::{SCHEDULE_TOPIC, TIMER_TOPIC};
-use crate::request::error::RequestError;
+use super::Broker;
+use crate::error::RequestError;
 
 /// The queue in which a message waits until its delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,5 +1,6 @@
 use std::collections::BTreeMap;
 
+use skua_protocol::names::{CHECK_MAX_TIME_TOPIC, HALF_TOPIC, OP_HALF_TOPIC};
 use skua_protocol::record::Message;
 use skua_protocol::request::{
     CheckTransactionState, EndTransaction, ResumeCheckHalfMessage, SendMessageResponse,
@@ -7,7 +8,6 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, RequestCode, ResponseCode};
 
-use crate::names::{CHECK_MAX_TIME_TOPIC, HALF_TOPIC, OP_HALF_TOPIC};
 use crate::test_broker::TestBroker;
 
 const CONF: &str = "transactionCheckMax=2\n";
@@ -80,7 +80,7 @@ fn pass_a_round(test: &mut TestBroker) {
 
 fn kept(test: &TestBroker) -> [Option<i64>; 2] {
     [HALF_TOPIC, OP_HALF_TOPIC]
-        .map(|topic| test.broker.offsets.committed("CID_RMQ_SYS_TRANS", topic, 0))
+        .map(|topic| test.broker.tables.offsets.committed("CID_RMQ_SYS_TRANS", topic, 0))
 }
 
 #[test]

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use skua_protocol::names::{self, RETRY_PREFIX};
 use skua_protocol::{Millis, QueueId, QueueOffset};
 
-use crate::broker::Broker;
-use crate::names::{self, RETRY_PREFIX};
+use super::Broker;
 
 /// Most lags whose age is looked up, the largest first. Each look-up reads the log.
 const AGES_MAX: usize = 100;
@@ -73,7 +73,7 @@ pub struct Lag {
 impl Broker {
     /// The numbers of now. Reads the disk.
     pub fn figures(&self, now: Millis) -> Figures {
-        let mut lags: Vec<_> = (self.offsets.committed_pairs().iter())
+        let mut lags: Vec<_> = (self.tables.offsets.committed_pairs().iter())
             .filter(|(_, group)| !names::is_system_group(group))
             .filter_map(|(topic, group)| self.lag(topic, group))
             .collect();
@@ -91,15 +91,15 @@ impl Broker {
         let producers = self.producers.all();
         let (sent, handed_out) = self.traffic();
         Figures {
-            topics: self.topics.all().len(),
-            groups: self.groups.snapshot().subscription_group_table.len(),
+            topics: self.tables.topics.all().len(),
+            groups: self.tables.groups.snapshot().subscription_group_table.len(),
             permission: self.settings().broker.broker_permission,
             producer_connections: producers.iter().map(|(_, group)| group.members.len()).sum(),
             consumer_connections: (self.consumers.all().iter())
                 .map(|group| (group.name.to_string(), group.members.len()))
                 .collect(),
-            parked_pulls: self.long_polls.parked(),
-            parked_pulls_max: self.long_polls.parked_max(),
+            parked_pulls: self.waiting.pulls.parked(),
+            parked_pulls_max: self.waiting.pulls.parked_max(),
             lags,
             sent,
             handed_out,
@@ -111,7 +111,7 @@ impl Broker {
     /// The messages that each topic got, and the messages that groups got from it.
     fn traffic(&self) -> (Vec<Sent>, Vec<HandedOut>) {
         let (mut sent, mut handed_out) = (Vec::new(), Vec::new());
-        for topic in self.topics.all() {
+        for topic in self.tables.topics.all() {
             let name = &topic.config.topic_name;
             let of = &topic.stats;
             if of.put_nums.is_used() {
@@ -140,7 +140,7 @@ impl Broker {
 
     /// `None` if the topic does not exist.
     fn lag(&self, topic: &str, group: &str) -> Option<Lag> {
-        self.topics.get(topic)?;
+        self.tables.topics.get(topic)?;
         let is_retry = topic.starts_with(RETRY_PREFIX);
         let mut lag = Lag {
             group: group.to_owned(),
@@ -151,7 +151,7 @@ impl Broker {
             oldest: None,
         };
         let mut furthest = 0;
-        for (queue, committed) in self.offsets.committed_queues(group, topic) {
+        for (queue, committed) in self.tables.offsets.committed_queues(group, topic) {
             let Ok(queue) = u32::try_from(queue) else { continue };
             let max = self.store.max_offset(topic, QueueId(queue)).map_or(0, |max| max.0);
             let min = self.store.min_offset(topic, QueueId(queue)).map_or(0, |min| min.0);
@@ -182,13 +182,13 @@ mod tests {
             test.send("T", queue, "", "x");
         }
         let commit = |queue_id, commit_offset| {
-            test.broker.offsets.commit("g", "T", queue_id, commit_offset, test.now);
+            test.broker.tables.offsets.commit("g", "T", queue_id, commit_offset, test.now);
         };
         commit(0, 1);
         commit(2, 1);
         commit(3, 0);
-        test.broker.offsets.commit("g", "Gone", 0, 1, test.now);
-        test.broker.offsets.commit("CID_RMQ_SYS_TRANS", "T", 0, 1, test.now);
+        test.broker.tables.offsets.commit("g", "Gone", 0, 1, test.now);
+        test.broker.tables.offsets.commit("CID_RMQ_SYS_TRANS", "T", 0, 1, test.now);
         test.pass(5000);
         let figures = test.broker.figures(test.now);
         let lag = Lag {

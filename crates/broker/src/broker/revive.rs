@@ -1,21 +1,22 @@
-//! Reads the revive topic, and stores messages again that are due. [`revive`](super::revive) makes
+//! Reads the revive topic, and stores messages again that are due. [`revive`](crate::pop::revive) makes
 //! the decisions.
 
 use std::sync::atomic::Ordering;
 
 use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
+use skua_protocol::names::{RETRY_PREFIX, SYSTEM_GROUP_PREFIX};
 use skua_protocol::record::{NewRecord, Record};
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId};
 use skua_store::{AppendError, ReadLimits, ReadStatus};
 
-use super::receipt::{normal_topic, retry_topic_v1, retry_topic_v2};
-use super::record::{Ack, Entry, Outgoing, Stored, is_retried_for, revived_properties};
-use super::resume::{Mark, Resume};
-use super::revive::{Due, Revival};
-use crate::broker::{Broker, Traffic};
-use crate::earlier;
-use crate::names::{RETRY_PREFIX, SYSTEM_GROUP_PREFIX};
-use crate::swap_map::lock;
+use super::Broker;
+use crate::clock::earlier;
+use crate::pop::receipt::{normal_topic, retry_topic_v1, retry_topic_v2};
+use crate::pop::record::{Ack, Entry, Outgoing, Stored, is_retried_for, revived_properties};
+use crate::pop::resume::{Mark, Resume};
+use crate::pop::revive::{Due, Revival};
+use crate::stats::Traffic;
 
 /// Entries in one read.
 const ENTRIES_AT_A_TIME: u32 = 64;
@@ -51,6 +52,27 @@ pub fn revive_group() -> String {
 }
 
 impl Broker {
+    /// Stores entries in a queue of the revive topic. With `on_connection`, the connection
+    /// dispatches them after its answers.
+    pub(crate) fn append_pop_entries(
+        &self,
+        revive_queue: i32,
+        entries: &[Entry],
+        on_connection: bool,
+        now: Millis,
+    ) -> Result<(), AppendError> {
+        let outgoing = Outgoing::new(entries, now);
+        let queue = self.pop.revive_queue(revive_queue).unwrap_or(QueueId(0));
+        let topic = &self.pop.revive_topic;
+        let records: Vec<_> =
+            outgoing.records(topic, queue, self.identity.store_host, now).collect();
+        match on_connection {
+            true => self.store.append_batch_only(&records, now)?,
+            false => self.store.append_batch(&records, now)?,
+        };
+        Ok(())
+    }
+
     /// Reads the part of the revive topic that may not be settled. Call this before any pop.
     ///
     /// After a crash the committed offsets may be older than the check points. Then each group goes
@@ -60,14 +82,14 @@ impl Broker {
         let group = revive_group();
         *lock(&self.pop.barrier) = None;
         for (queue, revival) in (0..).zip(&self.pop.revivals) {
-            let settled = self.offsets.committed(&group, &self.pop.revive_topic, queue);
+            let settled = self.tables.offsets.committed(&group, &self.pop.revive_topic, queue);
             *lock(revival) = Revival::new(settled.map_or(0, |settled| settled + 1).max(0));
             let mut resume = Resume::default();
             self.read_entries(queue, |stored| resume.note(stored.as_ref()));
-            for ((topic, group, queue), next) in resume.behind().filter(|_| offsets_are_old) {
-                let committed = self.offsets.committed(group, topic, *queue);
+            for ((topic, group, queue), next) in resume.next_offsets().filter(|_| offsets_are_old) {
+                let committed = self.tables.offsets.committed(group, topic, *queue);
                 if committed.is_none_or(|committed| committed < next) {
-                    self.offsets.commit(group, topic, *queue, next, now);
+                    self.tables.offsets.commit(group, topic, *queue, next, now);
                 }
             }
         }
@@ -77,7 +99,7 @@ impl Broker {
     /// Writes a mark, so that earlier check points no longer say where groups go on.
     pub(crate) fn mark_pops(&self, mark: Mark<'_>, now: Millis) -> Result<(), AppendError> {
         for queue in 0..self.pop.revivals.len() as i32 {
-            let entry = mark.entry(self.name(), now);
+            let entry = mark.entry(self.identity.name.as_str(), now);
             self.append_pop_entries(queue, &[entry], false, now)?;
         }
         Ok(())
@@ -100,8 +122,15 @@ impl Broker {
                 lock(&self.pop.revivals[queue as usize]).drop_check_point(due.revive_offset);
             }
         }
-        self.pop.orders.remove_topic(topic);
-        if popped || self.offsets.groups_of(topic).iter().any(|group| self.groups.contains(group)) {
+        self.tables.orders.remove_topic(topic);
+        if popped
+            || self
+                .tables
+                .offsets
+                .groups_of(topic)
+                .iter()
+                .any(|group| self.tables.groups.contains(group))
+        {
             self.mark_pops(Mark { topic, group: None, queue: None }, now)?;
         }
         Ok(())
@@ -109,23 +138,24 @@ impl Broker {
 
     /// Handles a new entry in the revive topic.
     pub(crate) fn revive_entry_arrived(&self) {
-        let at = self.latest_time().plus(READ_AFTER_MS);
+        let at = self.clock.now().plus(READ_AFTER_MS);
         let read_at = &self.pop.read_at;
         if read_at.load(Ordering::Relaxed) == i64::MAX
             && read_at.swap(at.0, Ordering::SeqCst) == i64::MAX
         {
-            self.wake_at(at);
+            self.clock.wake_at(at);
         }
     }
 
     /// Reads new entries of the revive topic, and stores messages again that are due. Returns when
     /// to call this again.
     pub(crate) fn run_pops(&self, now: Millis) -> Option<Millis> {
-        let (free, next_release) = self.pop.orders.run_due(now);
+        let (free, next_release) = self.tables.orders.run_due(now);
         for (topic, group, queue) in free {
             self.wake_pops(&topic, &group, queue);
         }
-        let mut next = earlier(self.pop.polls.run_due(now), self.pop.notifications.run_due(now));
+        let mut next =
+            earlier(self.waiting.pops.run_due(now), self.waiting.notifications.run_due(now));
         next = earlier(next, next_release);
         // The master handles the check points that a slave has copied.
         if !self.is_slave() {
@@ -227,7 +257,7 @@ impl Broker {
         match &mut stored {
             // Java: acknowledgements of old brokers have no broker name.
             Some(Stored { entry: Entry::Ack(ack), .. }) if ack.broker_name.is_empty() => {
-                ack.broker_name = self.name().to_owned();
+                ack.broker_name = self.identity.name.clone();
             }
             None => tracing::warn!(
                 offset = record.physical_offset(),
@@ -245,7 +275,7 @@ impl Broker {
         let more = due.len() == CHECK_POINTS_AT_A_TIME;
         for due in due {
             let topic = normal_topic(&due.topic, &due.group);
-            if !self.topics.contains(topic) || !self.groups.contains(&due.group) {
+            if !self.tables.topics.contains(topic) || !self.tables.groups.contains(&due.group) {
                 tracing::info!(?due, "topic or group is gone, nothing is revived");
                 lock(revival).drop_check_point(due.revive_offset);
                 continue;
@@ -300,15 +330,11 @@ impl Broker {
         let again = NewRecord {
             topic: &retry_topic,
             queue_id: QueueId(0),
-            flag: record.flag(),
-            sys_flag: record.sys_flag(),
-            born_timestamp: record.born_timestamp(),
-            born_host: self.store_host(),
-            store_host: self.store_host(),
+            born_host: self.identity.store_host,
+            store_host: self.identity.store_host,
             reconsume_times: record.reconsume_times().saturating_add(i32::from(!due.suspend)),
-            prepared_transaction_offset: 0,
-            body: record.body(),
             properties: properties.as_bytes(),
+            ..NewRecord::copy_of(&record)
         };
         let done = Entry::Ack(Ack {
             offset,
@@ -327,13 +353,13 @@ impl Broker {
         records.extend(outgoing.records(
             &self.pop.revive_topic,
             revive_queue,
-            self.store_host(),
+            self.identity.store_host,
             now,
         ));
         match self.store.append_batch(&records, now) {
             Ok(receipts) => {
                 let bytes = receipts.first().map_or(0, |receipt| u64::from(receipt.size));
-                if let Some(topic) = self.topics.get(&retry_topic) {
+                if let Some(topic) = self.tables.topics.get(&retry_topic) {
                     self.count_put(&topic, Traffic { queue: 0, messages: 1, bytes }, now);
                 }
                 Ok(())
@@ -351,13 +377,13 @@ impl Broker {
         } else {
             retry_topic_v1(topic, group)
         };
-        if !self.topics.contains(&name) {
+        if !self.tables.topics.contains(&name) {
             let config = TopicConfig::new(&name, RETRY_QUEUES, PERM_READ | PERM_WRITE);
-            let made = self.topics.ensure(config, now);
+            let made = self.tables.topics.ensure(config, now);
             made.map_err(|error| Refused::ForNow(error.to_string()))?;
             drop(self.register_topics());
-            if self.offsets.committed(group, &name, 0).is_none() {
-                self.offsets.commit(group, &name, 0, 0, now);
+            if self.tables.offsets.committed(group, &name, 0).is_none() {
+                self.tables.offsets.commit(group, &name, 0, 0, now);
             }
         }
         Ok(name)
@@ -368,13 +394,13 @@ impl Broker {
         let oldest = {
             let revival = lock(&self.pop.revivals[queue as usize]);
             let kept = ENTRIES_KEPT_PER_PENDING.saturating_mul(revival.needed() as i64);
-            revival.oldest_behind(kept.max(ENTRIES_KEPT))
+            revival.oldest_to_rewrite(kept.max(ENTRIES_KEPT))
         };
         let Some(oldest) = oldest else { return };
         let outgoing = Outgoing::new(&[oldest], now);
         let topic = &self.pop.revive_topic;
         let records: Vec<_> =
-            outgoing.records(topic, QueueId(queue as u32), self.store_host(), now).collect();
+            outgoing.records(topic, QueueId(queue as u32), self.identity.store_host, now).collect();
         if let Err(error) = self.store.append_batch(&records, now) {
             tracing::warn!(%error, "an old entry of the revive topic cannot be written again");
         }
@@ -385,8 +411,9 @@ impl Broker {
         for (queue, revival) in (0..).zip(&self.pop.revivals) {
             let settled = lock(revival).settled() - 1;
             let topic = &self.pop.revive_topic;
-            if settled >= 0 && self.offsets.committed(&group, topic, queue) != Some(settled) {
-                self.offsets.commit(&group, topic, queue, settled, now);
+            if settled >= 0 && self.tables.offsets.committed(&group, topic, queue) != Some(settled)
+            {
+                self.tables.offsets.commit(&group, topic, queue, settled, now);
                 self.wake_to_save_offsets(now);
             }
         }
@@ -394,8 +421,8 @@ impl Broker {
 
     /// Wakes pops and notifications of a group, because the queue may have a message for them.
     pub(crate) fn wake_pops(&self, topic: &str, group: &str, queue: i32) {
-        for waiting in [&self.pop.polls, &self.pop.notifications] {
-            waiting.more(topic, group, super::polls::ANY_QUEUE);
+        for waiting in [&self.waiting.pops, &self.waiting.notifications] {
+            waiting.more(topic, group, crate::pop::polls::ANY_QUEUE);
             waiting.more(topic, group, queue);
         }
     }

@@ -8,7 +8,7 @@ use skua_protocol::json::{self, JsonError};
 use skua_protocol::{Millis, QueueId, QueueOffset};
 use skua_store::{DiskError, EndedQueue};
 
-use crate::broker::Broker;
+use super::Broker;
 use crate::deleted_topics::Deletions;
 use crate::pop::order;
 use crate::queue_locks::Holders;
@@ -53,7 +53,7 @@ pub fn deletions(body: &[u8]) -> Result<Deletions, JsonError> {
 impl Broker {
     /// The answer to request 770004, for slaves. `with_ended` looks at every queue.
     pub(crate) fn held(&self, with_ended: bool) -> Result<Vec<u8>, DiskError> {
-        let (orders, locks) = (self.pop.orders.snapshot(), self.locks.snapshot());
+        let (orders, locks) = (self.tables.orders.snapshot(), self.tables.locks.snapshot());
         let mut ended = Vec::new();
         if with_ended {
             let min = self.store.min_physical_offset();
@@ -80,12 +80,12 @@ impl Broker {
     }
 
     /// Copies the state that the master holds, the body of its answer to request 770004. `at` is
-    /// the result of [`copied_at`](crate::copied_at) for the answer.
+    /// the result of [`copied_at`](crate::broker::replication::copied_at) for the answer.
     pub fn take_held(&self, body: &[u8], at: Option<u64>, now: Millis) -> Result<(), JsonError> {
         let Held { orders, locks, .. } = json::from_trusted::<Held>(body)?;
         let Ok(()) = self.take_copy(at, || {
-            self.pop.orders.copy_from_master(orders);
-            self.locks.copy_from_master(&locks);
+            self.tables.orders.copy_from_master(orders);
+            self.tables.locks.copy_from_master(&locks);
             Ok::<(), Infallible>(())
         });
         self.wake_to_save_offsets(now);

@@ -6,20 +6,20 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use skua_protocol::message_id::offset_id;
+use skua_protocol::names::{CHECK_MAX_TIME_TOPIC, HALF_TOPIC, OP_HALF_TOPIC};
 use skua_protocol::properties::{self, PropertiesEditor};
 use skua_protocol::record::{
-    self, FLAG_TRANSACTION_COMMIT, FLAG_TRANSACTION_MASK, NewRecord, Record, RecordError,
+    self, FLAG_TRANSACTION_COMMIT, FLAG_TRANSACTION_MASK, NewRecord, Record,
 };
 use skua_protocol::request::CheckTransactionState;
 use skua_protocol::{Command, Millis, PhysicalOffset, QueueId, QueueOffset};
-use skua_store::{AppendError, Entry, ReadError, ReadLimits, ReadStatus, Receipt, UncheckedRecord};
+use skua_store::{Entry, ReadLimits, ReadStatus, Receipt, UncheckedRecord};
 
-use super::half_queue::{GiveUpReason, Half, Identity};
-use super::work::{Chunk, Committed, Copied, Queues};
 use crate::broker::Broker;
 use crate::client::Member;
-use crate::files::SaveError;
-use crate::names::{CHECK_MAX_TIME_TOPIC, HALF_TOPIC, OP_HALF_TOPIC};
+use crate::transaction::WorkError;
+use crate::transaction::half_queue::{GiveUpReason, Half, Identity};
+use crate::transaction::work::{Chunk, Committed, Copied, Queues};
 
 /// Java: all half messages are in one queue, whatever the configuration of the topic says.
 pub const HALF_QUEUE: QueueId = QueueId(0);
@@ -32,23 +32,6 @@ pub const COPY_ROOM: usize = 256;
 const IMMUNITY_MS_MAX: i64 = 3_600_000;
 /// Queue entries in one read.
 const ENTRIES_AT_A_TIME: u32 = 64;
-
-/// Why the work on transactions has stopped for now.
-#[derive(Debug, thiserror::Error)]
-pub enum WorkError {
-    #[error(transparent)]
-    Append(#[from] AppendError),
-    #[error(transparent)]
-    Read(#[from] ReadError),
-    #[error(transparent)]
-    Record(#[from] RecordError),
-    #[error(transparent)]
-    Save(#[from] SaveError),
-    #[error("a committed message cannot be delayed: {0}")]
-    Later(String),
-    #[error("the queue of {topic} cannot be read from {from} on")]
-    Entries { topic: &'static str, from: u64 },
-}
 
 /// The record of a half message.
 #[derive(Clone, Debug)]
@@ -95,23 +78,6 @@ pub fn editor(record: &Record<'_>) -> PropertiesEditor {
     let mut editor = PropertiesEditor::from(record.properties());
     editor.remove(properties::CRC32);
     editor
-}
-
-/// A new record with the content of `record`.
-pub fn copy_of<'a>(record: &Record<'a>) -> NewRecord<'a> {
-    NewRecord {
-        topic: record.topic(),
-        queue_id: QueueId(record.queue_id().max(0) as u32),
-        flag: record.flag(),
-        sys_flag: record.sys_flag(),
-        born_timestamp: record.born_timestamp(),
-        born_host: record.born_host(),
-        store_host: record.store_host(),
-        reconsume_times: record.reconsume_times(),
-        prepared_transaction_offset: 0,
-        body: record.body(),
-        properties: record.properties().encoded(),
-    }
 }
 
 /// The half messages that an op message settles. Empty if the record is no op message.
@@ -193,7 +159,7 @@ impl StoredQueues<'_> {
             topic,
             queue_id: HALF_QUEUE,
             properties: properties.as_bytes(),
-            ..copy_of(record)
+            ..NewRecord::copy_of(record)
         };
         Ok(self.broker.store.append(&message, now)?)
     }
@@ -344,12 +310,16 @@ impl Queues for StoredQueues<'_> {
             msg_id: unique_id.clone(),
             transaction_id: unique_id,
             offset_msg_id: Some(offset_id(record.store_host(), copy.physical_offset).into()),
-            bname: Some(self.broker.name().into()),
+            bname: Some(self.broker.identity.name.as_str().into()),
         };
         let encoded = properties.encode();
         let mut body = Vec::new();
-        let shown =
-            NewRecord { topic, queue_id, properties: encoded.as_bytes(), ..copy_of(&record) };
+        let shown = NewRecord {
+            topic,
+            queue_id,
+            properties: encoded.as_bytes(),
+            ..NewRecord::copy_of(&record)
+        };
         if let Err(error) = shown.encode(&mut body) {
             tracing::warn!(%error, "a half message cannot be sent to its producer");
             return;
@@ -372,7 +342,7 @@ impl Queues for StoredQueues<'_> {
         why: GiveUpReason,
         now: Millis,
     ) -> Result<(), WorkError> {
-        let topics = &self.broker.topics;
+        let topics = &self.broker.tables.topics;
         if !topics.contains(CHECK_MAX_TIME_TOPIC) {
             let config = TopicConfig::new(CHECK_MAX_TIME_TOPIC, 1, PERM_READ | PERM_WRITE);
             topics.ensure(config, now)?;
@@ -395,19 +365,11 @@ impl Queues for StoredQueues<'_> {
         let mut encoded = Vec::new();
         properties::append(&mut encoded, properties::TAGS, REMOVE_TAG);
         properties::append(&mut encoded, properties::WAIT, "true");
-        let host = self.broker.store_host();
+        let host = self.broker.identity.store_host;
         let message = NewRecord {
-            topic: OP_HALF_TOPIC,
-            queue_id: HALF_QUEUE,
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp: now,
-            born_host: host,
-            store_host: host,
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
             body: body.as_bytes(),
             properties: &encoded,
+            ..NewRecord::own(OP_HALF_TOPIC, HALF_QUEUE, host, now)
         };
         Ok(self.broker.store.append(&message, now)?.queue_offset.0)
     }

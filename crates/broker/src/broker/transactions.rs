@@ -1,35 +1,30 @@
-//! Transactions (Java: `TransactionalMessageService`). Half messages wait in
-//! `RMQ_SYS_TRANS_HALF_TOPIC` until their producer commits them or rolls them back. The broker asks
-//! producers that do neither.
-//!
-//! [`half_queue`] has the rules and the state, [`work`] does the work, and [`stored`] reads and
-//! writes the records. This file has the broker's one half queue, its timing and its offsets.
+//! The broker's half queue, its timing and its offsets. [`stored`] reads and writes the records.
+//! [`crate::transaction`] has the rules.
 
-mod half_queue;
-mod ranges;
 mod stored;
-mod work;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use arc_swap::ArcSwapOption;
 use skua_config::Settings;
+use skua_protocol::names::{HALF_TOPIC, OP_HALF_TOPIC, TRANSACTION_GROUP};
 use skua_protocol::record::{FLAG_TRANSACTION_COMMIT, FLAG_TRANSACTION_MASK, NewRecord, Record};
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, properties};
 use skua_store::{AppendError, Epoch, Receipt, Store};
 
-use crate::broker::{Broker, Traffic};
-use crate::earlier;
-use crate::later;
-use crate::names::{HALF_TOPIC, OP_HALF_TOPIC, TRANSACTION_GROUP};
+use super::{Broker, later};
+use crate::clock::earlier;
 use crate::role::Role;
-use crate::swap_map::lock;
-use half_queue::{HalfQueue, HalfState, Rules, TransactionOffsets};
-pub(crate) use stored::COPY_ROOM;
+use crate::stats::Traffic;
+use crate::transaction::WorkError;
+use crate::transaction::half_queue::{HalfQueue, HalfState, Rules, TransactionOffsets};
+use crate::transaction::work::{self, Round, Turn};
 use stored::{HALF_QUEUE, StoredQueues};
-pub use stored::{HalfMessage, WorkError};
-use work::{Round, Turn};
+
+pub(crate) use stored::COPY_ROOM;
+pub use stored::HalfMessage;
 
 /// Pause after the store has refused work, and before the offset of the op queue follows that of
 /// the half queue.
@@ -113,7 +108,7 @@ impl Transactions {
     fn arm(&self, broker: &Broker, settings: &Settings, now: Millis) {
         let at = now.plus(settings.broker.transaction_check_interval);
         if self.round_due.fetch_min(at.0, Ordering::AcqRel) > at.0 {
-            broker.wake_at(at);
+            broker.clock.wake_at(at);
         }
     }
 
@@ -317,7 +312,7 @@ impl Transactions {
         }
         let mut kept = lock(&self.kept);
         if *kept != Some(progress) {
-            let offsets = &broker.offsets;
+            let offsets = &broker.tables.offsets;
             let commit = |topic, offset: u64| {
                 offsets.commit(TRANSACTION_GROUP, topic, HALF_QUEUE.0 as i32, offset as i64, now);
             };
@@ -331,7 +326,7 @@ impl Transactions {
 
     /// Whether the offsets were set by an operator.
     fn offsets_were_set(&self, broker: &Broker) -> bool {
-        let committed = |topic| broker.offsets.committed(TRANSACTION_GROUP, topic, 0);
+        let committed = |topic| broker.tables.offsets.committed(TRANSACTION_GROUP, topic, 0);
         let (half, op) = (committed(HALF_TOPIC), committed(OP_HALF_TOPIC));
         let same = |there: Option<i64>, kept: u64| there.is_none_or(|there| there == kept as i64);
         let kept = *lock(&self.kept);
@@ -365,9 +360,12 @@ fn stored_progress(broker: &Broker) -> TransactionOffsets {
         let store = &broker.store;
         let end = store.max_offset(topic, HALF_QUEUE).map_or(0, |end| end.0);
         let first = store.min_offset(topic, HALF_QUEUE).map_or(0, |first| first.0);
-        broker.offsets.take_reset(TRANSACTION_GROUP, topic, HALF_QUEUE.0 as i32);
-        let committed =
-            broker.offsets.committed(TRANSACTION_GROUP, topic, HALF_QUEUE.0 as i32).unwrap_or(0);
+        broker.tables.offsets.take_reset(TRANSACTION_GROUP, topic, HALF_QUEUE.0 as i32);
+        let committed = broker
+            .tables
+            .offsets
+            .committed(TRANSACTION_GROUP, topic, HALF_QUEUE.0 as i32)
+            .unwrap_or(0);
         u64::try_from(committed).unwrap_or(0).clamp(first.min(end), end)
     };
     TransactionOffsets { half: of(HALF_TOPIC), op: of(OP_HALF_TOPIC) }
@@ -411,7 +409,7 @@ fn settle(
     }
     if let Some(at) = op_due(&queue, &broker.settings()) {
         drop(queue);
-        broker.wake_at(at);
+        broker.clock.wake_at(at);
     }
     Ok(Ended::Now)
 }
@@ -445,21 +443,19 @@ fn deliver(
     let encoded = message.encode();
     let record = NewRecord {
         topic: stored_topic,
-        queue_id: crate::request::queue_id(queue_id),
+        queue_id: crate::topic_table::queue_id(queue_id),
         sys_flag: half.sys_flag() & !FLAG_TRANSACTION_MASK | FLAG_TRANSACTION_COMMIT,
         prepared_transaction_offset: half.physical_offset(),
         properties: encoded.as_bytes(),
-        ..stored::copy_of(half)
+        ..NewRecord::copy_of(half)
     };
     let receipt = append(&broker.store, &record, now)?;
-    if let Some(topic) = broker.topics.get(stored_topic) {
+    if let Some(topic) = broker.tables.topics.get(stored_topic) {
         let put = Traffic { queue: queue_id, messages: 1, bytes: u64::from(receipt.size) };
         broker.count_put(&topic, put, now);
     }
     Ok(())
 }
 
-#[cfg(test)]
-mod simulation;
 #[cfg(test)]
 mod tests;

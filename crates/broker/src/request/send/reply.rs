@@ -7,10 +7,10 @@ use skua_protocol::properties::{self, Properties, PropertiesEditor};
 use skua_protocol::record::NewRecord;
 use skua_protocol::request::{PushReplyMessageToClient, SendHeader, SendMessageResponse};
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, Millis, ResponseCode};
+use skua_protocol::{Command, ResponseCode};
 
-use super::send::{Send, Stop, queue_id, trace_text};
-use crate::broker::Traffic;
+use super::{Send, Stop, trace_text};
+use crate::stats::Traffic;
 use crate::topic_table::Topic;
 
 /// How long a client may take to accept a reply.
@@ -28,7 +28,7 @@ impl Send<'_> {
         let broker = self.broker;
         let given = Properties::new(header.properties.unwrap_or_default());
         let mut marked = PropertiesEditor::from(given);
-        marked.set(properties::MSG_REGION, broker.region());
+        marked.set(properties::MSG_REGION, broker.identity.region.as_str());
         marked.set(properties::TRACE_ON, trace_text(settings));
         let marked = marked.encode();
         let given = Properties::new(&marked);
@@ -39,30 +39,19 @@ impl Send<'_> {
             msg_id: "0".into(),
             queue_id: queue,
             queue_offset: 0,
-            msg_region: Some(broker.region().into()),
+            msg_region: Some(broker.identity.region.as_str().into()),
             trace_on: Some(settings.broker.trace_on),
             ..SendMessageResponse::default()
         };
         if settings.broker.store_reply_message_enable {
-            let record = NewRecord {
-                topic: header.topic,
-                queue_id: queue_id(queue),
-                flag: header.flag,
-                sys_flag: 0,
-                born_timestamp: Millis(header.born_timestamp),
-                born_host: self.from,
-                store_host: broker.store_host(),
-                reconsume_times: header.reconsume_times.unwrap_or(0),
-                prepared_transaction_offset: 0,
-                body,
-                properties: given.encoded(),
-            };
+            let record =
+                NewRecord { body, properties: given.encoded(), ..self.record(header, queue) };
             match broker.store.append(&record, self.now) {
                 Ok(receipt) => {
                     let bytes = u64::from(receipt.size);
                     broker.count_put(topic, Traffic { queue, messages: 1, bytes }, self.now);
                     response.msg_id =
-                        offset_id(broker.store_host(), receipt.physical_offset).into();
+                        offset_id(broker.identity.store_host, receipt.physical_offset).into();
                     response.queue_offset = receipt.queue_offset.0 as i64;
                 }
                 // The stored copy is only for later questions, so the reply goes out without it.
@@ -116,7 +105,7 @@ impl Send<'_> {
             reconsume_times: header.reconsume_times,
             unit_mode: header.unit_mode,
             born_host: self.from.to_string().into(),
-            store_host: self.broker.store_host().to_string().into(),
+            store_host: self.broker.identity.store_host.to_string().into(),
             store_timestamp: self.now.0,
         }
     }

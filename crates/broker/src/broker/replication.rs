@@ -17,16 +17,16 @@ use skua_protocol::body::{
 };
 use skua_protocol::request::UpdateConsumerOffset;
 use skua_protocol::service::BoxFuture;
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
 use skua_store::{FlushError, ReadError, TimerCheckpoint};
 
-use crate::broker::Broker;
+use super::Broker;
 use crate::consumer_offsets::LocalCommit;
 use crate::delay::TakeError;
+use crate::error::RequestError;
 use crate::files::SaveError;
-use crate::request::error::RequestError;
 use crate::role::Role;
-use crate::swap_map::lock;
 use crate::tables::TABLES_AT;
 
 /// A slave creates unknown topics only for messages that are younger than this. Older messages may
@@ -118,7 +118,12 @@ impl Broker {
 
     /// The names of all topics, including the system's.
     pub fn topic_names(&self) -> Vec<String> {
-        self.topics.all().into_iter().map(|topic| topic.config.topic_name.to_string()).collect()
+        self.tables
+            .topics
+            .all()
+            .into_iter()
+            .map(|topic| topic.config.topic_name.to_string())
+            .collect()
     }
 
     /// Whether the store has timer messages.
@@ -148,18 +153,18 @@ impl Broker {
                 .wrapping_add(version.timestamp as u64)
         };
         Versions {
-            topics: number(self.topics.version()),
-            groups: number(self.groups.version()),
+            topics: number(self.tables.topics.version()),
+            groups: number(self.tables.groups.version()),
             // A group has the offsets in its log.
-            offsets: if self.store.has_gate() { 0 } else { self.offsets.changes() },
+            offsets: if self.store.has_gate() { 0 } else { self.tables.offsets.changes() },
             delays: self.delay.changes(),
             others: self.pop.modes.changes().wrapping_add(match self.store.has_gate() {
                 true => 0,
                 false => self
-                    .pop
+                    .tables
                     .orders
                     .changes()
-                    .wrapping_add(self.locks.changes())
+                    .wrapping_add(self.tables.locks.changes())
                     .wrapping_add(self.deleted_topics.changes()),
             }),
         }
@@ -203,7 +208,7 @@ impl Broker {
             // RocketMQ 4 does not wait for missing slaves. RocketMQ 5 does if a number is
             // configured. After a change of roles the old master is about to connect as a slave, so
             // wait for it.
-            _ if self.latest_time() < self.slave_state.grace() => {
+            _ if self.clock.now() < self.slave_state.grace() => {
                 CopiesWanted::Slaves(Copies::AtLeast(slaves))
             }
             _ if !given && in_sync < slaves => CopiesWanted::NotAvailable,
@@ -228,19 +233,19 @@ impl Broker {
             late.tell(&mut answer, wanted, true, Ok(()));
             return Ok(answer);
         }
-        let now = self.latest_time();
+        let now = self.clock.now();
         let flushed = flushes.then(|| {
             let limit = now.plus(i64::from(settings.store.sync_flush_timeout));
-            (Box::pin(self.store.flushed(end)), self.sleep_until(limit))
+            (Box::pin(self.store.flushed(end)), self.clock.sleep_until(limit))
         });
         let copied = match wanted {
             CopiesWanted::Slaves(copies) => {
                 let limit = now.plus(i64::from(settings.store.slave_timeout));
-                Some((self.replicas.wait(end.0, copies), self.sleep_until(limit)))
+                Some((self.replicas.wait(end.0, copies), self.clock.sleep_until(limit)))
             }
             CopiesWanted::Nothing | CopiesWanted::NotAvailable => None,
         };
-        let tenure = self.tenure();
+        let tenure = self.role.tenure();
         Err(Box::pin(async move {
             let flushed = async {
                 match flushed {
@@ -371,7 +376,7 @@ impl Broker {
         at: Option<u64>,
     ) -> Result<(), SaveError> {
         self.take_copy(at, || {
-            if self.topics.copy_from_master(table)? {
+            if self.tables.topics.copy_from_master(table)? {
                 self.tell_store_topic_kinds();
                 drop(self.register_topics());
             }
@@ -388,7 +393,8 @@ impl Broker {
         self.store.walk(PhysicalOffset(from), &mut |record| {
             let topic = record.topic();
             let is_new = now.since(record.store_timestamp()) < ADOPTED_MS;
-            if is_new && !self.topics.contains(topic) && !self.system_topics.contains(topic) {
+            if is_new && !self.tables.topics.contains(topic) && !self.system_topics.contains(topic)
+            {
                 let used = queues.entry(topic.to_owned()).or_default();
                 *used = (*used).max(record.queue_id().saturating_add(1));
             }
@@ -407,7 +413,9 @@ impl Broker {
                 queues,
                 "the topic is created from its messages, because the master was lost before its topics were copied"
             );
-            self.topics.ensure(TopicConfig::new(topic, queues, PERM_READ | PERM_WRITE), now)?;
+            self.tables
+                .topics
+                .ensure(TopicConfig::new(topic, queues, PERM_READ | PERM_WRITE), now)?;
         }
         Ok(end)
     }
@@ -418,14 +426,14 @@ impl Broker {
         table: SubscriptionGroupTable,
         at: Option<u64>,
     ) -> Result<(), SaveError> {
-        self.take_copy(at, || self.groups.copy_from_master(table))
+        self.take_copy(at, || self.tables.groups.copy_from_master(table))
     }
 
     /// Copies the master's offsets, the body of its answer to request 43. Larger offsets that were
     /// committed here stay, and are then sent to the master.
     pub fn take_offsets(&self, table: ConsumerOffsets, at: Option<u64>, now: Millis) {
         let Ok(()) = self.take_copy(at, || {
-            self.offsets.copy_from_master(table, self.store.has_gate());
+            self.tables.offsets.copy_from_master(table, self.store.has_gate());
             Ok::<_, Infallible>(())
         });
         self.wake_to_save_offsets(now);
@@ -453,11 +461,11 @@ impl Broker {
 
     /// Offsets that were committed at this slave and that the master does not have yet.
     pub fn local_commits(&self) -> Vec<LocalCommit> {
-        self.offsets.local_commits()
+        self.tables.offsets.local_commits()
     }
 
     pub fn mark_commit_known(&self, commit: &LocalCommit) {
-        self.offsets.mark_commit_known(commit);
+        self.tables.offsets.mark_commit_known(commit);
     }
 
     /// The request that sends a commit to the master.

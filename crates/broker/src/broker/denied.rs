@@ -5,20 +5,13 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use skua_acl::{ACCESS_KEY, Door, Refusal, forwarded};
 use skua_protocol::service::Peer;
-use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
+use skua_protocol::{Command, Millis, RequestCode};
 use skua_store::UncheckedRecord;
 
-use crate::broker::Broker;
-use crate::request::error::RequestError;
-use crate::request::sender;
-
-/// Java: ACL 1.0 ends a request by an exception.
-pub(crate) fn code_of(refusal: &Refusal) -> ResponseCode {
-    match refusal.is_plain() {
-        true => ResponseCode::SystemError,
-        false => ResponseCode::NoPermission,
-    }
-}
+use super::Broker;
+use crate::client::sender;
+use crate::error::RequestError;
+use crate::error::code::refusal_code;
 
 /// Counts and logs a refusal, and returns the answer.
 pub fn deny(
@@ -36,7 +29,7 @@ pub fn deny(
             "request denied"
         );
     }
-    let answer = Command::error(code_of(refusal), refusal.to_string());
+    let answer = Command::error(refusal_code(refusal), refusal.to_string());
     if forwarded::is_forwarded(request) { forwarded::mark_denied(answer) } else { answer }
 }
 

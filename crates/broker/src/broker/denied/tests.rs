@@ -11,7 +11,7 @@ use skua_protocol::request::{
     ConsumeMessageDirectly, ConsumerSendMsgBack, EndTransaction, Request, ResumeCheckHalfMessage,
     SendMessageResponse, TRANSACTION_ROLLBACK, ViewMessageById,
 };
-use skua_protocol::{QueueId, json};
+use skua_protocol::{QueueId, ResponseCode, json};
 
 use super::*;
 use crate::test_broker::TestBroker;
@@ -120,7 +120,7 @@ fn a_message_found_by_its_offset_needs_the_right_to_its_real_topic() {
 fn a_message_is_no_half_message_because_its_sender_says_so() {
     let test = tenants("");
     let properties = format!("{HALF}REAL_TOPIC\u{1}Victim\u{2}REAL_QID\u{1}0\u{2}");
-    let host = test.broker.store_host();
+    let host = test.broker.identity.store_host;
     test.append(&NewRecord {
         topic: "Mine",
         queue_id: QueueId(0),

@@ -1,0 +1,208 @@
+//! Connects [`crate::lite`] to the store, the tables and the pops that wait.
+
+use std::sync::atomic::Ordering;
+
+use skua_protocol::request::NotifyUnsubscribeLite;
+use skua_protocol::sync::lock;
+use skua_protocol::{Command, Millis, QueueId};
+
+use super::Broker;
+use crate::clock::earlier;
+use crate::lite::clients::{BrokerView, Change, Effect, GroupFacts, LiteClients, Rules};
+use crate::lite::{QUEUE, bound_topic, expiration, is_parent, is_wildcard, lite_of, parent_of};
+use crate::pop::polls::ANY_QUEUE;
+use crate::topic_table::attributes::{
+    LITE_EVENTS_MAX, LITE_RESET_EXCLUSIVE, LITE_RESET_UNSUBSCRIBE, LITE_SUB_EXCLUSIVE,
+    LITE_SUB_MODEL,
+};
+
+const QUEUE_ID: QueueId = QueueId(0);
+
+impl BrokerView for Broker {
+    fn group(&self, group: &str) -> GroupFacts {
+        let settings = self.settings();
+        let most = usize::try_from(settings.broker.max_client_event_count).unwrap_or(0).max(1);
+        let Some(config) = self.tables.groups.get(group) else {
+            return GroupFacts { events_max: most, ..GroupFacts::default() };
+        };
+        let is = |name: &str, value: &str| {
+            config.attributes.get(name).is_some_and(|given| given.eq_ignore_ascii_case(value))
+        };
+        let own = config.attributes.get(LITE_EVENTS_MAX).and_then(|max| max.parse().ok());
+        GroupFacts {
+            bound: bound_topic(&config).map(Into::into),
+            wildcard: is_wildcard(&config),
+            exclusive: is(LITE_SUB_MODEL, LITE_SUB_EXCLUSIVE),
+            reset_when_excluded: is(LITE_RESET_EXCLUSIVE, "true"),
+            reset_on_leave: is(LITE_RESET_UNSUBSCRIBE, "true"),
+            events_max: own.filter(|&own: &usize| own > 0).unwrap_or(most),
+        }
+    }
+
+    fn max_offset(&self, queue: &str) -> i64 {
+        self.store.max_offset(queue, QUEUE_ID).map_or(0, |max| max.0 as i64)
+    }
+
+    fn committed(&self, group: &str, queue: &str) -> i64 {
+        self.tables.offsets.committed(group, queue, QUEUE).unwrap_or(-1)
+    }
+
+    fn queues_of(&self, parent: &str) -> Vec<String> {
+        let queues = self.store.queue_list().unwrap_or_else(|error| {
+            tracing::warn!(%error, parent, "lite topics cannot be listed");
+            Vec::new()
+        });
+        let names = queues.into_iter().map(|(name, _)| name);
+        names.filter(|name| parent_of(name) == Some(parent)).collect()
+    }
+}
+
+impl Broker {
+    fn lite_rules(&self) -> Rules {
+        let settings = &self.settings().broker;
+        Rules {
+            by_events: settings.enable_lite_event_mode,
+            subscriptions_max: usize::try_from(settings.max_lite_subscription_count).unwrap_or(0),
+            scan_every_ms: settings.lite_event_check_interval,
+            again_after_ms: settings.lite_event_full_dispatch_delay_time,
+            wildcard_again_after_ms: settings
+                .lite_event_full_dispatch_delay_time_for_wildcard_group,
+            subscriptions_checked_every_ms: settings.lite_subscription_check_interval,
+            subscription_lives_ms: settings.lite_subscription_check_timeout_mills,
+        }
+    }
+
+    /// Changes the clients' subscriptions or events, and then does what follows from the change.
+    pub(crate) fn with_lite<T>(
+        &self,
+        now: Millis,
+        change: impl FnOnce(&mut LiteClients, &mut Change<'_>) -> T,
+    ) -> T {
+        let rules = self.lite_rules();
+        let mut at = Change { broker: self, rules: &rules, effects: Vec::new(), now };
+        let (out, due) = {
+            let mut clients = lock(&self.lite.clients);
+            let out = change(&mut clients, &mut at);
+            self.lite.in_use.store(clients.subscriptions() > 0, Ordering::Relaxed);
+            (out, clients.due())
+        };
+        for effect in at.effects {
+            self.do_lite(effect, now);
+        }
+        if let Some(due) = due {
+            self.clock.wake_at(due);
+        }
+        out
+    }
+
+    fn do_lite(&self, effect: Effect, now: Millis) {
+        match effect {
+            Effect::Wake { client, group } => {
+                self.waiting.lite_pops.more(&client, &group, ANY_QUEUE)
+            }
+            Effect::Reset { group, queue, offset } => {
+                self.tables.offsets.reset(&group, &queue, QUEUE, offset);
+                self.lite.orders.clear(&queue, &group, QUEUE);
+                self.wake_to_save_offsets(now);
+            }
+            Effect::NotifyExcluded { peer, client, group, queue } => {
+                let Some(lite) = lite_of(&queue) else { return };
+                let header = NotifyUnsubscribeLite {
+                    lite_topic: lite.into(),
+                    consumer_group: (&*group).into(),
+                    client_id: (&*client).into(),
+                };
+                let request = Command::request(&header);
+                if !peer.notify(request) {
+                    tracing::debug!(%client, %queue, "a client does not get the notice that another client has its lite topic");
+                }
+            }
+        }
+    }
+
+    /// Handles a new message in a lite topic.
+    pub(crate) fn lite_arrived(&self, queue: &str, now: Millis) {
+        if self.lite.in_use.load(Ordering::Relaxed) {
+            self.with_lite(now, |clients, at| clients.dispatch(None, queue, None, at));
+        }
+    }
+
+    /// Handles a lite topic that may have more messages for a group.
+    pub(crate) fn lite_is_free(&self, queue: &str, group: &str, now: Millis) {
+        self.with_lite(now, |clients, at| clients.dispatch(Some(group), queue, None, at));
+    }
+
+    pub(crate) fn run_lite(&self, now: Millis) -> Option<Millis> {
+        let (free, release) = self.lite.orders.run_due(now);
+        for (queue, group, _) in free {
+            self.lite_is_free(&queue, &group, now);
+        }
+        let due = self.with_lite(now, |clients, at| {
+            clients.run_due(at);
+            clients.due()
+        });
+        let next = earlier(self.waiting.lite_pops.run_due(now), release);
+        earlier(earlier(next, due), self.lite_expiry(now))
+    }
+
+    /// Deletes expired lite topics (Java: `LiteLifecycleManager`).
+    fn lite_expiry(&self, now: Millis) -> Option<Millis> {
+        let settings = self.settings();
+        let lives = settings.broker.min_lite_ttl;
+        if !settings.store.enable_lmq || self.is_slave() {
+            return None;
+        }
+        let due =
+            self.lite.expiry_due.load(Ordering::Relaxed).max(self.clock.started.plus(lives).0);
+        if due > now.0 {
+            return Some(Millis(due));
+        }
+        self.lite.orders.forget(now);
+        let parents = self.tables.topics.snapshot().topic_config_table.into_keys();
+        for parent in
+            parents.filter_map(|name| self.tables.topics.get(&name)).filter(|t| is_parent(t))
+        {
+            let minutes = i64::from(expiration(&parent));
+            if minutes <= 0 {
+                continue;
+            }
+            for queue in self.queues_of(&parent.config.topic_name) {
+                let last = self.max_offset(&queue) - 1;
+                let silent = |at: Millis| now.since(at) > lives.max(minutes * 60_000);
+                if self.lite_store_time(&queue, last).is_some_and(silent) {
+                    self.delete_lite(&queue, now);
+                }
+            }
+        }
+        let next = now.plus(settings.broker.lite_ttl_check_interval.max(1_000));
+        self.lite.expiry_due.store(next.0, Ordering::Relaxed);
+        Some(next)
+    }
+
+    /// When the message at `offset` was stored.
+    pub(crate) fn lite_store_time(&self, queue: &str, offset: i64) -> Option<Millis> {
+        let offset = u64::try_from(offset).ok()?;
+        self.store.store_time(queue, QUEUE_ID, skua_protocol::QueueOffset(offset))
+    }
+
+    /// Deletes all lite topics of a parent.
+    pub(crate) fn delete_lites_of(&self, parent: &str, now: Millis) {
+        for queue in self.queues_of(parent) {
+            self.delete_lite(&queue, now);
+        }
+    }
+
+    fn delete_lite(&self, queue: &str, now: Millis) {
+        if let Err(error) = self.store.delete_topic(queue) {
+            tracing::warn!(%error, queue, "a lite topic is not deleted");
+            return;
+        }
+        tracing::info!(queue, "lite topic deleted");
+        for group in self.tables.offsets.groups_of(queue) {
+            self.lite.orders.clear(queue, &group, QUEUE);
+        }
+        self.tables.offsets.remove_topic(queue);
+        self.with_lite(now, |clients, _| clients.forget(queue));
+        self.wake_to_save_offsets(now);
+    }
+}

@@ -1,0 +1,191 @@
+//! Corrects offsets from before a loss of messages. [`crate::after_loss`] says why.
+
+use std::sync::Arc;
+
+use skua_config::FlushDiskType;
+use skua_protocol::request::QueryConsumerOffsetResponse;
+use skua_protocol::service::{ConnectionId, Outcome};
+use skua_protocol::{Command, Millis, PhysicalOffset, QueueId, ResponseCode};
+use skua_store::{DiskError, Store};
+
+use super::Broker;
+
+/// How long a client may commit offsets from before the loss. A client that is silent for longer
+/// has lost its queues to other clients (`channelExpiredTimeout`).
+const OLD_COMMITS_MS: i64 = 120_000;
+
+/// Whether `offset` is from after the loss: the message before it was stored after the loss, or
+/// does not exist.
+fn is_new(
+    store: &Store,
+    topic: &str,
+    queue: QueueId,
+    offset: i64,
+    log_end: PhysicalOffset,
+) -> bool {
+    let Some(last) = u64::try_from(offset).ok().and_then(|offset| offset.checked_sub(1)) else {
+        return false;
+    };
+    let end = store.max_offset(topic, queue).map_or(0, |end| end.0);
+    let place = |last| store.physical_offset(topic, queue, skua_protocol::QueueOffset(last));
+    last >= end || place(last).is_some_and(|at| at >= log_end)
+}
+
+impl Broker {
+    /// If a consumer's first pull of a queue asks for an offset from before the loss, returns where
+    /// the consumer must go back to.
+    pub(crate) fn old_offset_of_pull(
+        &self,
+        connection: ConnectionId,
+        (group, topic, queue): (&str, &str, QueueId),
+        offset: i64,
+    ) -> Option<i64> {
+        let log_end = self.tables.old_offsets.log_end().filter(|_| self.is_master())?;
+        let id = queue.0 as i32;
+        if self.tables.offsets.last_puller(group, topic, id) == Some(connection) {
+            return None;
+        }
+        let end = match self.is_old(connection, (group, topic, queue), offset, log_end) {
+            // An offset that was committed after the loss is valid.
+            true => self.store.offset_by_position(topic, queue, log_end).ok().map(|end| {
+                let committed = self.tables.offsets.committed(group, topic, id);
+                (end.0 as i64).max(committed.unwrap_or(0))
+            }),
+            false => None,
+        };
+        let Some(end) = end.filter(|end| offset > *end) else {
+            self.tables.old_offsets.note_pull(connection, (group, topic, id));
+            return None;
+        };
+        tracing::warn!(
+            group,
+            topic,
+            queue = id,
+            offset,
+            end,
+            "a consumer comes back with an offset \
+            of a message that was lost; it goes on at the end that the queue had then"
+        );
+        Some(end)
+    }
+
+    /// Whether the client can know `offset` only from before the loss. The broker has told it no
+    /// offset as large since, and it has not pulled the queue. Pulls by other clients of the group
+    /// do not count, because the queue may have been theirs while this client was away.
+    fn is_old(
+        &self,
+        connection: ConnectionId,
+        (group, topic, queue): (&str, &str, QueueId),
+        offset: i64,
+        log_end: PhysicalOffset,
+    ) -> bool {
+        let id = queue.0 as i32;
+        !self.tables.old_offsets.has_pulled(connection, (group, topic, id))
+            && !self.tables.old_offsets.knows(connection, topic, id, offset)
+            && is_new(&self.store, topic, queue, offset, log_end)
+    }
+
+    /// Whether a client commits an offset that it can only know from before the loss.
+    pub(crate) fn is_old_commit(
+        &self,
+        connection: ConnectionId,
+        (group, topic, queue): (&str, &str, QueueId),
+        offset: i64,
+        now: Millis,
+    ) -> bool {
+        let Some(log_end) = self.tables.old_offsets.log_end().filter(|_| self.is_master()) else {
+            return false;
+        };
+        let id = queue.0 as i32;
+        now.since(self.tables.old_offsets.began()) < OLD_COMMITS_MS
+            && self.tables.offsets.last_puller(group, topic, id) != Some(connection)
+            && self.is_old(connection, (group, topic, queue), offset, log_end)
+    }
+
+    /// The queue whose offset a client asks for; `None` if that does not matter.
+    pub(crate) fn asked_offset(&self, request: &Command) -> Option<(String, i32)> {
+        self.tables.old_offsets.log_end()?;
+        let queue = request.fields.get("queueId")?.parse().ok()?;
+        Some((request.fields.get("topic")?.to_owned(), queue))
+    }
+
+    /// Remembers the offset in the answer for this connection, if it is from after the loss.
+    pub(crate) fn remember_answer(
+        self: &Arc<Self>,
+        connection: ConnectionId,
+        (topic, queue): (String, i32),
+        outcome: Outcome,
+    ) -> Outcome {
+        let Some(log_end) = self.tables.old_offsets.log_end() else { return outcome };
+        let broker = self.clone();
+        outcome.inspect(move |answer: &Command| {
+            if answer.code != ResponseCode::Success as i32 {
+                return;
+            }
+            // Three answers have this field, with the same meaning.
+            let Ok(QueryConsumerOffsetResponse { offset }) = answer.header() else { return };
+            if let Some(id) = broker.queue(&topic, queue)
+                && is_new(&broker.store, &topic, id, offset, log_end)
+            {
+                broker.tables.old_offsets.remember(connection, &topic, queue, offset);
+            }
+        })
+    }
+
+    /// Prepares the leader of a group for consumers that know more than the log holds. With
+    /// `ASYNC_FLUSH`, members that lose power together may lose what they have agreed on.
+    pub(crate) fn lead_after_loss(&self, now: Millis) {
+        self.tables.offsets.forget_pulls();
+        let is_async = self.settings().store.flush_disk_type == FlushDiskType::AsyncFlush;
+        match is_async && self.store.may_lack_confirmed() {
+            true => self.tables.old_offsets.begin(self.store.appended(), now),
+            false => self.tables.old_offsets.go_on(now),
+        }
+    }
+
+    /// Sets every saved offset after the end of its queue to that end. Call this before the broker
+    /// serves anybody as master.
+    pub(crate) fn correct_offsets(&self, now: Millis) -> Result<(), DiskError> {
+        let end_of = |topic: &str, queue: i32| match u32::try_from(queue) {
+            Ok(queue) => self.store.end_of_queue(topic, QueueId(queue)).map(|end| end.0 as i64),
+            Err(_) => Ok(i64::MAX),
+        };
+        let mut corrected = 0;
+        let mut example = None;
+        for (topic, group) in self.tables.offsets.committed_pairs() {
+            for (queue, offset) in self.tables.offsets.committed_queues(&group, &topic) {
+                if offset <= 0 {
+                    continue;
+                }
+                let end = end_of(&topic, queue)?;
+                if offset > end {
+                    self.tables.offsets.commit(&group, &topic, queue, end, now);
+                    corrected += 1;
+                    example.get_or_insert_with(|| format!("{group} in {topic}:{queue}"));
+                }
+            }
+        }
+        let pops = self.tables.orders.forget_after(end_of)?;
+        let delays = self.delay.correct(&self.store)?;
+        if corrected + pops + delays > 0 {
+            // Save at once. After another crash the queue may have grown beyond the old offsets.
+            let saved = self
+                .tables
+                .save_offsets(&self.store)
+                .and(self.tables.orders.save())
+                .and(self.delay.save());
+            if let Err(error) = saved {
+                tracing::error!(%error, "corrected offsets are not saved yet");
+                self.save_offsets_after(now);
+            }
+            tracing::warn!(
+                consumers = corrected,
+                ordered_pops = pops,
+                delay_levels = delays,
+                example,
+                "saved offsets after the end of their queue were set to that end"
+            );
+        }
+        Ok(())
+    }
+}

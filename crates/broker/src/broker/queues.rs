@@ -1,0 +1,105 @@
+//! The queues in the store: which may exist, which are deleted, and which groups still need.
+
+use std::sync::atomic::Ordering;
+
+use skua_protocol::names::SCHEDULE_TOPIC;
+use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
+use skua_store::is_lmq;
+
+use super::Broker;
+use crate::deleted_topics::{Deletions, EmptyError};
+
+/// Requests may name queue ids up to this, because a topic may have had more queues than it has
+/// now.
+const QUEUES_ASKED_MAX: i32 = 1024;
+
+impl Broker {
+    /// The queue if it may have messages. Requests may name any topic and queue. Queues that cannot
+    /// exist must not use memory in the store.
+    pub(crate) fn queue(&self, topic: &str, queue: i32) -> Option<QueueId> {
+        let found = self.tables.topics.get(topic)?;
+        if is_lmq(topic) && self.store.max_offset(topic, QueueId(0)).is_none() {
+            return None;
+        }
+        let config = &found.config;
+        let most =
+            config.write_queue_nums.get().max(config.read_queue_nums.get()).max(QUEUES_ASKED_MAX);
+        u32::try_from(queue).ok().filter(|_| queue < most).map(QueueId)
+    }
+
+    /// Chooses one of a topic's queues in turn, for a message whose sender names none.
+    pub(crate) fn any_queue(&self, queues: i32) -> i32 {
+        match u32::try_from(queues) {
+            Ok(queues @ 1..) => {
+                (self.queue_counter.fetch_add(1, Ordering::Relaxed) % queues) as i32
+            }
+            _ => 0,
+        }
+    }
+
+    /// Tells the store which topics have batch queues, and which are compacted. The store must know
+    /// this before it gets their first message.
+    pub(crate) fn tell_store_topic_kinds(&self) {
+        let compacts = self.settings().store.enable_compaction;
+        let mut compacted = Vec::new();
+        self.tables.topics.for_each(|topic| {
+            if topic.config.has_batch_queues() {
+                self.store.set_batch_topic(&topic.config.topic_name);
+            }
+            if compacts && topic.config.is_compacted() {
+                compacted.push(topic.config.topic_name.clone());
+            }
+        });
+        self.store.set_compacted_topics(compacted);
+    }
+
+    /// Deletes the topic's queues, here and at slaves.
+    pub(crate) fn delete_queues(&self, topic: &str) -> Result<(), EmptyError> {
+        let end = self.store.delete_topic(topic)?;
+        if !self.store.has_gate() {
+            let deletion = Deletions::from([(topic.to_owned(), end.0)]);
+            self.deleted_topics.add(deletion, self.store.min_physical_offset())?;
+        }
+        Ok(())
+    }
+
+    /// Empties the queues of topics that were deleted at the master of this slave, and forgets the
+    /// offsets of their groups. The log here must have everything that the master's had.
+    pub fn take_deletions(&self, masters: Deletions) -> Result<(), EmptyError> {
+        let known = self.deleted_topics.all();
+        let is_new = |(topic, end): &(String, u64)| known.get(topic) != Some(end);
+        let new: Deletions = masters.into_iter().filter(is_new).collect();
+        if new.is_empty() || self.is_master() {
+            return Ok(());
+        }
+        for (topic, end) in &new {
+            self.store.empty_deleted_topic(topic, PhysicalOffset(*end))?;
+            self.tables.offsets.remove_topic(topic);
+        }
+        Ok(self.deleted_topics.add(new, self.store.min_physical_offset())?)
+    }
+
+    /// The smallest physical offset that an existing group, or the delivery of delayed messages,
+    /// still needs; `None` if all messages are consumed. Reads the disk.
+    pub fn needed_from(&self) -> Option<PhysicalOffset> {
+        let mut needed: Option<PhysicalOffset> = None;
+        let mut note = |topic: &str, queue: i32, next: i64| {
+            let Ok(queue) = u32::try_from(queue) else { return };
+            let next = QueueOffset(u64::try_from(next).unwrap_or(0));
+            if let Some(at) = self.store.physical_offset(topic, QueueId(queue), next) {
+                needed = Some(needed.map_or(at, |least| least.min(at)));
+            }
+        };
+        for (topic, group) in self.tables.offsets.committed_pairs() {
+            if self.tables.groups.contains(&group) {
+                for (queue, next) in self.tables.offsets.committed_queues(&group, &topic) {
+                    note(&topic, queue, next);
+                }
+            }
+        }
+        for (level, next, _) in self.delay.progress(&self.store) {
+            note(SCHEDULE_TOPIC, level as i32 - 1, next);
+        }
+        needed
+    }
+}

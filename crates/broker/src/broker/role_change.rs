@@ -1,0 +1,187 @@
+//! Changes the role of a running broker.
+//!
+//! A master hands over its role in three steps. [`Broker::stop_accepting`] refuses new requests,
+//! [`Broker::close_log`] fixes the end of the log, and [`Broker::follow`] makes the broker a slave.
+//! The new master calls [`Broker::lead`] when it has the whole log. The name servers get the new
+//! role at once, before any step that may wait for the disk.
+
+use std::sync::atomic::Ordering;
+
+use skua_config::BrokerRole;
+use skua_protocol::service::BoxFuture;
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset};
+
+use super::Broker;
+use crate::error::SettingsError;
+use crate::role::{Changed, LeadError, Role};
+use crate::table_change::LoggedTable;
+
+impl Broker {
+    pub fn role(&self) -> Role {
+        self.role.get()
+    }
+
+    /// Whether this broker accepts messages.
+    pub fn is_master(&self) -> bool {
+        self.role.get() == Role::Master
+    }
+
+    /// Whether this broker accepts no messages.
+    pub(crate) fn is_slave(&self) -> bool {
+        !self.is_master()
+    }
+
+    /// Ends when the role or the master's address has changed.
+    pub fn role_changed(&self) -> Changed {
+        self.role.changed()
+    }
+
+    /// Whether this broker forwards requests that only a master can serve.
+    pub(crate) fn forwards_to_master(&self) -> bool {
+        self.role.forwards_to_master.load(Ordering::SeqCst)
+    }
+
+    /// From now on, this broker forwards requests that only a master can serve while it is not
+    /// master itself, because clients may not know the new master yet. It also serves consumers.
+    pub fn forward_to_master(&self) {
+        self.role.forwards_to_master.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn note_forwarded(&self, now: Millis) {
+        self.role.forwarded_at.store(now.0, Ordering::Relaxed);
+    }
+
+    /// When a client with an old route last sent a request for the master.
+    pub fn last_forwarded_at(&self) -> Millis {
+        Millis(self.role.forwarded_at.load(Ordering::Relaxed))
+    }
+
+    /// Wakes the tasks that wait, because the master's address has changed.
+    pub fn master_has_moved(&self) {
+        self.role.notify();
+    }
+
+    /// Refuses new requests that only a master can serve. Requests that are being served go on. The
+    /// name servers keep the old role.
+    pub fn stop_accepting(&self) {
+        let _changing = lock(&self.role.changing);
+        self.role.set(Role::Neither(self.role.get().id()));
+    }
+
+    /// Whether all requests that were being served as master are done.
+    pub fn is_idle(&self) -> bool {
+        self.role.is_idle()
+    }
+
+    /// Writes everything that is known but not written yet. Then closes the log and returns its
+    /// end. Call this after [`stop_accepting`](Self::stop_accepting). Writes to the disk.
+    pub fn close_log(&self, now: Millis) -> PhysicalOffset {
+        let _changing = lock(&self.role.changing);
+        // Wait for the timed work to end, because only then its results are noted.
+        let _running = lock(&self.clock.running);
+        self.store.set_timer_delivers(false);
+        self.transactions.shutdown(self, now);
+        self.log_tables(now);
+        self.store.become_copy()
+    }
+
+    /// Ends the role of master at once, because another broker may already have it. Waiting answers
+    /// do not say that their message is safe. The name servers are told at once.
+    pub fn demote(&self, id: i64) -> PhysicalOffset {
+        let _changing = lock(&self.role.changing);
+        let end = self.store.become_copy();
+        if self.is_master() {
+            self.role.note_loss();
+        }
+        self.role.set(Role::Neither(id));
+        self.yield_tables();
+        drop(self.register_all());
+        self.store.set_timer_delivers(false);
+        end
+    }
+
+    /// Accepts messages again after [`stop_accepting`](Self::stop_accepting). No other broker has
+    /// become master.
+    pub fn resume_accepting(&self, now: Millis) {
+        let _changing = lock(&self.role.changing);
+        self.start_accepting(now);
+    }
+
+    /// Makes this broker the master. Delayed messages, timers, transactions and pops go on from the
+    /// state that was copied from the old master. `epoch` is the lowest state version of the
+    /// topics, so that name servers ignore older masters. Reads the disk.
+    ///
+    /// The registration at the name servers begins before this returns. The future ends when it is
+    /// done.
+    pub fn lead(&self, epoch: i64, now: Millis) -> Result<BoxFuture<()>, LeadError> {
+        let _changing = lock(&self.role.changing);
+        if self.is_master() {
+            return Ok(Box::pin(std::future::ready(())));
+        }
+        // Timed work may still run since this broker was master before.
+        let _running = lock(&self.clock.running);
+        let (appended, dispatched) = (self.store.appended().0, self.store.dispatched().0);
+        if dispatched < appended {
+            return Err(LeadError::Behind { appended, dispatched });
+        }
+        self.lead_tables();
+        self.tables.locks.lead(now);
+        self.tables.topics.begin_state(epoch, now)?;
+        self.tables.offsets.become_master();
+        self.delay.rescan();
+        // The consumer offsets may be older than the last pops.
+        self.recover_pops(true, now);
+        // In a group the log has the offsets, each after the messages that it depends on.
+        if self.store.has_gate() {
+            self.lead_after_loss(now);
+        } else {
+            self.correct_offsets(now)?;
+            // Consumers may have seen messages of the old master that were not copied.
+            self.tables.offsets.forget_pulls();
+            self.tables.old_offsets.begin(self.store.appended(), now);
+        }
+        self.start_accepting(now);
+        if self.tables.old_offsets.has_changes() {
+            // Before the next messages, so that the members know of the loss if they keep those.
+            self.log_tables(now);
+        }
+        let told = self.register_all();
+        tracing::info!(end = appended, "this broker is the master now");
+        Ok(told)
+    }
+
+    fn start_accepting(&self, now: Millis) {
+        self.transactions.reload();
+        self.store.become_own();
+        self.role.set(Role::Master);
+        self.store.set_timer_delivers(true);
+        self.outside().wake(now);
+    }
+
+    /// Makes this broker a slave with this id. Offsets that were committed here stay if the
+    /// master's are smaller.
+    pub fn follow(&self, id: i64, now: Millis) {
+        let _changing = lock(&self.role.changing);
+        let was = self.role.get();
+        self.store.become_copy();
+        if was == Role::Master {
+            self.role.note_loss();
+        }
+        self.store.set_timer_delivers(false);
+        self.tables.offsets.become_slave();
+        self.role.set(Role::Slave(id));
+        self.yield_tables();
+        drop(self.register_all());
+        self.outside().wake(now);
+        tracing::info!(id, ?was, "this broker is a slave now");
+    }
+
+    /// Saves the role for the next start, if there is a configuration file.
+    pub fn note_role(&self, role: BrokerRole, id: i64) -> Result<(), SettingsError> {
+        let settings = self.settings().with_role(role, id)?;
+        self.outside().save_settings(&settings)?;
+        self.set_settings(settings);
+        Ok(())
+    }
+}

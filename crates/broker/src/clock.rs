@@ -1,0 +1,184 @@
+//! The broker's time and its deadlines. The caller gives the time; nothing here reads a real clock.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+
+use skua_protocol::Millis;
+use skua_protocol::sync::{Wait, Wakers, lock};
+
+use crate::outside::Outside;
+
+/// The earlier deadline; `None` if neither exists.
+pub(crate) fn earlier(a: Option<Millis>, b: Option<Millis>) -> Option<Millis> {
+    match (a, b) {
+        (Some(a), Some(b)) => Some(a.min(b)),
+        (a, b) => a.or(b),
+    }
+}
+
+pub struct Clock {
+    pub started: Millis,
+    latest: AtomicI64,
+    /// When the timed work runs next, as far as the caller knows.
+    pub next_run: Alarm,
+    /// When consumer offsets are written next.
+    pub save_offsets: Alarm,
+    /// When table changes are written to the group's log, or read from it.
+    pub log_tables: Alarm,
+    /// The next sample of the counters; [`NO_TICK`] if none is due.
+    pub next_tick: AtomicU64,
+    pub last_counted: AtomicI64,
+    pub deadlines: Arc<Deadlines>,
+    /// Held while timed work runs.
+    pub running: Mutex<()>,
+    outside: Arc<dyn Outside>,
+}
+
+/// No sample is due.
+pub const NO_TICK: u64 = u64::MAX;
+
+impl Clock {
+    pub fn new(outside: Arc<dyn Outside>, now: Millis) -> Self {
+        Self {
+            started: now,
+            latest: AtomicI64::new(now.0),
+            next_run: Alarm::off(),
+            save_offsets: Alarm::off(),
+            log_tables: Alarm::off(),
+            next_tick: AtomicU64::new(NO_TICK),
+            last_counted: AtomicI64::new(now.0),
+            deadlines: Arc::default(),
+            running: Mutex::default(),
+            outside,
+        }
+    }
+
+    /// The latest time that a request or the timed work gave.
+    pub fn now(&self) -> Millis {
+        Millis(self.latest.load(Ordering::Relaxed))
+    }
+
+    pub fn set(&self, now: Millis) {
+        self.latest.store(now.0, Ordering::Relaxed);
+    }
+
+    /// Runs the timed work at `at` or earlier.
+    pub fn wake_at(&self, at: Millis) {
+        if self.next_run.set(at) {
+            self.outside.wake(at);
+        }
+    }
+
+    /// A future that ends at `at`.
+    pub fn sleep_until(&self, at: Millis) -> Sleep {
+        let sleep = self.deadlines.sleep_until(at);
+        self.wake_at(at);
+        sleep
+    }
+}
+
+/// The time at which some work is due.
+pub struct Alarm(AtomicI64);
+
+impl Alarm {
+    const OFF: i64 = i64::MAX;
+
+    fn off() -> Self {
+        Self(AtomicI64::new(Self::OFF))
+    }
+
+    pub fn at(&self) -> Option<Millis> {
+        Some(Millis(self.0.load(Ordering::SeqCst))).filter(|at| at.0 != Self::OFF)
+    }
+
+    /// Keeps the earlier time. Returns true if that is `at`.
+    pub fn set(&self, at: Millis) -> bool {
+        self.0.fetch_min(at.0, Ordering::SeqCst) > at.0
+    }
+
+    pub fn clear(&self) {
+        self.0.store(Self::OFF, Ordering::SeqCst);
+    }
+
+    /// Does `work` if it is due. Returns when it is due next.
+    pub fn run_due(&self, now: Millis, work: impl FnOnce()) -> Option<Millis> {
+        if self.at()? <= now {
+            self.clear();
+            work();
+        }
+        self.at()
+    }
+}
+
+/// Time limits of waiting requests.
+#[derive(Default)]
+pub struct Deadlines(Mutex<Wakers<Millis>>);
+
+/// A future that is ready when [`Deadlines::run_due`] was called at or after its deadline.
+pub struct Sleep {
+    deadlines: Arc<Deadlines>,
+    wait: Wait<Millis>,
+}
+
+impl Deadlines {
+    fn sleep_until(self: &Arc<Self>, at: Millis) -> Sleep {
+        let mut wait = Wait::until(at);
+        lock(&self.0).register(&mut wait, Waker::noop());
+        Sleep { deadlines: self.clone(), wait }
+    }
+
+    /// Ends all sleeps that are due, and returns the next deadline.
+    pub fn run_due(&self, now: Millis) -> Option<Millis> {
+        let mut sleeps = lock(&self.0);
+        let (due, next) = (sleeps.take_until(now), sleeps.first_mark());
+        drop(sleeps);
+        due.for_each(Waker::wake);
+        next
+    }
+}
+
+impl Future for Sleep {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let this = self.get_mut();
+        let mut sleeps = lock(&this.deadlines.0);
+        if sleeps.has_taken(&this.wait) {
+            return Poll::Ready(());
+        }
+        sleeps.register(&mut this.wait, context.waker());
+        Poll::Pending
+    }
+}
+
+impl Drop for Sleep {
+    fn drop(&mut self) {
+        lock(&self.deadlines.0).remove(&self.wait);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn poll_once(sleep: &mut Sleep) -> Poll<()> {
+        Pin::new(sleep).poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn sleeps_end_at_their_deadline_and_not_before() {
+        let deadlines = Arc::new(Deadlines::default());
+        let mut soon = deadlines.sleep_until(Millis(10));
+        let mut later = deadlines.sleep_until(Millis(20));
+        assert_eq!(deadlines.run_due(Millis(9)), Some(Millis(10)));
+        assert_eq!(poll_once(&mut soon), Poll::Pending);
+        assert_eq!(deadlines.run_due(Millis(10)), Some(Millis(20)));
+        assert_eq!(poll_once(&mut soon), Poll::Ready(()));
+        assert_eq!(poll_once(&mut later), Poll::Pending);
+        drop(later);
+        assert_eq!(deadlines.run_due(Millis(15)), None);
+    }
+}

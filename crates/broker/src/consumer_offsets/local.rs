@@ -1,0 +1,130 @@
+//! The offsets of a slave: copies of the master's, and commits that the master does not know yet.
+
+use std::sync::atomic::Ordering;
+
+use skua_protocol::body::ConsumerOffsets as File;
+use skua_protocol::names::SYSTEM_GROUP_PREFIX;
+use skua_protocol::sync::lock;
+use skua_store::is_lmq;
+
+use super::{ConsumerOffsets, LocalCommit, SEPARATOR};
+
+impl ConsumerOffsets {
+    /// This broker is a slave. From now on commits are marked until the master has them.
+    pub fn keep_local_commits(&self) {
+        self.keeps_local.store(true, Ordering::Relaxed);
+    }
+
+    /// This broker is now the master, so its offsets are the valid ones.
+    pub fn become_master(&self) {
+        self.keeps_local.store(false, Ordering::Relaxed);
+        self.mark_local(false);
+    }
+
+    /// This broker was the master, and its successor may have older offsets. All offsets count as
+    /// committed at this slave.
+    pub fn become_slave(&self) {
+        if !self.keeps_local.swap(true, Ordering::Relaxed) {
+            self.mark_local(true);
+        }
+    }
+
+    /// Offsets from the last run of a group's member may be in no log, so they count as committed
+    /// now.
+    pub fn mark_loaded_local(&self) {
+        self.mark_local(true);
+    }
+
+    /// Offsets that were committed here may be older than the master's, so they no longer count as
+    /// local.
+    pub fn forget_local(&self) {
+        self.mark_local(false);
+    }
+
+    fn mark_local(&self, local: bool) {
+        for shard in &self.shards {
+            for (group, progress) in lock(shard).values_mut().flatten() {
+                // The broker's own offsets follow from its log, which the new master has.
+                let local = local && !group.starts_with(SYSTEM_GROUP_PREFIX);
+                for marks in &mut progress.queues {
+                    marks.local = local && marks.committed.is_some();
+                }
+            }
+        }
+    }
+
+    /// Offsets that were committed here and that the master does not have yet.
+    pub fn local_commits(&self) -> Vec<LocalCommit> {
+        let mut commits = Vec::new();
+        for shard in &self.shards {
+            for (topic, groups) in lock(shard).iter() {
+                for (group, progress) in groups {
+                    let local = progress.queues.iter().filter(|marks| marks.local);
+                    commits.extend(local.filter_map(|marks| {
+                        let (topic, group) = (topic.to_string(), group.to_string());
+                        Some(LocalCommit {
+                            topic,
+                            group,
+                            queue: marks.queue,
+                            offset: marks.committed?,
+                        })
+                    }));
+                }
+            }
+        }
+        commits
+    }
+
+    /// The master has the offset.
+    pub fn mark_commit_known(&self, commit: &LocalCommit) {
+        self.with_mut(&commit.group, &commit.topic, |progress| {
+            let marks = progress.marks_mut(commit.queue);
+            if marks.committed == Some(commit.offset) {
+                marks.local = false;
+            }
+        });
+    }
+
+    /// Copies the master's table. Larger offsets that were committed here stay. Java never deletes
+    /// entries (`SlaveSynchronize.syncConsumerOffset`); with `all`, entries that the master does
+    /// not have are deleted.
+    pub fn copy_from_master(&self, file: File, all: bool) {
+        if all {
+            self.drop_others(&file);
+        }
+        for (key, offsets) in file.offset_table {
+            let Some((topic, group)) = key.split_once(SEPARATOR) else { continue };
+            self.with_mut(group, topic, |progress| {
+                for (queue, offset) in offsets {
+                    let marks = progress.marks_mut(queue);
+                    if !marks.local || marks.committed.is_none_or(|committed| committed <= offset) {
+                        let logged = marks.logged && marks.committed == Some(offset);
+                        (marks.committed, marks.local, marks.logged) =
+                            (Some(offset), false, logged);
+                    }
+                }
+            });
+        }
+        *lock(&self.version) = file.data_version;
+        self.note_change();
+    }
+
+    /// Deletes entries that the master does not have, unless they were committed here.
+    fn drop_others(&self, file: &File) {
+        for shard in &self.shards {
+            for (topic, groups) in lock(shard).iter_mut() {
+                for (group, progress) in groups.iter_mut() {
+                    if group.starts_with(SYSTEM_GROUP_PREFIX) || is_lmq(group) {
+                        continue;
+                    }
+                    let there = file.offset_table.get(&format!("{topic}{SEPARATOR}{group}"));
+                    for marks in progress.queues.iter_mut().filter(|marks| !marks.local) {
+                        if there.is_none_or(|there| !there.contains_key(&marks.queue)) {
+                            (marks.committed, marks.logged) = (None, false);
+                        }
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! The response code of each error.
+
+use skua_acl::{BookError, Refusal};
+use skua_config::ConfigError;
+use skua_protocol::ResponseCode;
+use skua_store::AppendError;
+
+use super::{RequestError, SettingsError};
+use crate::group_table::GroupError;
+use crate::lite::clients::SubscribeError;
+use crate::static_topics::MappingError;
+use crate::topic_table::UpdateError;
+
+impl RequestError {
+    pub fn code(&self) -> ResponseCode {
+        use RequestError as E;
+        match self {
+            E::NotSupported(_) | E::FeatureNotSupported(_) => ResponseCode::RequestCodeNotSupported,
+            E::Name(_)
+            | E::SystemTopic(_)
+            | E::MixedType
+            | E::Parameter { .. }
+            | E::SendQueue { .. }
+            | E::PullQueue { .. }
+            | E::CommitQueue { .. }
+            | E::PopTooMany { .. }
+            | E::InvisibleTime { .. }
+            | E::BlankTopic
+            | E::TimerEngine(_)
+            | E::BlankUser
+            | E::UpdateGroup(
+                GroupError::Name(_)
+                | GroupError::Queues(_)
+                | GroupError::TooManyNew(_)
+                | GroupError::TooLong(_),
+            )
+            | E::UpdateTopic(UpdateError::Queues(_))
+            | E::Mapping(MappingError::Queues(_)) => ResponseCode::InvalidParameter,
+            E::Users(error) => users_code(error),
+            E::LiteRequest(_)
+            | E::LiteName(_)
+            | E::LiteGroupForbidden
+            | E::LiteSubscribe(SubscribeError::Wildcard) => ResponseCode::IllegalOperation,
+            E::LiteSubscribe(SubscribeError::TooMany(_)) => {
+                ResponseCode::LiteSubscriptionQuotaExceeded
+            }
+            E::LitePopTooMany { .. }
+            | E::NotParentToPop(_)
+            | E::LiteBoundElsewhere(_)
+            | E::LiteAckBinding
+            | E::LiteAckQueue
+            | E::NotParentTopic(_)
+            | E::NotLiteGroup(_)
+            | E::LiteBinding { .. } => ResponseCode::InvalidParameter,
+            E::NoTopicToPop(_) | E::NoParentTopic(_) => ResponseCode::TopicNotExist,
+            E::NoLiteGroup(_) | E::NoGroupToPop(_) => ResponseCode::SubscriptionGroupNotExist,
+            E::LiteAckOffset { .. } => ResponseCode::NoMessage,
+            E::LiteAckUnknown { .. } => ResponseCode::MessageIllegal,
+            E::LiteMaxCount | E::LiteTopK => ResponseCode::SystemError,
+            E::BrokerNotWritable { .. }
+            | E::ClosedTopic(_)
+            | E::TopicNotWritable(_)
+            | E::TransactionsRejected { .. }
+            | E::BrokerNotReadable { .. }
+            | E::LitePullForbidden { .. }
+            | E::GroupNotReadable(_)
+            | E::TopicNotReadable(_)
+            | E::BroadcastForbidden(_)
+            | E::SubscriptionForbidden { .. }
+            | E::PopForbidden { .. }
+            | E::TopicNotPeekable(_)
+            | E::RetryTopicMode
+            | E::RecallForbidden
+            | E::LiteOff(_)
+            | E::ForbiddenKey
+            | E::Settings(SettingsError::Config(
+                ConfigError::FileOnly { .. } | ConfigError::Guarded { .. },
+            )) => ResponseCode::NoPermission,
+            E::Denied(refusal) => refusal_code(refusal),
+            E::NoTopicToSend(_)
+            | E::NoTopicToPull(_)
+            | E::NoTopicToCommit(_)
+            | E::NoTopicConfig(_)
+            | E::RecallNoTopic(_)
+            | E::NoTopic(_)
+            | E::NoTopicToReset(_) => ResponseCode::TopicNotExist,
+            E::NoGroupToSend(_)
+            | E::NoGroupToPull(_)
+            | E::NoGroupToCommit(_)
+            | E::NoGroupForMode
+            | E::NoGroupConfig(_) => ResponseCode::SubscriptionGroupNotExist,
+            E::EmptyBody
+            | E::FurtherQueues { .. }
+            | E::BatchTopicLength(_)
+            | E::BatchToRetry(_)
+            | E::DelayedBatch
+            | E::HalfBatch
+            | E::Batch(_)
+            | E::KeyMissing
+            | E::BadProperty { .. }
+            | E::InnerBatch(_)
+            | E::InnerBatchLength(_)
+            | E::AckQueue { .. }
+            | E::AckOrder { .. }
+            | E::TimerIllegal { .. }
+            | E::MessageSize { .. } => ResponseCode::MessageIllegal,
+            E::AckOffset { .. } => ResponseCode::NoMessage,
+            E::PopTooLate { .. } => ResponseCode::PollingTimeout,
+            E::RecallOnSlave => ResponseCode::SlaveNotAvailable,
+            E::RecallUnavailable | E::NoMaster => ResponseCode::ServiceNotAvailable,
+            E::RecallHandle | E::RecallOtherTopic | E::RecallOtherBroker | E::RecallTime => {
+                ResponseCode::IllegalOperation
+            }
+            E::Append(error) => append_code(error),
+            E::Slave
+            | E::TooManyParked { .. }
+            | E::TooManyCheckPoints { .. }
+            | E::ColdData
+            | E::OffsetsFull(_)
+            | E::Limited(_) => ResponseCode::SystemBusy,
+            E::LimitedPull(_) => ResponseCode::FlowControl,
+            E::NotLeader { .. } => ResponseCode::NotLeaderForQueue,
+            E::GroupNotConnected | E::NoSubscription | E::PullConsumerRejected => {
+                ResponseCode::SubscriptionNotExist
+            }
+            E::OldSubscription => ResponseCode::SubscriptionNotLatest,
+            E::BadSubscription
+            | E::SubscriptionLength(_)
+            | E::FilterOff(_)
+            | E::FilterSyntax(_) => ResponseCode::SubscriptionParseFailed,
+            E::NoFilter | E::NoRoomForFilter(_) => ResponseCode::FilterDataNotExist,
+            E::OldFilter => ResponseCode::FilterDataNotLatest,
+            E::OffsetUnknown | E::OffsetUnknownNotZero => ResponseCode::QueryNotFound,
+            E::ConsumerOffline(_) | E::NobodyToReset { .. } => ResponseCode::ConsumerNotOnline,
+            E::ClientTimeout { .. } => ResponseCode::ConsumeMsgTimeout,
+            E::TransactionOnSlave => ResponseCode::SlaveNotAvailable,
+            E::TransactionTooLate { .. } => ResponseCode::IllegalOperation,
+            E::GoAway => ResponseCode::GoAway,
+            E::Header(_)
+            | E::MissingMember(_)
+            | E::TimerFlow { .. }
+            | E::TimerDisabled
+            | E::RecallFailed
+            | E::Json(_)
+            | E::NotYet(_)
+            | E::NoMessageAt(_)
+            | E::OtherMessageAt { .. }
+            | E::NoMessageToView(_)
+            | E::FilterType(_)
+            | E::PopWithoutTimer { .. }
+            | E::Receipt(_)
+            | E::ReviveQueue(_)
+            | E::RetryKind(_)
+            | E::BitSet(_)
+            | E::Read(_)
+            | E::Disk(_)
+            | E::EmptyQueues(_)
+            | E::NoConsumer(_)
+            | E::NoProducer(_)
+            | E::ClientOffline { .. }
+            | E::UndecidedQueue(_)
+            | E::NoMappedTime
+            | E::Forward { .. }
+            | E::MasterUnreachable { .. }
+            | E::NotAgreed
+            | E::Raft(_)
+            | E::NotHandedOver(_)
+            | E::NotTakenOver(_)
+            | E::ClientTooOld { .. }
+            | E::ClientCall { .. }
+            | E::UpdateTopic(_)
+            | E::UpdateGroup(_)
+            | E::Save(_)
+            | E::Mapping(_)
+            | E::TooFewCopies { .. }
+            | E::Transaction(_)
+            | E::TransactionWork(_)
+            | E::UsersTooLong { .. }
+            | E::Settings(_)
+            | E::Other(_) => ResponseCode::SystemError,
+        }
+    }
+}
+
+/// Java: refusals by its managers are `NO_PERMISSION`, refusals by its handlers are `SYSTEM_ERROR`.
+fn users_code(error: &BookError) -> ResponseCode {
+    match error {
+        BookError::CreateSuper
+        | BookError::MakeSuper
+        | BookError::UnknownSubject(_)
+        | BookError::NoAcl
+        | BookError::Full { .. } => ResponseCode::SystemError,
+        _ => ResponseCode::NoPermission,
+    }
+}
+
+pub fn append_code(error: &AppendError) -> ResponseCode {
+    match error {
+        AppendError::Failed(_)
+        | AppendError::NoSpace(_)
+        | AppendError::DiskFull(_)
+        | AppendError::Copy
+        | AppendError::Closed => ResponseCode::ServiceNotAvailable,
+        AppendError::TooLarge { .. } | AppendError::Record(_) | AppendError::Zeros(_) => {
+            ResponseCode::MessageIllegal
+        }
+        AppendError::Queue(_) => ResponseCode::SystemError,
+    }
+}
+
+/// Java: ACL 1.0 ends a request by an exception.
+pub(crate) fn refusal_code(refusal: &Refusal) -> ResponseCode {
+    match refusal.is_plain() {
+        true => ResponseCode::SystemError,
+        false => ResponseCode::NoPermission,
+    }
+}

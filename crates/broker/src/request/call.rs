@@ -1,0 +1,32 @@
+//! The values that every handler gets and returns.
+
+use std::sync::Arc;
+
+use skua_protocol::service::{Outcome, Peer};
+use skua_protocol::{Command, Millis, RequestCode};
+
+use crate::broker::Broker;
+use crate::error::RequestError;
+
+/// A handler's answer, or the reason why there is none.
+pub type Answer = Result<Command, RequestError>;
+
+/// The sender, the broker and the time, which each handler gets with the request.
+pub struct Call<'a> {
+    pub broker: &'a Arc<Broker>,
+    pub peer: &'a Arc<dyn Peer>,
+    pub code: RequestCode,
+    pub now: Millis,
+    /// A master that hands over its role waits for this request, so the request is served although
+    /// the broker may not be master any more.
+    pub is_in_flight: bool,
+}
+
+pub fn reply(answer: Answer) -> Outcome {
+    Outcome::Reply(answer.unwrap_or_else(|error| error.answer()))
+}
+
+/// Runs a handler that may wait for the disk.
+pub fn blocking(handler: impl FnOnce() -> Answer + Send + 'static) -> Outcome {
+    Outcome::Blocking(Box::new(move || reply(handler())))
+}

@@ -1,0 +1,101 @@
+//! The columns of the [`table`](super::table) of requests.
+
+use skua_protocol::Command;
+use skua_protocol::service::Outcome;
+
+use super::call::Call;
+use crate::broker::Broker;
+
+/// One request's row.
+#[derive(Clone, Copy)]
+pub struct Row {
+    pub handler: fn(&Call<'_>, Command) -> Outcome,
+    pub runs: Runs,
+    pub served_by: ServedBy,
+    pub agrees: Agrees,
+    pub share: Share,
+    /// The subject for the audit log, in brackets in the table. `handler` records its changes.
+    #[cfg(test)]
+    pub audit: Option<super::audit::Subject>,
+    /// The queue that the request is about, if a static topic may have it on another broker.
+    pub queue: Option<LogicalQueue>,
+}
+
+/// The thread that a handler runs on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Runs {
+    /// The connection's thread. The handler must not wait for the disk.
+    Here,
+    /// The connection's thread, for handlers that store nothing and create no topic.
+    Reads,
+    /// A thread of the pool that may wait for the disk.
+    Blocking,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServedBy {
+    /// The request appends to the log, or gives a queue or a message to one client alone. Other
+    /// brokers forward the request to their master.
+    Master,
+    Anyone,
+}
+
+/// A group that elects its leader has to agree on this before the broker answers.
+#[derive(Clone, Copy)]
+pub enum Agrees {
+    Nothing,
+    /// The records that the request has appended.
+    Log,
+    /// The appended records. The changed tables, too, if the function returns true.
+    LogOr(fn(&Broker, &Command) -> bool),
+    /// The tables that the request has changed.
+    Tables,
+    /// The table entries in the answer. No newer leader may have changed them.
+    TableEntries,
+    /// The queue locks of the client: no newer leader may have given them to another client.
+    QueueLocks,
+    /// The leader's progress. Followers must not get progress that the group may still roll back.
+    Progress,
+    /// A table that followers copy from the leader.
+    CopiedTable,
+}
+
+impl Agrees {
+    /// Whether only the leader can serve the request, because the answer depends on tables.
+    pub(super) fn is_of_tables(self) -> bool {
+        matches!(self, Self::Tables | Self::TableEntries | Self::QueueLocks)
+    }
+}
+
+/// Whether `maxRequestsPerSecondOfConnection` limits the request, and whether the second port serves
+/// it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Share {
+    Counted,
+    /// Counted. The second port (`listenPort` - 2) refuses the request, so that sends get through
+    /// there.
+    Consumes,
+    /// Never refused, because the request keeps a client alive or gives something back.
+    Vital,
+}
+
+/// The fields that name a topic and its queue.
+#[derive(Clone, Copy, Debug)]
+pub struct LogicalQueue {
+    pub topic: &'static str,
+    pub queue: &'static str,
+    pub about: About,
+}
+
+/// The operation on the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum About {
+    Send,
+    Pull,
+    Commit,
+    Committed,
+    First,
+    FirstTime,
+    Last,
+    ByTime,
+}

@@ -1,0 +1,35 @@
+//! Transactions (Java: `TransactionalMessageService`). Half messages wait in
+//! `RMQ_SYS_TRANS_HALF_TOPIC` until their producer commits them or rolls them back. The broker asks
+//! producers that do neither.
+//!
+//! [`half_queue`] has the rules and the state, and [`work`] does the work. `broker/transactions.rs`
+//! connects them to the store.
+
+pub mod half_queue;
+mod ranges;
+pub mod work;
+
+use skua_protocol::record::RecordError;
+use skua_store::{AppendError, ReadError};
+
+use crate::files::SaveError;
+
+/// Why the work on transactions has stopped for now.
+#[derive(Debug, thiserror::Error)]
+pub enum WorkError {
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error(transparent)]
+    Save(#[from] SaveError),
+    #[error("a committed message cannot be delayed: {0}")]
+    Later(String),
+    #[error("the queue of {topic} cannot be read from {from} on")]
+    Entries { topic: &'static str, from: u64 },
+}
+
+#[cfg(test)]
+mod simulation;

@@ -1,0 +1,109 @@
+//! Imports run in one direction. A module and its children may know each other, but modules with
+//! the same parent must not import each other in a circle.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+const CRATES: [&str; 4] = ["crates/broker", "crates/admin", "crates/load", "bench"];
+
+/// The parts of a path, counted from the root of the crate.
+type Name = Vec<String>;
+/// The paths that each module names.
+type Imports = BTreeMap<Name, Vec<Name>>;
+
+fn read(folder: &Path, parent: &Name, imports: &mut Imports) {
+    for entry in fs::read_dir(folder).expect("a folder") {
+        let path = entry.expect("an entry").path();
+        let stem = path.file_stem().and_then(|stem| stem.to_str()).expect("a name");
+        let mut module = parent.clone();
+        match stem {
+            "mod" | "lib" | "main" => {}
+            _ if stem.starts_with("test") || stem == "simulation" => continue,
+            _ => module.push(stem.to_owned()),
+        }
+        if path.is_dir() {
+            read(&path, &module, imports);
+        } else if path.extension().is_some_and(|ending| ending == "rs") {
+            let paths = paths_in(&fs::read_to_string(&path).expect("text"), &module);
+            imports.insert(module, paths);
+        }
+    }
+}
+
+/// Finds every `a::b` outside of comments and tests. `a::{b, c}` counts as two paths.
+fn paths_in(source: &str, module: &Name) -> Vec<Name> {
+    let lines = source.lines().take_while(|line| !line.ends_with("mod tests {"));
+    let code = lines.filter(|line| !line.trim().starts_with("//")).collect::<Vec<_>>().join("\n");
+    let is_end = |letter: char| !letter.is_alphanumeric() && !"_:".contains(letter);
+    let (mut paths, mut prefixes) = (Vec::new(), Vec::<String>::new());
+    for word in code.split_inclusive(is_end) {
+        let path = prefixes.last().cloned().unwrap_or_default() + word.trim_end_matches(is_end);
+        if word.ends_with("::{") {
+            prefixes.push(path);
+        } else if path.contains("::") {
+            let mut name = module.clone();
+            for part in path.split("::") {
+                match part {
+                    "crate" => name.clear(),
+                    "super" => drop(name.pop()),
+                    "self" | "" => {}
+                    _ => name.push(part.to_owned()),
+                }
+            }
+            paths.push(name);
+        }
+        if word.ends_with('}') {
+            prefixes.pop();
+        }
+    }
+    paths
+}
+
+/// The module that defines `path`, also if its parent passes the name on.
+fn owner<'a>(imports: &'a Imports, path: &'a [String]) -> &'a [String] {
+    let depth = |path: &[String]| {
+        (1..=path.len()).take_while(|len| imports.contains_key(&path[..*len])).count()
+    };
+    let (module, rest) = path.split_at(depth(path));
+    let is_source = |other: &&Name| other.last() == rest.first() && depth(other) > module.len();
+    imports[module].iter().find(is_source).map_or(module, |source| owner(imports, source))
+}
+
+/// The imports that are part of a circle, or lie between two circles.
+fn circles(imports: &Imports) -> BTreeSet<(String, String)> {
+    let mut arrows = BTreeSet::new();
+    for (from, paths) in imports {
+        for to in paths.iter().map(|path| owner(imports, path)) {
+            if let Some(at) = from.iter().zip(to).position(|(one, other)| one != other) {
+                arrows.insert((from[..=at].join("::"), to[..=at].join("::")));
+            }
+        }
+    }
+    loop {
+        let (users, used): (BTreeSet<_>, BTreeSet<_>) = arrows.iter().cloned().unzip();
+        if users == used {
+            return arrows;
+        }
+        arrows.retain(|(from, to)| used.contains(from) && users.contains(to));
+    }
+}
+
+#[test]
+fn modules_do_not_import_each_other_in_a_circle() {
+    for name in CRATES {
+        let mut imports = Imports::new();
+        read(&Path::new(ROOT).join(name).join("src"), &Name::new(), &mut imports);
+        let found = circles(&imports);
+        assert!(found.is_empty(), "{name} has a circle of imports (user, used): {found:?}");
+    }
+}
+
+#[test]
+fn the_files_that_the_architecture_page_names_exist() {
+    let page = fs::read_to_string(Path::new(ROOT).join("ARCHITECTURE.md")).expect("the page");
+    for path in page.split('`').filter(|text| text.starts_with("crates/")) {
+        assert!(Path::new(ROOT).join(path).exists(), "ARCHITECTURE.md names {path}");
+    }
+}
