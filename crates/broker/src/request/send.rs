@@ -271,6 +271,9 @@ impl Send<'_> {
             Target { topic: header.topic, queue, filter_type: topic.config.topic_filter_type };
         let dead = self.dead_letter_topic(header)?;
         let mut message = Message::read(given, dead.is_some())?;
+        if let Some(priority) = message.priority {
+            target.queue = priority.min(topic.config.write_queue_nums.get() - 1).max(0);
+        }
         if let Some(dead) = &dead {
             let queue = self.broker.any_queue(DLQ_QUEUES);
             let filter_type = dead.config.topic_filter_type;

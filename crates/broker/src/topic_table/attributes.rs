@@ -71,7 +71,7 @@ pub const OF_TOPICS: [Attribute; 5] = [
             "TRANSACTION",
             "MIXED",
             MESSAGE_TYPE_LITE,
-            "PRIORITY",
+            MESSAGE_TYPE_PRIORITY,
         ]),
     },
     Attribute { name: "reserve.time", changeable: true, values: Values::Number(-1, i64::MAX) },
@@ -85,7 +85,7 @@ pub const OF_TOPICS: [Attribute; 5] = [
 const BOOLEAN: Values = Values::OneOf(&["true", "false"]);
 
 pub const OF_GROUPS: [Attribute; 8] = [
-    Attribute { name: "priority.factor", changeable: true, values: Values::Number(0, 100) },
+    Attribute { name: PRIORITY_FACTOR, changeable: true, values: Values::Number(0, 100) },
     Attribute { name: LITE_BIND_TOPIC, changeable: true, values: Values::Text },
     Attribute {
         name: LITE_SUB_MODEL,
@@ -119,6 +119,9 @@ pub const LITE_WILDCARD: &str = "lite.sub.wildcard";
 pub const MESSAGE_TYPE: &str = "message.type";
 pub const MESSAGE_TYPE_MIXED: &str = "MIXED";
 pub const MESSAGE_TYPE_LITE: &str = "LITE";
+pub const MESSAGE_TYPE_PRIORITY: &str = "PRIORITY";
+/// Percent of a group's pops that follow the priorities.
+pub const PRIORITY_FACTOR: &str = "priority.factor";
 
 /// Reads `+name=value,-name` into a map. The names keep their signs.
 pub fn parse(text: &str) -> Result<Attributes, AttributeError> {

@@ -351,7 +351,7 @@ config_table! {
     /// Percent of pops that read the retry topic first.
     live open pop_from_retry_probability "popFromRetryProbability": i32 = 20;
     /// Percent of pops that read the retry topic first, for priority topics.
-    inert open "popFromRetryProbabilityForPriority": i32 = 0;
+    live open pop_from_retry_probability_for_priority "popFromRetryProbabilityForPriority": i32 = 0;
     /// Unacknowledged messages at which a popping group gets no more.
     live open pop_inflight_message_threshold "popInflightMessageThreshold": i64 = 10_000;
     /// Skipped messages after which a waiting pop always continues.
@@ -377,7 +377,7 @@ config_table! {
     /// Groups that a connection must have before they are logged.
     inert open "printChannelGroupsMinNum": i32 = 5;
     /// A higher queue id means a higher priority.
-    inert open "priorityOrderAsc": bool = true;
+    live open priority_order_asc "priorityOrderAsc": bool = true;
     /// Threads for replies.
     inert open "processReplyMessageThreadPoolNums": i32 = 16 + 2 * env.cores, shown "16+2*cores";
     /// Threads for pulls.
@@ -492,7 +492,7 @@ config_table! {
     inert open "useMessageFilterForNotification": bool = true;
     /// Slows down readers of cold data with a control loop.
     live open use_pid_cold_ctr_strategy "usePIDColdCtrStrategy": bool = true;
-    /// Gives each group its own queue of a retry topic.
+    /// Gives a retry topic as many queues as its topic, so that retries keep their priority.
     inert open "useSeparateRetryQueue": bool = false;
     /// The broker keeps offsets that were reset until consumers read them.
     live open use_server_side_reset_offset "useServerSideResetOffset": bool = true;

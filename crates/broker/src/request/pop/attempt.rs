@@ -20,6 +20,7 @@ use crate::request::bounds::{max_of, min_of};
 use crate::request::starts;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
+use crate::topic_table::attributes::{MESSAGE_TYPE, MESSAGE_TYPE_PRIORITY, PRIORITY_FACTOR};
 
 /// Value of `initMode`: a new group starts at the first message of the queue.
 const INIT_MIN: i32 = 0;
@@ -109,7 +110,15 @@ pub fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Atte
     // The first queue changes with each pop, and so does the order of the topic and its retry
     // topic.
     let turn = broker.any_queue(100);
-    let retry_first = turn < settings.broker.pop_from_retry_probability;
+    let keys = &settings.broker;
+    let (order, retry_percent) = match follows_priorities(pop, turn) {
+        true if keys.priority_order_asc => {
+            (Order::LastFirst, keys.pop_from_retry_probability_for_priority)
+        }
+        true => (Order::From(0), keys.pop_from_retry_probability_for_priority),
+        false => (Order::From(turn), keys.pop_from_retry_probability),
+    };
+    let retry_first = turn < retry_percent;
     let mut retries = retry_topics(broker, pop.topic_name(), pop.group_name());
     // Each pop reads one of the two retry topics, because Java's clients tell the two names apart.
     if let ([_, _], 0) = (&retries[..], turn % 2) {
@@ -117,14 +126,14 @@ pub fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Atte
     }
     let retry = retries.first().filter(|_| !pop.ordered);
     if let (Some(retry), true) = (retry, retry_first) {
-        from_topic(broker, pop, retry, turn, &mut attempt, now);
+        from_topic(broker, pop, retry, order, &mut attempt, now);
     }
     match pop.queue {
         Some(queue) => from_queue(broker, pop, &pop.topic, queue, &mut attempt, now),
-        None => from_topic(broker, pop, &pop.topic, turn, &mut attempt, now),
+        None => from_topic(broker, pop, &pop.topic, order, &mut attempt, now),
     }
     if let (Some(retry), false) = (retry, retry_first || attempt.messages >= pop.max_messages) {
-        from_topic(broker, pop, retry, turn, &mut attempt, now);
+        from_topic(broker, pop, retry, order, &mut attempt, now);
     }
     if attempt.messages > 0 && attempt.rest > 0 {
         let (topic, group, queue) = pop.place();
@@ -133,17 +142,37 @@ pub fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Atte
     attempt
 }
 
+/// The order in which a pop reads the queues of a topic.
+#[derive(Clone, Copy)]
+enum Order {
+    From(i32),
+    LastFirst,
+}
+
+/// Whether this pop reads the queue with the highest priority first. `turn` is from 0 to 99.
+fn follows_priorities(pop: &Pop, turn: i32) -> bool {
+    let kind = pop.topic.config.attributes.get(MESSAGE_TYPE);
+    let percent = || pop.group.attributes.get(PRIORITY_FACTOR)?.parse().ok();
+    kind.is_some_and(|kind| kind == MESSAGE_TYPE_PRIORITY)
+        && !pop.ordered
+        && turn < percent().unwrap_or(100)
+}
+
 fn from_topic(
     broker: &Broker,
     pop: &Pop,
     topic: &Topic,
-    turn: i32,
+    order: Order,
     attempt: &mut Attempt,
     now: Millis,
 ) {
     let queues = topic.config.read_queue_nums.get();
-    for queue in 0..queues {
-        from_queue(broker, pop, topic, (turn + queue) % queues, attempt, now);
+    for nth in 0..queues {
+        let queue = match order {
+            Order::From(first) => (first + nth) % queues,
+            Order::LastFirst => queues - 1 - nth,
+        };
+        from_queue(broker, pop, topic, queue, attempt, now);
     }
 }
 

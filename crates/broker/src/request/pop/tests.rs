@@ -122,6 +122,46 @@ fn ok(answer: &Command) {
     assert_eq!(code(answer), ResponseCode::Success, "{:?}", answer.remark);
 }
 
+/// A topic with four priorities. The body of each message is its priority.
+fn with_priorities(conf: &str, priorities: &[&str]) -> TestBroker {
+    let test = TestBroker::with(conf);
+    let attributes = [("+message.type".to_owned(), "PRIORITY".to_owned())].into();
+    test.create_topic(TopicConfig { attributes, ..TopicConfig::new("T", 4, 6) });
+    for priority in priorities {
+        test.send("T", 1, &format!("_SYS_MSG_PRIORITY_\x01{priority}\x02"), priority);
+    }
+    test.dispatch();
+    test
+}
+
+fn one_by_one(test: &TestBroker, pops: usize) -> String {
+    (0..pops).flat_map(|_| bodies(&test.request(&request(1)))).collect()
+}
+
+#[test]
+fn the_highest_priority_comes_first() {
+    for (conf, expected) in [("", "392210"), ("priorityOrderAsc=false", "012239")] {
+        let test = with_priorities(conf, &["2", "0", "3", "1", "9", "2"]);
+        assert_eq!(one_by_one(&test, 6), expected);
+    }
+}
+
+#[test]
+fn a_group_can_do_without_priority() {
+    let test = with_priorities("", &["0", "3"].repeat(20));
+    let group = r#"{"groupName":"g","attributes":{"+priority.factor":"0"}}"#;
+    ok(&test.raw(200, Default::default(), group));
+    assert!(one_by_one(&test, 20).contains('0'));
+}
+
+#[test]
+fn an_ordered_message_keeps_its_queue_and_loses_its_priority() {
+    let test = with_priorities("", &[]);
+    test.send("T", 1, "_SYS_MSG_PRIORITY_\x013\x02__SHARDINGKEY\x01k\x02", "m");
+    test.dispatch();
+    assert_eq!(test.stored("T", 1)[0].property("_SYS_MSG_PRIORITY_"), None);
+}
+
 #[test]
 fn what_is_acknowledged_does_not_come_again_and_the_rest_does() {
     let mut test = with_topic("");

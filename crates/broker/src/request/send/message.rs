@@ -18,6 +18,8 @@ pub(super) struct Message<'a> {
     pub has_keys: bool,
     /// The lite topic that the message goes to.
     pub lite_topic: Option<&'a str>,
+    /// Chooses the queue, because each priority has its own.
+    pub priority: Option<i32>,
 }
 
 /// Properties of half messages that only the broker may set.
@@ -44,8 +46,9 @@ impl<'a> Message<'a> {
             inner_num: false,
             has_keys: false,
             lite_topic: None,
+            priority: None,
         };
-        let mut reserved = false;
+        let (mut reserved, mut has_level_or_group) = (false, false);
         for (name, value) in Properties::new(given).iter() {
             match name {
                 properties::UNIQ_KEY => message.unique_id = Some(value),
@@ -54,7 +57,10 @@ impl<'a> Message<'a> {
                 properties::TRAN_MSG => message.half = value.eq_ignore_ascii_case("true"),
                 properties::INNER_NUM => message.inner_num = true,
                 properties::LITE_TOPIC => message.lite_topic = Some(value),
+                properties::PRIORITY => message.priority = value.parse().ok().filter(|n| *n >= 0),
+                properties::SHARDING_KEY => has_level_or_group = true,
                 properties::DELAY => {
+                    has_level_or_group = true;
                     message.delay_level = value.parse().map_err(|_| RequestError::BadProperty {
                         name: "DELAY",
                         value: names::shown(value),
@@ -76,7 +82,10 @@ impl<'a> Message<'a> {
             }
         }
         let delayed_by_timer = message.timer && message.delay_level > 0;
-        if reserved || dead_letter || delayed_by_timer {
+        // Java: transactions, delayed and ordered messages have no priority.
+        let is_other_type = message.half || message.timer || has_level_or_group || dead_letter;
+        let loses_priority = message.priority.take_if(|_| is_other_type).is_some();
+        if reserved || dead_letter || delayed_by_timer || loses_priority {
             message.rewrite(given, dead_letter);
         } else {
             message.properties.extend_from_slice(given.as_bytes());
@@ -91,6 +100,9 @@ impl<'a> Message<'a> {
             [properties::POP_CK, properties::MSG_REGION, properties::TRACE_ON, properties::CLUSTER]
         {
             editor.remove(name);
+        }
+        if self.priority.is_none() {
+            editor.remove(properties::PRIORITY);
         }
         if self.half {
             for name in HALF_PARTS {
