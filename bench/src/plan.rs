@@ -74,7 +74,7 @@ impl Job {
             Load::Cold { .. } => by(25.0, 6.0) + by(10.0, 5.0) / rounds,
             Load::BesideReader { .. } => pace + by(22.0, 4.0),
             Load::Pop { .. } => f64::from(args.seconds) + by(8.0, 4.0) / rounds,
-            Load::Transactions { .. } => pace,
+            Load::Transactions { .. } | Load::GrpcSend { .. } => pace,
             Load::Delayed => by(5.0, 3.0),
             Load::Timers => 11.0,
             Load::Connections { .. } => by(10.0, 4.0),
@@ -141,10 +141,10 @@ mod tests {
     use crate::figures::Run;
 
     #[test]
-    fn the_whole_table_takes_at_most_three_quarters_of_an_hour() {
+    fn the_whole_table_takes_at_most_fifty_minutes() {
         let args = Args::parse_from(["skua-bench", "--rounds", "2", "--seconds", "3"]);
         let time = left(&args, &Figures::default());
-        assert!((1800..=2700).contains(&time.as_secs()), "{}", minutes(time));
+        assert!((1800..=3000).contains(&time.as_secs()), "{}", minutes(time));
     }
 
     #[test]

@@ -6,7 +6,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use skua_interop::{Broker, Kind, Namesrv, Process, Scene, Tuning, skua, wait_until, wire};
+use skua_interop::{
+    Broker, Kind, Namesrv, Process, Scene, Tuning, grpc_of, skua, wait_until, wire,
+};
 use skua_load::memory;
 use skua_load::usage::status_kib;
 
@@ -124,7 +126,10 @@ impl Group {
             _ => {}
         }
         let seconds = seconds.to_string();
-        self.produce("warm-up", Sends::plain(64), &["--duration", "1", "--warm-up", &seconds]);
+        let mut pace = vec!["--duration", "1", "--warm-up", &seconds];
+        let grpc = (self.setup == Setup::Grpc).then(|| self.by_grpc());
+        pace.extend(grpc.as_deref());
+        self.produce("warm-up", Sends::plain(64), &pace);
         if matches!(self.setup, Setup::Plain | Setup::Cold) {
             self.consume("warm-up", 8, &["--count", "1000000", "--warm-up", "0"]);
         }
@@ -174,6 +179,11 @@ impl Group {
     fn target(&self) -> Vec<String> {
         let name_server = ["-n".to_owned(), self.namesrv.addr.clone()];
         [&name_server[..], &generator::cpu_of(&self.pids())].concat()
+    }
+
+    /// The option of `skua bench` for load by gRPC.
+    pub fn by_grpc(&self) -> String {
+        format!("--grpc={}", grpc_of(&self.brokers[0].addr))
     }
 
     pub fn produce(&self, topic: &str, sends: Sends, pace: &[&str]) -> Value {

@@ -1,10 +1,11 @@
 //! Configures and starts the brokers of a setup.
 
 use std::fs;
+use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use skua_interop::{Broker, Kind, Scene, Tuning, free_port, wait_until, wire};
+use skua_interop::{Broker, Kind, Scene, Tuning, free_port, grpc_of, wait_until, wire};
 
 use crate::figures::{Competitor, FIRST, Figures};
 use crate::work::Setup;
@@ -44,6 +45,9 @@ impl Ground<'_> {
         if setup == Setup::SyncFlush {
             settings.push("flushDiskType=SYNC_FLUSH");
         }
+        if setup == Setup::Grpc && self.kind == Kind::Java {
+            settings.push("proxyMode=LOCAL");
+        }
         let started = Instant::now();
         let mut broker = self.broker("broker-a", settings, JAVA_OPTIONS);
         if setup == Setup::Plain {
@@ -52,6 +56,11 @@ impl Ground<'_> {
             figures.set_once(FIRST, competitor, ms, "ms");
         }
         broker.wait_registered();
+        if setup == Setup::Grpc {
+            wait_until("the gRPC port", PATIENCE, || {
+                TcpStream::connect(grpc_of(&broker.addr)).ok()
+            });
+        }
         broker
     }
 

@@ -19,12 +19,14 @@ pub enum Setup {
     ManyTopics,
     /// One broker that is used for nothing else.
     Fresh,
+    /// One broker for gRPC clients. Java runs its proxy in local mode.
+    Grpc,
     /// A name server alone.
     NameServer,
 }
 
 impl Setup {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Plain,
         Self::SyncFlush,
         Self::AsyncReplication,
@@ -33,6 +35,7 @@ impl Setup {
         Self::Cold,
         Self::ManyTopics,
         Self::Fresh,
+        Self::Grpc,
         Self::NameServer,
     ];
 
@@ -46,6 +49,7 @@ impl Setup {
             Self::Cold => "one broker, old messages on the disk",
             Self::ManyTopics => "one broker, thousands of topics",
             Self::Fresh => "one broker, fresh",
+            Self::Grpc => "one broker, gRPC",
             Self::NameServer => "name server",
         }
     }
@@ -55,7 +59,10 @@ impl Load {
     /// True if messages are sent as fast as the server accepts them.
     pub fn fills_memory(self) -> bool {
         match self {
-            Self::Send { .. } | Self::BesideReader { .. } | Self::Transactions { .. } => true,
+            Self::Send { .. }
+            | Self::BesideReader { .. }
+            | Self::Transactions { .. }
+            | Self::GrpcSend { .. } => true,
             Self::Tail { rate, .. } => rate.is_none(),
             _ => false,
         }
@@ -97,6 +104,8 @@ pub enum Load {
     BesideReader { reader: bool },
     /// Pops, each message acknowledged.
     Pop { in_flight: u32 },
+    /// Sends of 1 KiB by gRPC.
+    GrpcSend { in_flight: u32 },
     /// Transactions.
     Transactions { in_flight: u32 },
     /// Messages of delay level 1, and how late they arrive.
@@ -236,6 +245,17 @@ pub const WORKS: &[Work] = &[
         "ms",
         of(Setup::Fresh, "first acknowledgement after kill -9, 2 GiB", Load::Recover { mib: 2048 }),
     ),
+    once(valued(
+        "kB",
+        of(Setup::Grpc, "gRPC, each of 2,000 idle clients", Load::Connections { count: 2000 }),
+    )),
+    of(Setup::Grpc, "gRPC send, 1 in flight", Load::GrpcSend { in_flight: 1 }),
+    of(Setup::Grpc, "gRPC send, 16 in flight", Load::GrpcSend { in_flight: 16 }),
+    of(Setup::Grpc, "gRPC send, 256 in flight", Load::GrpcSend { in_flight: 256 }),
+    send(Setup::Grpc, "remoting send beside gRPC, 256 in flight", 1024, 256, 1, 1),
+    of(Setup::Grpc, "gRPC receive and acknowledge, 1 at once", Load::Pop { in_flight: 1 }),
+    of(Setup::Grpc, "gRPC receive and acknowledge, 16 at once", Load::Pop { in_flight: 16 }),
+    of(Setup::Grpc, "gRPC receive and acknowledge, 256 at once", Load::Pop { in_flight: 256 }),
     valued(
         "MiB",
         of(

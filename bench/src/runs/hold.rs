@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use skua_interop::{skua, wait_until, wire};
+use skua_interop::{grpc_of, skua, wait_until, wire};
 use skua_load::usage::{cpu_seconds, status_kib};
 
 use crate::args::Args;
@@ -15,6 +15,7 @@ use crate::figures::Run;
 use crate::generator::{Sends, number, pace, run_of, with_cpu};
 use crate::servers::Group;
 use crate::setup::{PATIENCE, first_acknowledgement};
+use crate::work::Setup;
 
 /// Messages in each batch that fills a store before the crash.
 const FILL_BATCH: u32 = 64;
@@ -115,7 +116,14 @@ impl Group {
         let before = resident();
         let pids = self.pids();
         let spent_before = cpu_seconds(&pids);
-        let held = Held::connections(&broker.addr, count, 0, "idle");
+        let held = if self.setup == Setup::Grpc {
+            let mut command = skua();
+            command.args(["bench", "connect", "--grpc", "--broker", &grpc_of(&broker.addr)]);
+            command.args(["--topic", "first", "--count", &count.to_string()]);
+            Held::start(command)
+        } else {
+            Held::connections(&broker.addr, count, 0, "idle")
+        };
         thread::sleep(REST);
         let spent = cpu_seconds(&pids) - spent_before;
         let kib = (resident() - before).max(0.0) / f64::from(count);

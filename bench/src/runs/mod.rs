@@ -83,6 +83,7 @@ impl Group {
             Load::BesideReader { reader } => self.beside_reader(reader, args),
             Load::Pop { in_flight } => self.pop(in_flight, args),
             Load::Transactions { in_flight } => self.transactions(in_flight, args),
+            Load::GrpcSend { in_flight } => self.grpc_send(in_flight, args),
             Load::Delayed => self.delayed(),
             Load::Timers => self.timers(),
             Load::Connections { count } => self.connections(count),

@@ -1,4 +1,4 @@
-//! Pops, delayed messages and transactions.
+//! Pops, gRPC, delayed messages and transactions.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use crate::args::Args;
 use crate::figures::Run;
 use crate::generator::{Sends, bench, number, pace, run_of, with_cpu, with_times};
 use crate::servers::Group;
+use crate::work::Setup;
 
 /// Bytes of the messages to pop. Each run starts at the first message.
 const POP_BYTES: u64 = 400 * 1024 * 1024;
@@ -26,14 +27,22 @@ impl Group {
         let plain = Sends::plain(64);
         let topic = "pop";
         let count = (POP_BYTES / u64::from(plain.size + super::AROUND_A_BODY)).to_string();
+        let how = if self.setup == Setup::Grpc { self.by_grpc() } else { "--pop".to_owned() };
         // A fast server may reach the end earlier; then the run ends there.
-        let pace = ["--pop", "--duration", &args.seconds.to_string(), "--warm-up", "0"];
+        let pace = [&how, "--duration", &args.seconds.to_string(), "--warm-up", "0"];
         if self.fill(topic, plain, &count, &[]) {
             // The first run is for Java's compiler.
             self.consume(topic, in_flight, &pace);
         }
         let report = self.consume(topic, in_flight, &pace);
         counted(&report, number(&report["messages"]))
+    }
+
+    pub fn grpc_send(&self, in_flight: u32, args: &Args) -> Run {
+        let [duration, seconds, warm, warm_up] = &pace(args);
+        let pace = [&*self.by_grpc(), duration, seconds, warm, warm_up];
+        let report = self.produce("grpc", Sends::plain(in_flight), &pace);
+        with_cpu(run_of(&report), &report, args)
     }
 
     pub fn transactions(&self, in_flight: u32, args: &Args) -> Run {

@@ -49,6 +49,9 @@ pub struct Connect {
     /// The broker's address.
     #[arg(short, long)]
     pub broker: String,
+    /// Connect as gRPC producers; --broker is their endpoint.
+    #[arg(long, conflicts_with = "groups")]
+    pub grpc: bool,
     /// Number of connections, each with its own client id.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=60_000))]
     pub count: u32,
@@ -162,6 +165,9 @@ pub struct Produce {
     /// Send transactions: a half message, then its commit.
     #[arg(long, conflicts_with_all = ["rate", "tag", "properties", "batch"])]
     pub transaction: bool,
+    /// Send by gRPC to this endpoint, `host:port`.
+    #[arg(long, value_name = "ENDPOINT", conflicts_with_all = ["rate", "batch", "topics", "one_in", "transaction"])]
+    pub grpc: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -184,6 +190,9 @@ pub struct Consume {
     /// Pop and acknowledge each message, with a new consumer group.
     #[arg(long, conflicts_with_all = ["follow", "tag", "sql", "rate"])]
     pub pop: bool,
+    /// Receive and acknowledge by gRPC at this endpoint, `host:port`, with a new consumer group.
+    #[arg(long, value_name = "ENDPOINT", conflicts_with_all = ["follow", "sql", "rate", "pop"])]
+    pub grpc: Option<String>,
     /// Pulls a second. Without this option a pull is sent as soon as another is answered.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub rate: Option<u32>,

@@ -58,9 +58,9 @@ pub struct Share<J> {
 }
 
 /// The state that all connections of a run share.
-struct Clock {
+pub struct Clock {
     start: Instant,
-    measure_from: Instant,
+    pub measure_from: Instant,
     measure_until: Option<Instant>,
     /// Messages still to be sent or fetched.
     left: Cell<u64>,
@@ -70,7 +70,7 @@ struct Clock {
 }
 
 impl Clock {
-    fn start(pace: &Pace) -> Rc<Self> {
+    pub fn start(pace: &Pace) -> Rc<Self> {
         let start = Instant::now();
         let measure_from = start + pace.warm_up;
         Rc::new(Self {
@@ -83,7 +83,7 @@ impl Clock {
         })
     }
 
-    fn is_over(&self, now: Instant) -> bool {
+    pub fn is_over(&self, now: Instant) -> bool {
         self.broken.get()
             || self.left.get() == 0
             || self.measure_until.is_some_and(|until| now >= until)
@@ -91,14 +91,14 @@ impl Clock {
 
     /// A run of a fixed time counts what is answered in that time; a run of a fixed number of
     /// messages counts all jobs that began after the warm-up.
-    fn counts(&self, began: Instant, answered: Instant) -> bool {
+    pub fn counts(&self, began: Instant, answered: Instant) -> bool {
         match self.measure_until {
             Some(until) => answered >= self.measure_from && answered <= until,
             None => began >= self.measure_from,
         }
     }
 
-    fn take(&self, messages: u64) {
+    pub fn take(&self, messages: u64) {
         self.left.set(self.left.get().saturating_sub(messages));
     }
 }

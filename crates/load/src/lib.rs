@@ -10,6 +10,7 @@ mod consume;
 mod drive;
 mod echo;
 mod frames;
+mod grpc;
 pub mod memory;
 pub mod meter;
 mod moment;
@@ -54,6 +55,8 @@ enum BenchError {
     Connection(#[from] ConnectionError),
     #[error(transparent)]
     Template(#[from] frames::TemplateError),
+    #[error("gRPC: {0}")]
+    Grpc(String),
     #[error("cannot encode a batch: {0}")]
     Batch(String),
     #[error("cannot create a timer: {0}")]
@@ -126,16 +129,24 @@ fn on_this_thread<T>(work: impl Future<Output = Result<T, BenchError>>) -> Resul
     skua_admin::block_on(tokio::task::LocalSet::new().run_until(work))
 }
 
-/// Blocks the thread, because no other task has work to do.
+/// Blocks the thread.
 fn wait_for_end_of_input() -> Result<(), BenchError> {
     std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).map_err(BenchError::Input)?;
     Ok(())
 }
 
 async fn hold_connections(args: &Connect) -> Result<ExitCode, BenchError> {
-    let (connected, _streams) = connect::run(args).await?;
+    match args.grpc {
+        true => hold(grpc::connect(args).await?).await,
+        false => hold(connect::run(args).await?).await,
+    }
+}
+
+async fn hold<T>((connected, _open): (connect::Connected, T)) -> Result<ExitCode, BenchError> {
     print_json(&connected)?;
-    wait_for_end_of_input()?;
+    // Another thread waits, because gRPC connections have to answer pings.
+    let ended = tokio::task::spawn_blocking(wait_for_end_of_input).await;
+    ended.map_err(|cause| BenchError::Task(cause.to_string()))??;
     Ok(ExitCode::from(u8::from(connected.refused > 0)))
 }
 
@@ -155,15 +166,19 @@ async fn measure_produce(args: &Produce) -> Result<Report, BenchError> {
     };
     let (cluster, broker) = (args.common.cluster(), broker.as_deref());
     let targets = Target::find_all(&cluster, &topics, broker, *queues, route::writable).await?;
-    produce::run(args, &targets).await
+    match &args.grpc {
+        Some(endpoint) => grpc::produce(endpoint, args).await,
+        None => produce::run(args, &targets).await,
+    }
 }
 
 async fn measure_consume(args: &Consume) -> Result<Report, BenchError> {
     let Common { topic, broker, queues, .. } = &args.common;
     let (cluster, broker) = (args.common.cluster(), broker.as_deref());
     let target = Target::find(&cluster, topic, broker, *queues, route::readable).await?;
-    match args.pop {
-        true => pop::run(args, &target).await,
-        false => consume::run(args, &target).await,
+    match &args.grpc {
+        Some(endpoint) => grpc::consume(endpoint, args, &target).await,
+        None if args.pop => pop::run(args, &target).await,
+        None => consume::run(args, &target).await,
     }
 }

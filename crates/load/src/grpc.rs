@@ -1,0 +1,355 @@
+//! `skua bench … --grpc`: the calls and headers of RocketMQ 5's clients, over plain HTTP/2.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures_util::future::try_join_all;
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
+use http::{HeaderMap, HeaderValue};
+use skua_grpc::proto::messaging_service_server::SERVICE_NAME;
+use skua_grpc::proto::receive_message_response::Content;
+use skua_grpc::proto::settings::PubSub;
+use skua_grpc::proto::{self, ClientType, Code, Resource, Status, telemetry_command};
+use skua_protocol::body::SubscriptionGroupConfig;
+use skua_protocol::json;
+use skua_protocol::request::{UpdateAndCreateSubscriptionGroup, UpdateConsumerOffset};
+use tokio::net::TcpStream;
+
+use crate::args::{Common, Connect, Consume, Produce};
+use crate::connect::Connected;
+use crate::drive::Clock;
+use crate::report::{Report, Setting, Tally, Watch};
+use crate::target::Target;
+use crate::{BenchError, moment};
+
+/// Bytes that the server may send ahead.
+const WINDOW: u32 = 16 << 20;
+/// A flag and a length stand before each gRPC message.
+const PREFIX_LEN: usize = 5;
+const INVISIBLE: Duration = Duration::from_secs(60);
+/// The shortest wait for messages that Java's proxy grants.
+const POLL: Duration = Duration::from_secs(5);
+
+fn failed(cause: impl std::fmt::Display) -> BenchError {
+    BenchError::Grpc(cause.to_string())
+}
+
+/// A connection with its own client id.
+pub struct Client {
+    calls: SendRequest<Bytes>,
+    endpoint: String,
+    headers: HeaderMap,
+    timeout: Duration,
+    last_id: Cell<i128>,
+    /// Servers forget a client whose telemetry stream ends.
+    _telemetry: Option<(SendStream<Bytes>, RecvStream)>,
+}
+
+impl Client {
+    /// Connects, sends the client's settings and waits for the server's.
+    async fn open(endpoint: &str, role: PubSub, timeout: Duration) -> Result<Self, BenchError> {
+        let opened = tokio::time::timeout(timeout, async {
+            let socket = TcpStream::connect(endpoint).await;
+            let socket = socket.map_err(|cause| failed(format!("{endpoint}: {cause}")))?;
+            socket.set_nodelay(true).map_err(failed)?;
+            let mut http = h2::client::Builder::new();
+            http.initial_window_size(WINDOW).initial_connection_window_size(WINDOW);
+            let (calls, connection) = http.handshake(socket).await.map_err(failed)?;
+            tokio::task::spawn_local(connection);
+            let client = Self {
+                calls,
+                endpoint: endpoint.to_owned(),
+                headers: headers()?,
+                timeout: timeout + POLL,
+                last_id: Cell::new(moment::now() << 32),
+                _telemetry: None,
+            };
+            let (answer, mut out) = client.begin("Telemetry", "31535999M").await?;
+            out.send_data(framed(&settings(role)), false).map_err(failed)?;
+            let mut commands = answer.await.map_err(failed)?.into_body();
+            let first = commands.data().await;
+            first.ok_or_else(|| failed("the server refused the settings"))?.map_err(failed)?;
+            Ok(Self { _telemetry: Some((out, commands)), ..client })
+        });
+        opened.await.map_err(|_| failed(format!("no settings from {endpoint} in {timeout:?}")))?
+    }
+
+    fn unique_id(&self) -> String {
+        self.last_id.set(self.last_id.get() + 1);
+        format!("{:034X}", self.last_id.get())
+    }
+
+    async fn begin(
+        &self,
+        method: &str,
+        deadline: &'static str,
+    ) -> Result<(ResponseFuture, SendStream<Bytes>), BenchError> {
+        let uri = format!("http://{}/{SERVICE_NAME}/{method}", self.endpoint);
+        let mut request = http::Request::post(uri).body(()).map_err(failed)?;
+        let headers = request.headers_mut();
+        headers.clone_from(&self.headers);
+        headers.insert("grpc-timeout", HeaderValue::from_static(deadline));
+        headers.insert("x-mq-request-id", self.unique_id().try_into().map_err(failed)?);
+        let mut calls = self.calls.clone().ready().await.map_err(failed)?;
+        calls.send_request(request, false).map_err(failed)
+    }
+
+    /// Returns the parts of the answer; there is at least one.
+    async fn call<A: prost::Message + Default>(
+        &self,
+        method: &str,
+        request: &impl prost::Message,
+    ) -> Result<Vec<A>, BenchError> {
+        let read = tokio::time::timeout(self.timeout, async {
+            let (answer, mut out) = self.begin(method, "60S").await?;
+            out.send_data(framed(request), true).map_err(failed)?;
+            let (head, mut body) = answer.await.map_err(failed)?.into_parts();
+            let mut all = BytesMut::new();
+            while let Some(data) = body.data().await.transpose().map_err(failed)? {
+                body.flow_control().release_capacity(data.len()).map_err(failed)?;
+                all.put(data);
+            }
+            let end = body.trailers().await.map_err(failed)?.unwrap_or(head.headers);
+            match all.len() {
+                PREFIX_LEN.. => Ok(all.freeze()),
+                _ => Err(failed(format!("{method} ended with {end:?}"))),
+            }
+        });
+        let late = |_| failed(format!("no answer to {method} in {:?}", self.timeout));
+        let mut all = read.await.map_err(late)??;
+        let mut parts = Vec::new();
+        while all.len() >= PREFIX_LEN {
+            all.advance(1);
+            let len = (all.get_u32() as usize).min(all.len());
+            parts.push(A::decode(all.split_to(len)).map_err(failed)?);
+        }
+        Ok(parts)
+    }
+}
+
+/// The headers that are the same in all calls of a client.
+fn headers() -> Result<HeaderMap, BenchError> {
+    let id = format!("skua-bench@{}@{}", std::process::id(), moment::now());
+    let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
+    let mut headers = HeaderMap::new();
+    for (name, value) in [
+        ("content-type", "application/grpc"),
+        ("te", "trailers"),
+        ("x-mq-client-id", &id),
+        ("x-mq-client-version", "5.2.0"),
+        ("x-mq-date-time", &time),
+        ("x-mq-language", "RUST"),
+        ("x-mq-protocol", "v2"),
+    ] {
+        headers.insert(name, value.parse().map_err(failed)?);
+    }
+    Ok(headers)
+}
+
+fn framed(message: &impl prost::Message) -> Bytes {
+    let len = message.encoded_len();
+    let mut frame = Vec::with_capacity(PREFIX_LEN + len);
+    frame.put_u8(0);
+    frame.put_u32(len as u32);
+    message.encode(&mut frame).expect("a vector grows");
+    frame.into()
+}
+
+fn named(name: &str) -> Resource {
+    Resource { name: name.to_owned(), ..Resource::default() }
+}
+
+fn publishing(topic: &str) -> PubSub {
+    PubSub::Publishing(proto::Publishing { topics: vec![named(topic)], ..Default::default() })
+}
+
+fn settings(role: PubSub) -> proto::TelemetryCommand {
+    let kind = match role {
+        PubSub::Publishing(_) => ClientType::Producer,
+        PubSub::Subscription(_) => ClientType::SimpleConsumer,
+    };
+    let (client_type, pub_sub) = (Some(kind as i32), Some(role));
+    let settings = proto::Settings { client_type, pub_sub, ..Default::default() };
+    let command = Some(telemetry_command::Command::Settings(settings));
+    proto::TelemetryCommand { status: None, command }
+}
+
+/// The result of one send, or of one receive with its acknowledgements.
+struct Done {
+    status: Status,
+    messages: u64,
+    bytes: u64,
+}
+
+/// Repeats `job` in each slot until the run is over or there are no more messages.
+async fn drive(
+    endpoint: &str,
+    common: &Common,
+    (what, role): (&'static str, PubSub),
+    job: impl AsyncFn(&Client) -> Result<Done, BenchError>,
+) -> Result<Report, BenchError> {
+    let mut slots = Vec::new();
+    for count in common.slots() {
+        let client = Client::open(endpoint, role.clone(), common.timeout()).await?;
+        slots.extend(std::iter::repeat_n(Rc::new(client), count));
+    }
+    let watch = Watch::start(&common.cpu_of);
+    let (clock, tally) = (Clock::start(&common.pace()), RefCell::new(Tally::new()));
+    let last = Cell::new(Instant::now());
+    let repeat = async |client: &Rc<Client>| {
+        while !clock.is_over(Instant::now()) {
+            let began = Instant::now();
+            let Done { status, messages, bytes } = job(client).await?;
+            if status.code() == Code::MessageNotFound {
+                break;
+            }
+            let (now, mut tally) = (Instant::now(), tally.borrow_mut());
+            if clock.counts(began, now) {
+                last.set(now);
+                clock.take(messages.max(1));
+                match status.code() {
+                    Code::Ok => tally.done(messages, bytes, now - began),
+                    _ => tally.errors.entry(status.code).or_insert((0, status.message)).0 += 1,
+                }
+            }
+        }
+        Ok::<_, BenchError>(())
+    };
+    try_join_all(slots.iter().map(repeat)).await?;
+    let setting = Setting {
+        what,
+        topic: common.topic.clone(),
+        brokers: vec![endpoint.to_owned()],
+        in_flight: slots.len(),
+        connections: common.connections(),
+        watch,
+        last: last.get(),
+    };
+    let measured = last.get().saturating_duration_since(clock.measure_from);
+    Ok(Report::new(setting, &tally.into_inner(), measured, 0))
+}
+
+pub async fn produce(endpoint: &str, args: &Produce) -> Result<Report, BenchError> {
+    let topic = &args.common.topic;
+    let body = Bytes::from(vec![b'x'; args.size as usize]);
+    let send = async |client: &Client| {
+        let system = proto::SystemProperties {
+            tag: args.tag.clone(),
+            message_id: client.unique_id(),
+            message_type: proto::MessageType::Normal as i32,
+            body_encoding: proto::Encoding::Identity as i32,
+            born_timestamp: Some(SystemTime::now().into()),
+            born_host: "skua-bench".to_owned(),
+            ..Default::default()
+        };
+        let messages = vec![proto::Message {
+            topic: Some(named(topic)),
+            user_properties: args.properties.iter().cloned().collect(),
+            system_properties: Some(system),
+            body: body.clone(),
+        }];
+        let request = proto::SendMessageRequest { messages };
+        let sent: proto::SendMessageResponse =
+            client.call("SendMessage", &request).await?.remove(0);
+        Ok(Done { status: sent.status.unwrap_or_default(), messages: 1, bytes: args.size.into() })
+    };
+    drive(endpoint, &args.common, ("gRPC send", publishing(topic)), send).await
+}
+
+/// Creates a group that starts at the first message, which a gRPC client cannot ask for.
+async fn new_group(common: &Common, target: &Target) -> Result<String, BenchError> {
+    let (cluster, name) = (common.cluster(), format!("skua_bench_grpc_{}", moment::now()));
+    let config = SubscriptionGroupConfig { group_name: name.clone(), ..Default::default() };
+    for addr in &target.brokers {
+        let create = UpdateAndCreateSubscriptionGroup {};
+        cluster.broker_with(addr, &create, json::to_vec(&config)).await?;
+    }
+    for queue in &target.queues {
+        let start = UpdateConsumerOffset {
+            consumer_group: name.as_str().into(),
+            topic: target.topic.as_str().into(),
+            queue_id: queue.id,
+            commit_offset: 0,
+        };
+        cluster.broker(&queue.addr, &start).await?;
+    }
+    Ok(name)
+}
+
+/// Receives as a simple consumer, and acknowledges each message with a call of its own.
+pub async fn consume(
+    endpoint: &str,
+    args: &Consume,
+    target: &Target,
+) -> Result<Report, BenchError> {
+    let group = Some(named(&new_group(&args.common, target).await?));
+    let topic = Some(named(&target.topic));
+    let filter = Some(proto::FilterExpression {
+        r#type: proto::FilterType::Tag as i32,
+        expression: args.tag.clone(),
+    });
+    let turn = Cell::new(0);
+    let receive = async |client: &Client| {
+        let queue = &target.queues[turn.replace(turn.get() + 1) % target.queues.len()];
+        let broker = Some(proto::Broker { name: queue.broker_name.clone(), ..Default::default() });
+        let any =
+            proto::MessageQueue { topic: topic.clone(), id: -1, broker, ..Default::default() };
+        let request = proto::ReceiveMessageRequest {
+            group: group.clone(),
+            message_queue: Some(any),
+            filter_expression: filter.clone(),
+            batch_size: args.batch,
+            invisible_duration: INVISIBLE.try_into().ok(),
+            long_polling_timeout: POLL.try_into().ok(),
+            ..Default::default()
+        };
+        let parts =
+            client.call::<proto::ReceiveMessageResponse>("ReceiveMessage", &request).await?;
+        let (mut status, mut bytes, mut acks) = (Status::default(), 0, Vec::new());
+        for part in parts {
+            match part.content {
+                Some(Content::Status(told)) => status = told,
+                Some(Content::Message(message)) => {
+                    bytes += message.body.len() as u64;
+                    let system = message.system_properties.unwrap_or_default();
+                    let entries = vec![proto::AckMessageEntry {
+                        message_id: system.message_id,
+                        receipt_handle: system.receipt_handle.unwrap_or_default(),
+                        lite_topic: None,
+                    }];
+                    let (group, topic) = (group.clone(), topic.clone());
+                    acks.push(proto::AckMessageRequest { group, topic, entries });
+                }
+                _ => {}
+            }
+        }
+        let acknowledge = |ack| client.call::<proto::AckMessageResponse>("AckMessage", ack);
+        let answers = try_join_all(acks.iter().map(acknowledge)).await?.into_iter().flatten();
+        let refused = answers.filter_map(|one| one.status).find(|one| one.code() != Code::Ok);
+        Ok(Done { status: refused.unwrap_or(status), messages: acks.len() as u64, bytes })
+    };
+    let entry = proto::SubscriptionEntry { topic: topic.clone(), expression: filter.clone() };
+    let role = PubSub::Subscription(proto::Subscription {
+        group: group.clone(),
+        subscriptions: vec![entry],
+        ..Default::default()
+    });
+    drive(endpoint, &args.common, ("gRPC receive", role), receive).await
+}
+
+/// Starts idle producers, each with a telemetry stream and one heartbeat.
+pub async fn connect(args: &Connect) -> Result<(Connected, Vec<Client>), BenchError> {
+    let beat = proto::HeartbeatRequest { group: None, client_type: ClientType::Producer as i32 };
+    let (mut clients, mut refused) = (Vec::new(), 0);
+    for _ in 0..args.count {
+        let timeout = crate::seconds(args.timeout);
+        let client = Client::open(&args.broker, publishing(&args.topic), timeout).await?;
+        let answer: proto::HeartbeatResponse = client.call("Heartbeat", &beat).await?.remove(0);
+        refused += u32::from(answer.status.unwrap_or_default().code() != Code::Ok);
+        clients.push(client);
+    }
+    Ok((Connected { connections: args.count, groups: 0, refused }, clients))
+}
