@@ -85,6 +85,11 @@ pub trait Brokers: Send + Sync + 'static {
     /// The name of the broker if there is only one.
     fn only(&self) -> Option<&Arc<str>>;
 
+    /// Whether requests go to another process now. They go on there if their caller gives up.
+    fn is_remote(&self) -> bool {
+        self.only().is_none()
+    }
+
     /// A client is gone.
     fn closed(&self, peer: ConnectionId, now: Millis);
 }
@@ -97,6 +102,7 @@ pub struct OneBroker {
     /// Queues of a topic that its first message creates; `None` if messages create no topics.
     queues_of_new_topics: Option<i32>,
     own: Arc<dyn Peer>,
+    is_remote: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl OneBroker {
@@ -109,7 +115,19 @@ impl OneBroker {
         queues_of_new_topics: Option<i32>,
     ) -> Self {
         let own = Arc::new(OwnPeer(ConnectionId::next()));
-        Self { name: name.into(), service, shell, queues_of_new_topics, own }
+        Self {
+            name: name.into(),
+            service,
+            shell,
+            queues_of_new_topics,
+            own,
+            is_remote: Box::new(|| false),
+        }
+    }
+
+    /// `forwards` tells whether the service sends requests to another broker, its master.
+    pub fn remote_while(self, forwards: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { is_remote: Box::new(forwards), ..self }
     }
 }
 
@@ -179,6 +197,10 @@ impl Brokers for OneBroker {
 
     fn only(&self) -> Option<&Arc<str>> {
         Some(&self.name)
+    }
+
+    fn is_remote(&self) -> bool {
+        (self.is_remote)()
     }
 
     fn closed(&self, peer: ConnectionId, now: Millis) {

@@ -46,8 +46,9 @@ const CALLS_MAX: usize = 64;
 /// back when their invisible time is over.
 pub const HELD_MAX: usize = 65_536;
 
-/// An item that the server sends on a telemetry stream.
-pub type Said = Result<TelemetryCommand, tonic::Status>;
+/// An item that the server sends on a telemetry stream. It is boxed, because an empty channel has room
+/// for 32 items.
+pub type Said = Result<Box<TelemetryCommand>, tonic::Status>;
 
 /// The caller, from the headers and the connection.
 #[derive(Clone, Debug)]
@@ -382,7 +383,7 @@ impl Client {
             None => return Err(PeerError::Closed),
         };
         room.take(self, &command)?;
-        commands.try_send(Ok(command)).map_err(|error| match error {
+        commands.try_send(Ok(Box::new(command))).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => {
                 PeerError::Full { what: "commands for one client", limit: COMMANDS_MAX as u64 }
             }

@@ -63,6 +63,11 @@ asked! {
     SyncLiteSubscriptionRequest TelemetryCommand UpdateOffsetRequest
 }
 
+/// Buffers start small and grow, because each call and each idle client has two of them.
+fn buffers() -> BufferSettings {
+    BufferSettings::new(256, 32 << 10)
+}
+
 /// The codec of all methods.
 #[derive(Clone, Debug)]
 pub struct Codec<T, U>(PhantomData<(T, U)>);
@@ -80,11 +85,11 @@ impl<T: Message + Send + 'static, U: Asked> tonic::codec::Codec for Codec<T, U> 
     type Decoder = Counting<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        ProstCodec::<T, U>::raw_encoder(BufferSettings::default())
+        ProstCodec::<T, U>::raw_encoder(buffers())
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        Counting(ProstCodec::<T, U>::raw_decoder(BufferSettings::default()))
+        Counting(ProstCodec::<T, U>::raw_decoder(buffers()))
     }
 }
 
@@ -104,6 +109,10 @@ impl<U: Asked> Decoder for Counting<U> {
             )),
         })?;
         self.0.decode(encoded)
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        buffers()
     }
 }
 

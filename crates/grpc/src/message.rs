@@ -1,5 +1,7 @@
 //! Messages: from a client's to the properties that are stored, and from a stored one to a client's.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
 use prost_types::{Duration, Timestamp};
@@ -161,6 +163,12 @@ pub fn duration(ms: i64) -> Duration {
     Duration { seconds: ms / 1000, nanos: (ms % 1000) as i32 * 1_000_000 }
 }
 
+/// The system properties of a message; empty ones if it has none.
+pub fn system(message: &Message) -> &SystemProperties {
+    static NONE: LazyLock<SystemProperties> = LazyLock::new(SystemProperties::default);
+    message.system_properties.as_ref().unwrap_or_else(|| &NONE)
+}
+
 /// Returns the type of a message. The message's properties decide, not its `message_type`.
 pub fn kind_of(system: &SystemProperties) -> MessageType {
     if system.message_type == MessageType::Transaction as i32 {
@@ -196,7 +204,7 @@ pub fn encode(
     limits: &MessageLimits,
     now: Millis,
 ) -> Result<String, Refusal> {
-    let system = message.system_properties.clone().unwrap_or_default();
+    let system = system(message);
     check_body(&message.body, limits)?;
     refuse_unless(
         !system.message_id.trim().is_empty(),

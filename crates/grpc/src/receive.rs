@@ -38,6 +38,9 @@ const INVISIBLE_MS_MIN: i64 = 10_000;
 const INVISIBLE_MS_MAX: i64 = 12 * 60 * 60 * 1000;
 /// A message that its consumer works on is kept from others for so long.
 const WORK_MS_MAX: i64 = 3 * 60 * 60 * 1000;
+/// The first invisible time for push consumers of ordered messages. It is short, because the whole
+/// queue waits for so long if a crash loses the answer or the acknowledgement.
+const ORDERED_MS: i64 = 60_000;
 /// A new group starts after the last message.
 const INIT_MAX: i32 = 1;
 
@@ -71,6 +74,7 @@ impl Front {
         self.check_consumer(caller, &topic, &name)?;
         let group = self.group(&client, &name).await?;
         let invisible_ms = match request.auto_renew {
+            true if group.fifo => group.consume_timeout_ms.min(ORDERED_MS),
             true => group.consume_timeout_ms,
             false => invisible(request.invisible_duration.as_ref().map_or(0, duration_ms))?,
         };
@@ -172,7 +176,7 @@ impl Front {
         pop: &Arc<Pop>,
         outcome: Outcome,
     ) -> Command {
-        let is_elsewhere = self.brokers.only().is_none();
+        let is_elsewhere = self.brokers.is_remote();
         if !is_elsewhere && !matches!(outcome, Outcome::Blocking(_)) {
             return self.finish(outcome).await;
         }

@@ -19,10 +19,10 @@ use crate::client::{Caller, Client};
 use crate::facts::{MESSAGE_TYPE, Topic};
 use crate::front::Front;
 use crate::handle::{TransactionId, broker_of_recall};
-use crate::message::{encode, kind_of, millis};
+use crate::message::{encode, kind_of, millis, system};
 use crate::proto::{
     Code, Encoding, Message, MessageType, RecallMessageRequest, RecallMessageResponse as Recalled,
-    SendMessageRequest, SendMessageResponse as Sent, SendResultEntry, SystemProperties,
+    SendMessageRequest, SendMessageResponse as Sent, SendResultEntry,
 };
 use crate::refusal::{Refusal, of_all, ok};
 
@@ -57,7 +57,7 @@ impl Front {
         for message in &messages {
             requests.push(self.request(message, &name, &topic)?);
         }
-        let first_kind = topic.is_to_come.then(|| kind_of(&system(first)));
+        let first_kind = topic.is_to_come.then(|| kind_of(system(first)));
         if let Some(kind) = first_kind {
             self.facts().first_message(&name, kind, self.shell.now());
         }
@@ -89,7 +89,7 @@ impl Front {
     ) -> Result<(To<'a>, Command), Refusal> {
         let system = system(message);
         let properties = encode(message, name, &self.options.message, self.shell.now())?;
-        let kind = kind_of(&system);
+        let kind = kind_of(system);
         if !topic.kinds.contains(&kind) && !self.options.message.allows_any_type {
             let expected: Vec<_> = topic.kinds.iter().map(|kind| kind.as_str_name()).collect();
             let text = format!(
@@ -156,7 +156,7 @@ impl Front {
                 return refused(Refusal::new(Code::InternalServerError, error.to_string()));
             }
         };
-        let transaction_id = match (kind_of(&system), parse_offset_id(&header.msg_id)) {
+        let transaction_id = match (kind_of(system), parse_offset_id(&header.msg_id)) {
             (MessageType::Transaction, Ok((_, at))) => TransactionId {
                 message_id: system.message_id.clone(),
                 broker: self.stored_by(&answer),
@@ -168,7 +168,7 @@ impl Front {
         };
         SendResultEntry {
             status: Some(ok()),
-            message_id: system.message_id,
+            message_id: system.message_id.clone(),
             transaction_id,
             offset: header.queue_offset,
             recall_handle: header.recall_handle.map(Into::into).unwrap_or_default(),
@@ -227,10 +227,6 @@ impl Front {
             .map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?;
         Ok(Recalled { status: Some(ok()), message_id: header.msg_id.into() })
     }
-}
-
-fn system(message: &Message) -> SystemProperties {
-    message.system_properties.clone().unwrap_or_default()
 }
 
 /// The queue of a message group: a jump consistent hash, as Java's proxy chooses it. Another choice

@@ -265,24 +265,32 @@ struct Conversation {
 impl Conversation {
     async fn listen(self, mut incoming: Streaming<TelemetryCommand>) {
         // An error is the end of the connection.
-        while let Ok(Some(told)) = incoming.message().await {
+        loop {
+            // The work is boxed, so that an idle client does not keep its memory.
+            let work = match incoming.message().await {
+                Ok(Some(told)) => Box::pin(self.take(told)),
+                _ => break,
+            };
             self.client.see(self.front.shell.now());
-            if let Err(status) = self.take(told).await {
-                let _ = self.say(Err(status)).await;
+            if let Err(status) = work.await {
+                let _ = Box::pin(self.say(Err(status))).await;
                 break;
             }
         }
         self.client.stream_ended(self.number, self.front.shell.now());
     }
 
-    async fn say(&self, said: Said) -> Result<(), tonic::Status> {
+    async fn say(
+        &self,
+        said: Result<TelemetryCommand, tonic::Status>,
+    ) -> Result<(), tonic::Status> {
         let gone = || tonic::Status::cancelled("the client does not read its stream");
         let outgoing = self.outgoing.upgrade().ok_or_else(gone)?;
         if let Ok(command) = &said {
             let full = |error: PeerError| tonic::Status::resource_exhausted(error.to_string());
             self.room.take(&self.client, command).map_err(full)?;
         }
-        outgoing.send(said).await.map_err(|_| gone())
+        outgoing.send(said.map(Box::new)).await.map_err(|_| gone())
     }
 
     async fn take(&self, told: TelemetryCommand) -> Result<(), tonic::Status> {
@@ -346,10 +354,10 @@ impl Drop for Commands {
 }
 
 impl Stream for Commands {
-    type Item = Said;
+    type Item = Result<TelemetryCommand, tonic::Status>;
 
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Said>> {
-        self.0.poll_next(context)
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next(context).map_ok(|command| *command)
     }
 }
 

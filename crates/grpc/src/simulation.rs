@@ -378,7 +378,7 @@ impl Run {
     /// Whether an acknowledgement may come to nothing: only the endpoint that has prolonged the invisible
     /// time knows the newest receipt.
     fn may_fail(&self, at: usize, work: &Work) -> bool {
-        let prolonged_from = work.since + self.consume_timeout() - 60_000;
+        let prolonged_from = work.since + self.consume_timeout() - 30_000;
         let is_old = work.since <= self.restarted_at && prolonged_from <= self.restarted_at;
         is_old || self.may_lose(at, work)
     }

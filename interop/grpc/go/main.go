@@ -32,7 +32,7 @@ func (v values) number(key string) int {
 }
 
 func (v values) config() *rmq.Config {
-	return &rmq.Config{Endpoint: v["namesrv"], ConsumerGroup: v["group"], Credentials: &credentials.SessionCredentials{}}
+	return &rmq.Config{Endpoint: v["namesrv"], ConsumerGroup: v["group"], Credentials: &credentials.SessionCredentials{AccessKey: v["ak"], AccessSecret: v["sk"]}}
 }
 
 func shown(b []byte) string {
@@ -105,10 +105,17 @@ func consumer(name string, v values) error {
 	if err = c.Start(); err != nil {
 		return err
 	}
+	invisible := 30
+	if given := v.number("invisible"); given > 0 {
+		invisible = given
+	}
 	go func() {
 		for {
 			// The client returns an error if there is no message.
-			messages, _ := c.Receive(context.TODO(), 32, 30*time.Second)
+			messages, err := c.Receive(context.TODO(), 32, time.Duration(invisible)*time.Second)
+			if err != nil {
+				time.Sleep(50 * time.Millisecond)
+			}
 			for _, m := range messages {
 				got("got", name, m)
 				if err := c.Ack(context.TODO(), m); err != nil {

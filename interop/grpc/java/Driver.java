@@ -11,6 +11,7 @@ import java.util.Map;
 import java.util.zip.CRC32;
 import org.apache.rocketmq.client.apis.ClientConfiguration;
 import org.apache.rocketmq.client.apis.ClientServiceProvider;
+import org.apache.rocketmq.client.apis.StaticSessionCredentialsProvider;
 import org.apache.rocketmq.client.apis.consumer.ConsumeResult;
 import org.apache.rocketmq.client.apis.consumer.FilterExpression;
 import org.apache.rocketmq.client.apis.consumer.LitePushConsumer;
@@ -35,7 +36,11 @@ public class Driver {
     }
 
     static ClientConfiguration configuration(Map<String, String> values) {
-        return ClientConfiguration.newBuilder()
+        var builder = ClientConfiguration.newBuilder();
+        if (values.containsKey("ak")) {
+            builder.setCredentialProvider(new StaticSessionCredentialsProvider(values.get("ak"), values.get("sk")));
+        }
+        return builder
             .setEndpoints(values.get("namesrv"))
             .enableSsl(values.containsKey("tls"))
             .setNamespace(values.getOrDefault("ns", ""))
@@ -55,7 +60,8 @@ public class Driver {
         buffer.get(body);
         tell(word + " by=" + by + " topic=" + view.getTopic() + " " + shown(body) + " tag=" + view.getTag().orElse("")
             + " times=" + (view.getDeliveryAttempt() - 1) + " id=" + view.getMessageId()
-            + " group=" + view.getMessageGroup().orElse("") + " lite=" + view.getLiteTopic().orElse(""));
+            + " group=" + view.getMessageGroup().orElse("") + " lite=" + view.getLiteTopic().orElse("")
+            + " keys=" + String.join(",", view.getKeys()) + " due=" + view.getProperties().get("due"));
     }
 
     static Producer producer(Map<String, String> values) throws Exception {
@@ -86,6 +92,10 @@ public class Driver {
             MessageBuilder builder = PROVIDER.newMessageBuilder().setTopic(values.get("topic")).setKeys("k" + i).setBody(body);
             if (!tag.isEmpty()) {
                 builder.setTag(tag);
+            }
+            if (values.containsKey("props")) {
+                String[] property = values.get("props").split(":");
+                builder.addProperty(property[0], property[1]);
             }
             if (values.containsKey("ordered")) {
                 builder.setMessageGroup(values.get("ordered"));
@@ -165,15 +175,17 @@ public class Driver {
             .setAwaitDuration(Duration.ofSeconds(5))
             .setSubscriptionExpressions(wanted)
             .build();
+        Duration invisible = Duration.ofSeconds(Long.parseLong(values.getOrDefault("invisible", "30")));
         Thread thread = new Thread(() -> {
             while (CLIENTS.containsKey(name)) {
                 try {
-                    for (MessageView view : consumer.receive(32, Duration.ofSeconds(30))) {
+                    for (MessageView view : consumer.receive(32, invisible)) {
                         got("got", name, view);
                         consumer.ack(view);
                     }
                 } catch (Exception e) {
                     e.printStackTrace();
+                    java.util.concurrent.locks.LockSupport.parkNanos(50_000_000);
                 }
             }
         });

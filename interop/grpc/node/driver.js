@@ -29,21 +29,23 @@ async function send(name, values) {
   }
 }
 
-async function receive(name, consumer) {
+async function receive(name, consumer, invisible) {
   for (;;) {
     try {
-      for (const m of await consumer.receive(32, 30000)) {
+      for (const m of await consumer.receive(32, invisible * 1000)) {
         tell(`got by=${name} topic=${m.topic} ${shown(m.body)} tag=${m.tag || ''} times=${m.deliveryAttempt - 1} id=${m.messageId}`);
         await consumer.ack(m);
       }
     } catch (error) {
       process.stderr.write(`${error.stack}\n`);
+      await new Promise(resolve => setTimeout(resolve, 50));
     }
   }
 }
 
 async function run(verb, name, values) {
   const options = { endpoints: values.namesrv, namespace: '' };
+  if (values.ak) options.sessionCredentials = { accessKey: values.ak, accessSecret: values.sk };
   if (verb === 'producer') {
     clients[name] = new Producer({ ...options, topics: [values.topic] });
     await clients[name].startup();
@@ -53,7 +55,7 @@ async function run(verb, name, values) {
     const subscriptions = new Map().set(values.topic, values.tags || '*');
     const consumer = new SimpleConsumer({ ...options, consumerGroup: values.group, subscriptions, awaitDuration: 5000 });
     await consumer.startup();
-    receive(name, consumer);
+    receive(name, consumer, Number(values.invisible || 30));
   } else {
     throw new Error(`no such verb: ${verb}`);
   }

@@ -3,6 +3,7 @@
 import os
 import sys
 import threading
+import time
 import zlib
 
 from rocketmq import ClientConfiguration, Credentials, FilterExpression, Message, Producer, SimpleConsumer
@@ -40,10 +41,10 @@ def send(name, producer, values):
         tell(f"sent by={name} topic={values['topic']} {shown(body)} tag={tag}")
 
 
-def receive(name, consumer):
+def receive(name, consumer, invisible):
     while True:
         try:
-            for m in consumer.receive(32, 30) or []:
+            for m in consumer.receive(32, invisible) or []:
                 tell(
                     f"got by={name} topic={m.topic} {shown(m.body)} tag={m.tag or ''} "
                     f"times={m.delivery_attempt - 1} id={m.message_id}"
@@ -51,6 +52,7 @@ def receive(name, consumer):
                 consumer.ack(m)
         except Exception as e:
             print(repr(e), file=sys.stderr)
+            time.sleep(0.05)
 
 
 def main():
@@ -59,7 +61,7 @@ def main():
     for line in sys.stdin:
         ident, verb, name, *words = line.split()
         values = dict(word.split("=", 1) for word in words)
-        configuration = ClientConfiguration(values["namesrv"], Credentials())
+        configuration = ClientConfiguration(values["namesrv"], Credentials(values.get("ak", ""), values.get("sk", "")))
         try:
             if verb == "producer":
                 clients[name] = Producer(configuration, (values["topic"],))
@@ -70,7 +72,8 @@ def main():
                 wanted = {values["topic"]: FilterExpression(values.get("tags", "*"))}
                 consumer = SimpleConsumer(configuration, values["group"], wanted, 5)
                 consumer.startup()
-                threading.Thread(target=receive, args=(name, consumer), daemon=True).start()
+                invisible = int(values.get("invisible", 30))
+                threading.Thread(target=receive, args=(name, consumer, invisible), daemon=True).start()
             else:
                 raise ValueError(f"no such verb: {verb}")
             tell(f"end {ident}")

@@ -9,7 +9,7 @@ use skua_interop::{
     grpc_of, skua, wait_until,
 };
 
-const CLIENTS: [Client; 5] =
+pub(super) const CLIENTS: [Client; 5] =
     [Client::GrpcJava, Client::GrpcGo, Client::GrpcNode, Client::GrpcPython, Client::GrpcRust];
 
 #[test]
@@ -21,12 +21,13 @@ fn every_client_receives_what_every_other_sends() {
     let mut remoting = Driver::start(&scene, Client::Java5, cluster.namesrv());
     remoting.run("producer p group=producers");
     // This client compresses bodies above 4 KiB.
-    remoting.run("send p topic=mixed mode=sync count=2 prefix=remoting tags=A size=20000");
+    remoting
+        .run("send p topic=mixed mode=sync count=2 prefix=remoting tags=A size=20000 props=due:1");
     let mut sent = remoting.sent("mixed");
     for driver in &mut drivers {
         let prefix = format!("{:?}", driver.client);
         driver.run("producer p topic=mixed");
-        driver.run(&format!("send p topic=mixed count=4 prefix={prefix} tags=A,B"));
+        driver.run(&format!("send p topic=mixed count=4 prefix={prefix} tags=A,B props=due:1"));
         driver.run(&format!("send p topic=mixed count=1 prefix={prefix}-big size=100000"));
         sent.extend(driver.sent("mixed"));
     }
@@ -39,10 +40,16 @@ fn every_client_receives_what_every_other_sends() {
         driver.wait_got("c", sent.len());
         check::each_once(&sent, &driver.got("c"));
     }
+    assert!(drivers[0].got("c").iter().any(|event| event.get("keys") == "remoting-1"));
+    // Properties pass in both directions.
+    for (driver, body) in [(&drivers[0], "remoting-1"), (&remoting, "GrpcJava-1")] {
+        let got = driver.got("c").into_iter().find(|event| event.get("body") == body);
+        assert_eq!(got.expect("checked above").get("due"), "1");
+    }
 }
 
 #[test]
-fn transactions_retries_order_and_delays_of_the_java_client() {
+fn transactions_retries_order_priorities_and_delays_of_the_java_client() {
     let scene = Scene::new();
     let cluster = Cluster::start(&scene);
     let mut java = Driver::start(&scene, Client::GrpcJava, &cluster.grpc());
@@ -69,6 +76,15 @@ fn transactions_retries_order_and_delays_of_the_java_client() {
     java.run("producer r topic=refused");
     java.run("send r topic=refused count=2 prefix=m");
     java.run("consumer r group=r topic=refused kind=push fail=1");
+
+    java.run("producer u topic=urgent");
+    for priority in [1, 0, 9, 2] {
+        java.run(&format!("send u topic=urgent count=1 prefix={priority} priority={priority}"));
+    }
+    java.run("consumer u group=u topic=urgent kind=simple");
+    java.wait_got("u", 4);
+    let order: Vec<_> = java.got("u").iter().map(|event| event.get("body").to_owned()).collect();
+    assert_eq!(order, ["9-0", "2-0", "1-0", "0-0"]);
 
     java.wait_got("t", committed.len());
     java.wait_got("o", 20);
@@ -148,6 +164,11 @@ fn everything_else_that_the_java_client_can_do() {
         check::each_once(&spaced, &driver.got(by));
     }
 
+    let told = admin("consumerProgress");
+    assert!(
+        told.lines().any(|line| line.split_whitespace().take(2).eq(["delayed", "1"])),
+        "{told}"
+    );
     let told = admin("consumerConnection -g delayed");
     let client = told.split_whitespace().find(|word| word.contains('@')).expect("a client");
     let told = admin(&format!("consumerStatus -g delayed -i {client} -s"));

@@ -21,6 +21,7 @@ mod filters;
 mod full_disk;
 mod group_settings;
 mod grpc;
+mod grpc_faults;
 mod host_names;
 mod hostile;
 mod light_queues;

@@ -10,15 +10,15 @@ use skua_interop::{
 
 const LIMIT: Duration = Duration::from_secs(120);
 
-struct Pair {
-    scene: Scene,
+pub(super) struct Pair {
+    pub scene: Scene,
     namesrv: Namesrv,
-    a: Broker,
-    b: Broker,
+    pub a: Broker,
+    pub b: Broker,
 }
 
 impl Pair {
-    fn start(role: &'static str) -> Self {
+    pub fn start(role: &'static str) -> Self {
         let scene = Scene::new();
         let namesrv = Namesrv::start(&scene, Kind::Skua);
         let start = |folder: &str, settings: &[&'static str]| {
@@ -36,7 +36,7 @@ impl Pair {
     }
 
     /// Runs the command and returns its output.
-    fn switch(&self) -> Value {
+    pub fn switch(&self) -> Value {
         let output = skua()
             .args(["cluster", "switch", "--json", "-b", "broker-a", "-n", &self.namesrv.addr])
             .output()

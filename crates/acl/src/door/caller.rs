@@ -12,6 +12,7 @@ use super::{Door, Refusal, Visitor};
 use crate::book::{UserStatus, UserType};
 use crate::plain;
 use crate::sign::{ACCESS_KEY, SIGNATURE};
+use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
@@ -20,15 +21,23 @@ use jiff::tz::TimeZone;
 const APART_SECONDS_MAX: i64 = 15 * 3600;
 
 fn is_time_of_call(text: &str, now: Millis) -> bool {
+    let seconds = time_of_call(text).map(|time| time.as_second() - now.0.div_euclid(1000));
+    seconds.is_some_and(|apart| apart.abs() <= APART_SECONDS_MAX)
+}
+
+fn time_of_call(text: &str) -> Option<Timestamp> {
+    // The Rust client writes RFC 3339. The parser would also accept any text in brackets after it.
+    if text.as_bytes().get(4) == Some(&b'-') && !text.contains('[') {
+        return text.parse().ok();
+    }
     let text = text.strip_suffix('Z').unwrap_or(text);
     let is_digit =
         |(at, byte): (usize, u8)| if at == 8 { byte == b'T' } else { byte.is_ascii_digit() };
     if text.len() != 15 || !text.bytes().enumerate().all(is_digit) {
-        return false;
+        return None;
     }
     let time = DateTime::strptime("%Y%m%dT%H%M%S", text);
-    time.and_then(|time| TimeZone::UTC.to_timestamp(time))
-        .is_ok_and(|time| (time.as_second() - now.0.div_euclid(1000)).abs() <= APART_SECONDS_MAX)
+    time.and_then(|time| TimeZone::UTC.to_timestamp(time)).ok()
 }
 
 impl Door {
@@ -146,6 +155,11 @@ mod tests {
         let time = |text| is_time_of_call(text, now);
         assert!(time("20261223T061500Z") && time("20261223T061500"), "as clients write it");
         assert!(time("20261223T201500Z") && time("20261222T181500Z"), "other time zones");
+        assert!(
+            time("2026-12-23T06:15:00.084854251Z") && time("2026-12-23T14:15:00+08:00"),
+            "Rust"
+        );
+        assert!(!time("2026-12-22T06:15:00Z") && !time("2026-12-23T06:15:00Z[a=b]"));
         assert!(!time("20261222T061500Z"), "yesterday");
         for text in ["", "skua1 1 2 3", "20261223T0615001", "20261323T061500Z", "+0261223T061500Z"]
         {

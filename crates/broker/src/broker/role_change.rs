@@ -37,6 +37,15 @@ impl Broker {
         self.role.changed()
     }
 
+    /// The address of the master, which may be this broker.
+    pub fn master_address(&self) -> Option<String> {
+        match self.role() {
+            Role::Master => Some(self.identity.address.clone()),
+            Role::Slave(_) => self.outside().master(),
+            Role::Neither(_) => None,
+        }
+    }
+
     /// Whether this broker forwards requests that only a master can serve.
     pub(crate) fn forwards_to_master(&self) -> bool {
         self.role.forwards_to_master.load(Ordering::SeqCst)

@@ -16,7 +16,6 @@ use super::offset;
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::outside::CallFailed;
-use crate::role::Role;
 
 /// A field of an answer: the broker is not the master and has done nothing.
 pub const NOT_TAKEN: &str = "notTaken";
@@ -57,12 +56,7 @@ async fn call_master(broker: &Arc<Broker>, request: Command, now: Millis) -> Opt
     let give_up = now.plus(LOOK_MS);
     loop {
         let changed = broker.role_changed();
-        let master = match broker.role() {
-            Role::Master => Some(broker.identity.address.clone()),
-            Role::Slave(_) => broker.outside().master(),
-            Role::Neither(_) => None,
-        };
-        let again_at = match master {
+        let again_at = match broker.master_address() {
             Some(master) => {
                 let call = broker.outside().call(&master, request.clone(), timeout_ms as u64);
                 match call.await {

@@ -8,11 +8,13 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use futures_util::FutureExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use skua_acl::{ACCESS_KEY, Door, Refusal as Denied};
+use skua_acl::{Door, Refusal as Denied};
+use skua_broker::Broker;
 use skua_config::{ServerConfig, Settings};
 use skua_grpc::proto::{Address, AddressScheme, Code, Endpoints};
 use skua_grpc::{
@@ -20,7 +22,7 @@ use skua_grpc::{
     is_long_lived, request_max,
 };
 use skua_protocol::pushes::Pushes;
-use skua_protocol::service::{BoxFuture, Outcome, Service};
+use skua_protocol::service::{BoxFuture, Outcome};
 use skua_protocol::share::Holder;
 use skua_protocol::{Command, Millis};
 use skua_remoting::proxy_protocol::{self, PREAMBLE_LEN_MAX, Preamble};
@@ -36,6 +38,8 @@ use self::held::{Answer, Connection, Connections, Place, Request};
 use self::metrics::{Node, WatchedPort};
 use super::server_options;
 use crate::clock;
+use crate::role::proxy::gate::identify;
+use crate::role::proxy::to_master::ToMaster;
 use crate::security::Tls;
 
 mod held;
@@ -117,7 +121,7 @@ impl Grpc {
     /// `None` if the default port is in use, so that several brokers can start on one machine.
     pub async fn start(
         settings: &Settings,
-        broker: Arc<dyn Service>,
+        broker: Arc<Broker>,
         door: &Arc<Door>,
         tls: &Tls,
         pushes: Arc<Pushes>,
@@ -141,7 +145,9 @@ impl Grpc {
         let new_queues = own.default_topic_queue_nums.clamp(1, 4);
         let new_queues = own.auto_create_topic_enable.then_some(new_queues);
         let runtime = Arc::new(Runtime::new());
-        let broker = OneBroker::new(&own.broker_name, broker, runtime.clone(), new_queues);
+        let service = ToMaster::new(broker, settings, tls)?;
+        let broker = OneBroker::new(&own.broker_name, service.clone(), runtime.clone(), new_queues)
+            .remote_while(move || service.forwards());
         let front = Front::new(Arc::new(broker), runtime, gate, options);
         Self::serve(listener, front, &settings.server, tls).await.map(Some)
     }
@@ -354,11 +360,8 @@ impl Gate for Guard {
         admitted.map_err(|refusal| self.refused(user, &refusal))
     }
 
-    fn identify(&self, signed: Option<&Signed>, _: SocketAddr, mut request: Command) -> Command {
-        if let Some(signed) = signed {
-            request.fields.set(ACCESS_KEY, &*signed.user);
-        }
-        request
+    fn identify(&self, signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command {
+        identify(signed, client, request)
     }
 }
 
@@ -387,6 +390,8 @@ fn watch_over<F>(place: Place, remote: SocketAddr, serving: F)
 where
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
+    // Without the box, the task would have room for the future twice.
+    let serving = Box::pin(serving);
     tokio::spawn(async move {
         let ended = tokio::select! {
             ended = serving => ended,
@@ -422,7 +427,7 @@ async fn connection(
 ) -> anyhow::Result<()> {
     socket.set_nodelay(true)?;
     let local = canonical(socket.local_addr()?);
-    let opened = timeout(OPENING, open(socket, &shared.tls)).await;
+    let opened = Box::pin(timeout(OPENING, open(socket, &shared.tls))).await;
     let (stream, proxied) = opened.context("nothing came")??;
     let remote = canonical(remote);
     let proxied = proxied.filter(|_| shared.proxies.include(remote.ip()));
@@ -445,7 +450,8 @@ where
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(ends);
         let answer = calls.clone().answer(held.clone(), ends, request);
-        async move { Ok::<_, std::convert::Infallible>(answer.await) }
+        // The box is small to move, and a telemetry stream does not keep it.
+        Box::pin(answer).map(Ok::<_, std::convert::Infallible>)
     });
     let mut http = http2::Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new())

@@ -30,6 +30,10 @@ fn client(values: &Values) -> ClientOption {
     let mut option = ClientOption::default();
     option.set_access_url(&values["namesrv"]);
     option.set_enable_tls(false);
+    if let Some(user) = values.get("ak") {
+        option.set_access_key(user);
+        option.set_secret_key(&values["sk"]);
+    }
     option.set_long_polling_timeout(Duration::from_secs(5));
     option
 }
@@ -74,10 +78,13 @@ async fn consumer(name: String, values: &Values) -> Result<(), Failure> {
     consumer.start().await?;
     let wanted = values.get("tags").map_or("*", |tags| tags);
     let wanted = FilterExpression::new(FilterType::Tag, wanted);
+    let invisible = Duration::from_secs(values.get("invisible").map_or(Ok(30), |s| s.parse())?);
     tokio::spawn(async move {
         loop {
-            let received =
-                consumer.receive_with(&topic, &wanted, 32, Duration::from_secs(30)).await;
+            let received = consumer.receive_with(&topic, &wanted, 32, invisible).await;
+            if received.is_err() {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
             for m in received.unwrap_or_else(|error| {
                 eprintln!("{error}");
                 Vec::new()

@@ -169,7 +169,7 @@ impl Shared {
         request: Command,
     ) -> Command {
         let client = of.map_or(&self.own, |of| &of.client);
-        let give_up = Instant::now() + LOOK;
+        let mut give_up = None;
         let timeout_ms = ANSWER_MS + polls(&request);
         loop {
             let names = match &receivers {
@@ -181,7 +181,7 @@ impl Shared {
             for name in &names {
                 let masters = self.directory.masters(name);
                 if masters.is_empty() {
-                    why = Some(format!("no name server knows a master of broker {name}"));
+                    why = Some(format!("no master of broker {name} is known"));
                 }
                 for addr in &masters {
                     if of.is_some_and(|of| !self.may_connect(of, addr)) {
@@ -210,7 +210,9 @@ impl Shared {
             if let Some(answer) = busy {
                 return answer;
             }
-            if Instant::now() >= give_up {
+            // The time counts from the first failure, because a receive may have waited before it.
+            let now = Instant::now();
+            if now >= *give_up.get_or_insert(now + LOOK) {
                 return unavailable(&why.unwrap_or_else(|| "there is no broker".into()));
             }
             self.directory.refresh().await;

@@ -1,10 +1,11 @@
 //! The name servers' knowledge of a cluster: its brokers, their addresses, and the queues of topics.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use skua_broker::Broker;
 use skua_protocol::body::{ClusterInfo, RouteData};
 use skua_protocol::request::{GetBrokerClusterInfo, GetRouteInfoByTopic};
 use skua_protocol::{Command, ResponseCode, json};
@@ -23,6 +24,8 @@ pub struct Directory {
     name_servers: Vec<String>,
     cluster: String,
     known: Mutex<Known>,
+    /// The broker of this process, if it forwards to its own master.
+    member: OnceLock<Weak<Broker>>,
     /// When the name servers were last asked for the brokers. One task asks at a time.
     asked: tokio::sync::Mutex<Option<Instant>>,
 }
@@ -46,8 +49,14 @@ impl Directory {
             name_servers,
             cluster,
             known: Mutex::default(),
+            member: OnceLock::new(),
             asked: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// From now on this broker names the master, because it knows a new one before the name servers do.
+    pub fn use_master_of(&self, member: &Arc<Broker>) {
+        self.member.get_or_init(|| Arc::downgrade(member));
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
@@ -76,6 +85,9 @@ impl Directory {
 
     /// The addresses of a broker's master.
     pub fn masters(&self, broker: &str) -> Vec<Arc<str>> {
+        if let Some(member) = self.member.get().and_then(Weak::upgrade) {
+            return member.master_address().map(Arc::from).into_iter().collect();
+        }
         self.known().masters.get(broker).cloned().unwrap_or_default()
     }
 
@@ -139,7 +151,7 @@ impl Directory {
         let mut known = self.known();
         if !has_answer {
             // The name servers may be away for a while. The brokers are where they were.
-            if known.members.is_empty() {
+            if known.members.is_empty() && !errors.is_empty() {
                 known.trouble = Some(format!("no name server answers: {}", errors.join("; ")));
             }
             return;

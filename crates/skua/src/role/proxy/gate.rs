@@ -72,11 +72,16 @@ impl Gate for AtBrokers {
     }
 
     fn identify(&self, signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command {
-        let caller = signed.map(|signed| Caller {
-            user: &signed.user,
-            text: &signed.text,
-            signature: &signed.signature,
-        });
-        mark_call(request, client, caller)
+        identify(signed, client, request)
     }
+}
+
+/// Writes the client and its signature into a request, so that another broker can check them.
+pub fn identify(signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command {
+    let caller = signed.map(|signed| Caller {
+        user: &signed.user,
+        text: &signed.text,
+        signature: &signed.signature,
+    });
+    mark_call(request, client, caller)
 }

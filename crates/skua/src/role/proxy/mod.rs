@@ -4,7 +4,8 @@
 
 mod cluster;
 mod directory;
-mod gate;
+pub(super) mod gate;
+pub(super) mod to_master;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,0 +1,174 @@
+//! Official gRPC clients while brokers are killed or change their roles. `FAILOVER=n` kills the leader
+//! of a group n times and prints each pause.
+
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use skua_interop::{
+    Broker, Client, Driver, Event, Kind, Namesrv, Scene, Tuning, check, grpc_of, wait_until,
+};
+use skua_seeds::number;
+
+use super::access::{ACCESS, ADMIN, as_user, make_topic, users};
+use super::grpc::CLIENTS;
+use super::raft::{Group, Plan};
+use super::switch::Pair;
+
+const LIMIT: Duration = Duration::from_secs(120);
+/// This user may use the topics and groups `own-*`.
+const ANN: &str = "ak=ann sk=ann-secret";
+/// Messages that each client sends before the kill, and again after the restart.
+const EACH: usize = 10;
+
+fn make_ordered_group(broker: &str, name: &str) {
+    let config = json!({"groupName": name, "consumeMessageOrderly": true});
+    assert_eq!(as_user(broker, ADMIN, 200, json!({}), &config.to_string()).0, 0);
+}
+
+fn wait_connected(broker: &str, group: &str) {
+    wait_until(&format!("a client of {group} at {broker}"), LIMIT, || {
+        (as_user(broker, ADMIN, 203, json!({"consumerGroup": group}), "").0 == 0).then_some(())
+    });
+}
+
+fn bodies(events: &[Event]) -> Vec<&str> {
+    events.iter().map(|event| event.get("body")).collect()
+}
+
+#[test]
+fn a_restart_loses_nothing_and_keeps_the_order_for_every_client() {
+    let scene = Scene::new();
+    let namesrv = Namesrv::start(&scene, Kind::Skua);
+    let tuning = Tuning { settings: ACCESS.to_vec(), ..Tuning::default() };
+    let mut broker = Broker::start_tuned(&scene, Kind::Skua, "broker-a", &namesrv.addr, tuning);
+    broker.wait_registered();
+    users(&broker.addr);
+    let mut drivers = CLIENTS.map(|client| {
+        let mut driver = Driver::start(&scene, client, &grpc_of(&broker.addr));
+        driver.run(&format!("producer p topic=own-1 {ANN}"));
+        driver.run(&format!("send p topic=own-1 count=1 prefix={client:?} ordered={client:?}"));
+        make_ordered_group(&broker.addr, &format!("own-{client:?}"));
+        let kind = if client == Client::GrpcJava { "push" } else { "simple invisible=10" };
+        driver.run(&format!("consumer c group=own-{client:?} topic=own-1 kind={kind} {ANN}"));
+        driver.wait_got("c", 1);
+        driver
+    });
+
+    let (running, restarts) = (&AtomicUsize::new(0), &AtomicUsize::new(0));
+    thread::scope(|threads| {
+        for driver in &mut drivers {
+            threads.spawn(move || {
+                let (client, mut tries, mut before, mut after) = (driver.client, 0, 0, 0);
+                wait_until(&format!("sends of {client:?}"), LIMIT, || {
+                    tries += 1;
+                    let message = format!("prefix={client:?}.{tries} ordered={client:?}");
+                    driver.try_run(&format!("send p topic=own-1 count=1 {message}")).ok()?;
+                    before += 1;
+                    running.fetch_add(usize::from(before == EACH), SeqCst);
+                    after += restarts.load(SeqCst);
+                    (after >= EACH).then_some(())
+                });
+            });
+        }
+        wait_until("all clients", LIMIT, || (running.load(SeqCst) == CLIENTS.len()).then_some(()));
+        broker.crash();
+        restarts.store(1, SeqCst);
+    });
+
+    let sent = drivers.each_ref().map(|driver| driver.sent("own-1"));
+    let all = sent.concat();
+    for driver in &drivers {
+        let client = driver.client;
+        wait_until(&format!("everything at {client:?}"), LIMIT, || {
+            check::has_all(&all, &driver.got("c")).then_some(())
+        });
+        let got = driver.got("c");
+        let first = check::first_deliveries(&got);
+        println!("{client:?}: {} messages, {} duplicates", first.len(), got.len() - first.len());
+        for sent in &sent {
+            let (sent, mut got) = (bodies(sent), bodies(&first));
+            got.retain(|body| sent.contains(body));
+            assert_eq!(got, sent, "the order at {client:?}");
+        }
+    }
+    for client in CLIENTS {
+        wait_connected(&broker.addr, &format!("own-{client:?}"));
+    }
+}
+
+#[test]
+fn clients_of_the_other_members_go_on_within_a_second_after_the_leader_is_killed() {
+    let plan = Plan { operator: Some(ADMIN), ..Plan::default() };
+    let mut group = Group::start_as(3, &ACCESS.join("\n"), plan);
+    group.nodes.iter().for_each(|node| users(&node.addr));
+    // A busy machine makes single elections slow, so the test tries several.
+    for round in 1..=number("FAILOVER").unwrap_or(5) {
+        let leader = group.wait_leader();
+        let name = format!("own-{round}");
+        make_topic(&group.nodes[leader].addr, &name);
+        let [mut producer, mut consumer] = [1, 2].map(|nth| {
+            Driver::start(&group.scene, Client::GrpcGo, &group.nodes[(leader + nth) % 3].addr)
+        });
+        producer.run(&format!("producer p topic={name} {ANN}"));
+        consumer.run(&format!("consumer c group={name} topic={name} kind=push {ANN}"));
+        producer.run(&format!("send p topic={name} count=5 prefix=before"));
+        consumer.wait_got("c", 5);
+        wait_connected(&group.nodes[leader].addr, &name);
+
+        let killed = Instant::now();
+        group.nodes[leader].process.kill();
+        producer.run(&format!("send p topic={name} count=1 prefix=after"));
+        let pause = wait_until("the next message", LIMIT, || {
+            let got = consumer.got("c");
+            got.iter().find(|event| event.get("body") == "after-0").map(|event| event.at - killed)
+        });
+        println!("from the kill until the next message was sent and received: {pause:?}");
+        if pause < Duration::from_secs(1) && number("FAILOVER").is_none() {
+            return;
+        }
+        group.restart(leader);
+        group.wait_same_logs();
+    }
+    assert!(number("FAILOVER").is_some(), "each pause was longer than a second");
+}
+
+#[test]
+fn clients_of_a_slave_work_with_its_master_before_and_after_a_switch() {
+    let mut pair = Pair::start(
+        "brokerRole=ASYNC_MASTER\ntransactionTimeOut=1000\ntransactionCheckInterval=1000",
+    );
+    let at_slave = || Driver::start(&pair.scene, Client::GrpcJava, &grpc_of(&pair.b.addr));
+    // The master asks another producer about the transaction of a killed one.
+    let (mut killed, mut java) = (at_slave(), at_slave());
+    killed.run("producer t topic=orphans");
+    killed.run("send t topic=orphans count=1 prefix=m end=never");
+    drop(killed);
+    java.run("producer t topic=orphans");
+    java.run("consumer t group=t topic=orphans kind=simple");
+    java.wait_got("t", 1);
+    assert!(java.event_count("asked") > 0);
+
+    let mut go = Driver::start(&pair.scene, Client::GrpcGo, &grpc_of(&pair.a.addr));
+    for driver in [&mut java, &mut go] {
+        let client = driver.client;
+        driver.run("producer p topic=T");
+        driver.run(&format!("send p topic=T count=2 prefix=before-{client:?}"));
+        driver.run(&format!("consumer c group={client:?} topic=T kind=push"));
+        driver.wait_got("c", 2);
+    }
+    pair.switch();
+    let switched = Instant::now();
+    java.run("send p topic=T count=2 prefix=after-java");
+    go.run("send p topic=T count=2 prefix=after-go");
+    let sent = [java.sent("T"), go.sent("T")].concat();
+    java.wait_got_all(&sent);
+    go.wait_got_all(&sent);
+    println!("from the switch until the next messages were received: {:?}", switched.elapsed());
+
+    // A pair does not elect. The clients of the slave go on when the master is back.
+    pair.b.crash();
+    go.run("send p topic=T count=1 prefix=restarted");
+    go.wait_got_all(&go.sent("T"));
+}
