@@ -201,6 +201,8 @@ struct State {
     settings: Option<Arc<Settings>>,
     /// When the settings last changed: the version of the client's subscriptions.
     settings_at: Millis,
+    /// Stands in for missing settings. After a restart of the server, some clients send theirs late or never.
+    assumed: Option<Arc<Settings>>,
     streams: u64,
     stream: Option<(u64, Stream)>,
     stream_gone: Option<Millis>,
@@ -259,6 +261,22 @@ impl Client {
     pub fn settings(&self) -> Option<(Arc<Settings>, Millis)> {
         let state = self.state();
         state.settings.clone().map(|settings| (settings, state.settings_at))
+    }
+
+    /// Notes settings for the next heartbeat, if the client has sent none.
+    pub fn assume(&self, settings: impl FnOnce() -> Option<Settings>) {
+        let mut state = self.state();
+        if state.settings.is_none() && state.assumed.is_none() {
+            state.assumed = settings().map(Arc::new);
+        }
+    }
+
+    pub fn use_assumed(&self, now: Millis) {
+        let mut state = self.state();
+        if let (Some(assumed), true) = (state.assumed.take(), state.settings.is_none()) {
+            state.settings = Some(assumed);
+            state.settings_at = now;
+        }
     }
 
     /// How long a receive waits for a message, by the client's settings.

@@ -28,7 +28,7 @@ use crate::proto::receive_message_response::Content;
 use crate::proto::{Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Status};
 use crate::refusal::{Refusal, ok};
 use crate::route::ANY_QUEUE;
-use crate::subscriptions::filter;
+use crate::subscriptions::{assumed, filter};
 
 const BATCH_MAX: i32 = 32;
 const LONG_POLL_MS: i64 = 20_000;
@@ -68,11 +68,12 @@ impl Front {
     ) -> Result<Delivery, Refusal> {
         let client = self.client(caller)?;
         let broker = self.broker_of(request.message_queue.as_ref())?.to_owned();
-        let queue = request.message_queue.unwrap_or_default();
+        let queue = request.message_queue.clone().unwrap_or_default();
         let topic = self.topic_name(queue.topic.as_ref())?;
         let name = self.group_name(request.group.as_ref())?;
         self.check_consumer(caller, &topic, &name)?;
         let group = self.group(&client, &name).await?;
+        client.assume(|| assumed(&request));
         let invisible_ms = match request.auto_renew {
             true if group.fifo => group.consume_timeout_ms.min(ORDERED_MS),
             true => group.consume_timeout_ms,

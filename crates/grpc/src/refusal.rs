@@ -78,13 +78,12 @@ pub fn ok() -> Status {
     Status { code: Code::Ok as i32, message: "OK".to_owned() }
 }
 
-/// The common code of several entries, or that there are several.
+/// The status of a call with these entries. It has the reason, too, because clients show only this text.
 pub fn of_all<'a>(mut entries: impl Iterator<Item = &'a Status>) -> Status {
     let Some(first) = entries.next() else { return ok() };
-    let code = match entries.all(|entry| entry.code == first.code) {
-        true => first.code,
-        false => Code::MultipleResults as i32,
-    };
-    let name = Code::try_from(code).unwrap_or(Code::Unspecified).as_str_name();
-    Status { code, message: name.to_owned() }
+    let several = Code::MultipleResults;
+    match entries.all(|entry| entry.code == first.code) {
+        true => first.clone(),
+        false => Status { code: several as i32, message: several.as_str_name().to_owned() },
+    }
 }

@@ -1,12 +1,38 @@
 //! Topics and groups of a client, as brokers and operators see them.
 
+use prost::Message as _;
 use skua_protocol::Millis;
 use skua_protocol::body::{
     ConsumeType, ConsumerData, HeartbeatData, ProducerData, SubscriptionData,
 };
 
 use crate::message::full_name;
-use crate::proto::{FilterExpression, FilterType, Settings, Subscription, settings};
+use crate::proto::{
+    FilterExpression, FilterType, ReceiveMessageRequest, Settings, Subscription, SubscriptionEntry,
+    settings,
+};
+
+/// Bytes of the longest receive that stands in for settings, because they are kept.
+const ASSUMED_LEN_MAX: usize = 2048;
+
+/// The settings of a consumer, as far as one receive shows them.
+pub(crate) fn assumed(receive: &ReceiveMessageRequest) -> Option<Settings> {
+    let queue =
+        receive.message_queue.as_ref().filter(|_| receive.encoded_len() <= ASSUMED_LEN_MAX)?;
+    let entry = SubscriptionEntry {
+        topic: queue.topic.clone(),
+        expression: receive.filter_expression.clone(),
+    };
+    let subscription = Subscription {
+        group: receive.group.clone(),
+        subscriptions: vec![entry],
+        ..Subscription::default()
+    };
+    Some(Settings {
+        pub_sub: Some(settings::PubSub::Subscription(subscription)),
+        ..Settings::default()
+    })
+}
 
 /// A filter as the remoting protocol writes it: kind and expression.
 pub(crate) fn filter(expression: Option<&FilterExpression>) -> (&'static str, &str) {

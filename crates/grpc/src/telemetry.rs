@@ -127,6 +127,7 @@ impl Front {
         _: HeartbeatRequest,
     ) -> Result<HeartbeatResponse, Refusal> {
         let client = self.client(caller)?;
+        client.use_assumed(self.shell.now());
         self.register(caller, &client).await?;
         Ok(HeartbeatResponse { status: Some(ok()) })
     }
