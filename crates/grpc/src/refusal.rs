@@ -83,7 +83,12 @@ pub fn of_all<'a>(mut entries: impl Iterator<Item = &'a Status>) -> Status {
     let Some(first) = entries.next() else { return ok() };
     let several = Code::MultipleResults;
     match entries.all(|entry| entry.code == first.code) {
-        true => first.clone(),
+        true if first.code() == Code::Ok => ok(),
+        // Java: the text is the name of the code, and programs look for it.
+        true => Status {
+            code: first.code,
+            message: format!("{}: {}", first.code().as_str_name(), first.message),
+        },
         false => Status { code: several as i32, message: several.as_str_name().to_owned() },
     }
 }

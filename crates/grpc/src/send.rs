@@ -63,8 +63,15 @@ impl Front {
         }
         // All are stored, in order, before any answer is waited for: one flush does for them.
         let mut started = Vec::with_capacity(requests.len());
+        // Requests that create the topic or go to another server could overtake each other.
+        let may_overtake = topic.is_to_come || self.brokers.is_remote();
         for (to, request) in requests {
-            started.push(self.start(caller, &client, to, request)?);
+            let outcome = self.start(caller, &client, to, request)?;
+            let is_ordered = matches!(to, To::Named(_));
+            started.push(match is_ordered && may_overtake {
+                true => Outcome::Reply(self.finish(outcome).await),
+                false => outcome,
+            });
         }
         let sent = messages.iter().zip(started);
         let entries = join_all(sent.map(|(message, sent)| self.sent(message, sent, &name))).await;

@@ -1,6 +1,7 @@
 //! Official clients of RocketMQ 5's gRPC protocol exchange messages with each other and with
 //! remoting clients.
 
+use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
@@ -77,7 +78,7 @@ fn transactions_retries_order_priorities_and_delays_of_the_java_client() {
     java.run("send r topic=refused count=2 prefix=m");
     java.run("consumer r group=r topic=refused kind=push fail=1");
 
-    java.run("producer u topic=urgent");
+    java.run("producer u topic=urgent tls=1");
     for priority in [1, 0, 9, 2] {
         java.run(&format!("send u topic=urgent count=1 prefix={priority} priority={priority}"));
     }
@@ -229,4 +230,16 @@ fn odd_calls_get_the_codes_of_javas_proxy_or_have_a_reason() {
     let output = script.output().expect("it runs");
     let told = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&told));
+}
+
+#[test]
+fn batches_pulls_routes_health_reflection_and_metrics() {
+    let scene = Scene::new();
+    let cluster = Cluster::start(&scene);
+    let broker: SocketAddr = cluster.broker().parse().expect("an address");
+    let [clients, drivers] = grpc_drivers();
+    let mut script = Command::new(clients.join("python/bin/python"));
+    script.arg(drivers.join("python/other_calls.py")).arg(cluster.grpc());
+    let output = script.arg(format!("127.0.0.1:{}", broker.port() + 3)).output().expect("it runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

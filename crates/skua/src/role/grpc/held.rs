@@ -27,9 +27,10 @@ const BYTES_MAX: u64 = 512 << 20;
 const UNREAD_MAX: u64 = 1 << 20;
 /// A connection is closed if its client has read nothing of them for so long.
 const UNREAD_MS: u64 = 30_000;
-/// The least that a call needs, and what each of its headers needs.
+/// The least that a call needs.
 const CALL: u64 = 4 << 10;
-const HEADER: u64 = 128;
+/// Twice what a header needs, because one thread cannot use the memory that another has freed.
+const HEADER: u64 = 256;
 /// The least buffer that the gRPC library keeps for an answer with several parts.
 const BUFFER: usize = 8 << 10;
 /// A request ends if less than [`PROGRESS`] bytes of it come in this time.
