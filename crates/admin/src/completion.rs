@@ -1,4 +1,4 @@
-//! Describes mqadmin's commands to clap, which writes the scripts for completion in a shell.
+//! Describes mqadmin's commands to clap, which completes them in a shell.
 //!
 //! mqadmin itself reads its options with [`crate::options`], because clap has no short names of
 //! several letters.

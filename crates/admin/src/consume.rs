@@ -73,7 +73,7 @@ fn from(text: &str) -> Result<From, String> {
 /// A message as JSON.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Printed<'a> {
+pub(crate) struct Printed<'a> {
     #[serde(flatten)]
     fields: MessageFields,
     broker: &'a str,
@@ -117,27 +117,41 @@ async fn read_all(args: &Args, cluster: &Cluster, out: &mut impl Write) -> Resul
         return Err(Failure::other(format!("topic {} has no queue that can be read", args.topic)));
     }
     let consumer = &Consumer::new(cluster, &args.topic, &args.tag);
-    let hold = args.follow.then_some(HOLD);
-    let mut left = args.max.unwrap_or(u64::MAX);
-    // Every queue has one pull under way until its end is reached.
-    let mut pulls = FuturesUnordered::new();
+    let mut starts = Vec::new();
     for queue in &queues {
-        let offset = consumer.start(queue, args.from).await?;
-        pulls.push(pull(consumer, queue, offset, hold));
+        starts.push((queue, consumer.start(queue, args.from).await?));
     }
+    read(consumer, starts, args.follow, args.max, |queue, messages| {
+        messages.iter().try_for_each(|message| print(message, queue, args.format, out))?;
+        out.flush()
+    })
+    .await
+}
+
+/// Gives at most `max` messages to `take`, from each queue's offset in `starts` on.
+pub(crate) async fn read<'a>(
+    consumer: &Consumer<'_>,
+    starts: impl IntoIterator<Item = (&'a Queue, i64)>,
+    follow: bool,
+    max: Option<u64>,
+    mut take: impl FnMut(&Queue, &[Message]) -> io::Result<()>,
+) -> Result<(), Failure> {
+    let hold = follow.then_some(HOLD);
+    let mut left = max.unwrap_or(u64::MAX);
+    // Every queue has one pull under way until its end is reached.
+    let mut pulls: FuturesUnordered<_> =
+        starts.into_iter().map(|(queue, offset)| pull(consumer, queue, offset, hold)).collect();
     while left > 0
         && let Some((queue, offset, pulled)) = pulls.next().await
     {
         let Pulled { status, next_offset, messages, .. } = pulled?;
-        for message in messages.iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
-            print(message, queue, args.format, out).map_err(Failure::Output)?;
-            left -= 1;
-        }
-        out.flush().map_err(Failure::Output)?;
+        let count = left.min(messages.len() as u64);
+        take(queue, &messages[..count as usize]).map_err(Failure::Output)?;
+        left -= count;
         let at_end = status == PullStatus::NoNewMessage && next_offset <= offset;
         // An offset out of range: the broker answers the nearest valid one.
         let stuck = status == PullStatus::OffsetIllegal && next_offset == offset;
-        if args.follow || !(at_end || stuck) {
+        if follow || !(at_end || stuck) {
             pulls.push(pull(consumer, queue, next_offset, hold));
         }
     }
@@ -181,7 +195,7 @@ pub fn to_json(message: &Message, broker: &str) -> serde_json::Value {
     serde_json::to_value(printed(message, broker, &body)).unwrap_or_default()
 }
 
-fn printed<'a>(message: &'a Message, broker: &'a str, body: &'a [u8]) -> Printed<'a> {
+pub(crate) fn printed<'a>(message: &'a Message, broker: &'a str, body: &'a [u8]) -> Printed<'a> {
     let text = std::str::from_utf8(body).ok();
     Printed {
         fields: MessageFields::of(message),

@@ -1,5 +1,5 @@
-//! The parts of `skua` that call a cluster from outside: mqadmin, `produce`, `consume`, `doctor`
-//! and the pages of the console.
+//! The parts of `skua` that call a cluster from outside: mqadmin, the [`verbs`], `produce`,
+//! `consume`, `doctor` and the pages of the console.
 //!
 //! [`mqadmin`] finds and runs a command of [`commands`]. All parts use the small RocketMQ client in
 //! [`client`], and all work with Java's name server and broker too.
@@ -19,10 +19,12 @@ mod options;
 pub mod produce;
 pub mod raft;
 mod static_topic;
+mod stored;
 pub mod switch;
 mod terminal;
 mod text;
 mod time;
+pub mod verbs;
 
 use std::future::Future;
 use std::io::{ErrorKind, IsTerminal, Write};

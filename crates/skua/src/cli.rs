@@ -4,12 +4,15 @@ use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 
 use crate::logging::LogArgs;
+use crate::tools::{bundle, context, generate};
 
 #[derive(Parser)]
 #[command(name = "skua", version, about, disable_help_subcommand = true)]
+// `context::parse` takes this option out of the command line. It is here for help and completion.
+#[command(arg = clap::arg!(--context <CONTEXT> "The cluster for tools to call, as `skua context` names it [env: SKUA_CONTEXT]").global(true).display_order(900))]
 pub struct Cli {
     #[command(subcommand)]
     pub program: Program,
@@ -36,6 +39,11 @@ pub enum Program {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
+    #[command(flatten)]
+    Verb(skua_admin::verbs::Verb),
+    /// Name clusters once, with their addresses, user and TLS settings
+    #[command(subcommand)]
+    Context(context::What),
     /// Send lines or a file to a topic
     Produce(skua_admin::produce::Args),
     /// Print the messages of a topic
@@ -50,7 +58,12 @@ pub enum Program {
     Doctor(skua_admin::doctor::Args),
     /// Serve the web console of a cluster
     Console(Console),
-    /// Print a script that completes commands and options in a shell
+    /// Pack logs, settings without secrets, metrics and findings into one archive
+    SupportBundle(bundle::Args),
+    /// Print files for Grafana, Prometheus, systemd and Kubernetes
+    #[command(subcommand)]
+    Generate(generate::What),
+    /// Print a script that completes commands, options, topics and groups in a shell
     Completion {
         #[arg(value_enum)]
         shell: clap_complete::Shell,
@@ -213,18 +226,6 @@ pub struct Common {
     pub log: LogArgs,
 }
 
-/// The script that completes `skua`, and a link named `mqadmin`, in a shell.
-pub fn completion(shell: clap_complete::Shell) -> String {
-    let mqadmin = skua_admin::completion::mqadmin();
-    let mut skua = Cli::command().mut_subcommand("mqadmin", |command| {
-        command.mut_args(|arg| arg.hide(true)).subcommands(mqadmin.get_subcommands().cloned())
-    });
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut skua, "skua", &mut script);
-    clap_complete::generate(shell, &mut mqadmin.clone(), "mqadmin", &mut script);
-    String::from_utf8_lossy(&script).into_owned()
-}
-
 /// The arguments for `skua`. If it is called through a link named `mqnamesrv`, `mqbroker`, `mqproxy` or
 /// `mqadmin`, the name of the link is the program.
 pub fn arguments(given: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
@@ -278,14 +279,8 @@ mod tests {
     }
 
     #[test]
-    fn scripts_complete_mqadmins_commands_too() {
-        use clap_complete::Shell;
-        for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
-            let script = completion(shell);
-            for word in ["standalone", "updateTopic", "readQueueNums", "mqadmin"] {
-                assert!(script.contains(word), "{word} in the script for {shell}");
-            }
-        }
+    fn all_options_fit_together() {
+        <Cli as clap::CommandFactory>::command().debug_assert();
     }
 
     #[test]

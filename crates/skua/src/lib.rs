@@ -20,20 +20,26 @@ mod role;
 mod security;
 mod server;
 mod signals;
+mod tools;
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
-use crate::cli::{Cli, ClusterOf, Program, Raft, RaftOf};
+use crate::cli::{ClusterOf, Program, Raft, RaftOf};
+use crate::tools::{bundle, completion, context, generate};
 
 /// Runs the program that the command line names.
 pub fn main() -> ExitCode {
-    let cli = Cli::parse_from(cli::arguments(std::env::args_os()));
+    completion::answer();
+    let cli = match context::parse(cli::arguments(std::env::args_os())) {
+        Ok(cli) => cli,
+        Err(error) => return skua_admin::fail("context", &format!("{error:#}"), 2),
+    };
     // These programs call a cluster from outside.
     let calls = matches!(
         cli.program,
         Program::Mqadmin { .. }
+            | Program::Verb(_)
+            | Program::SupportBundle(_)
             | Program::Produce(_)
             | Program::Consume(_)
             | Program::Doctor(_)
@@ -56,7 +62,16 @@ pub fn main() -> ExitCode {
         Program::Broker(args) => server::broker(args),
         Program::Proxy(args) => server::proxy(args),
         Program::Console(args) => server::console(args),
-        Program::Mqadmin { args } => return skua_admin::mqadmin::main(args),
+        Program::Mqadmin { args } => {
+            return skua_admin::mqadmin::main(args, context::name_servers());
+        }
+        Program::Verb(verb) => return skua_admin::verbs::run(&verb),
+        Program::Context(what) => context::run(what),
+        Program::SupportBundle(args) => bundle::run(&args),
+        Program::Generate(what) => {
+            skua_admin::say(generate::text(&what));
+            Ok(())
+        }
         Program::Produce(args) => return skua_admin::produce::run(&args),
         Program::Consume(args) => return skua_admin::consume::run(&args),
         Program::Raft(raft) => match raft.what {
@@ -70,8 +85,7 @@ pub fn main() -> ExitCode {
         Program::Bench(args) => return skua_load::run(&args),
         Program::Doctor(args) => return skua_admin::doctor::run(&args),
         Program::Completion { shell } => {
-            skua_admin::say(&cli::completion(shell));
-            return ExitCode::SUCCESS;
+            completion::script(shell).map(|text| skua_admin::say(&text))
         }
         Program::Store(args) => {
             return skua_storetool::run(&args, &|place| {

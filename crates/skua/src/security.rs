@@ -17,6 +17,7 @@ use skua_remoting::{ClientOptions, Hook};
 use tokio::task::JoinHandle;
 
 use crate::clock;
+use crate::tools::context;
 
 /// How often certificates are checked for changes.
 const LOOK: Duration = Duration::from_secs(1);
@@ -59,11 +60,14 @@ impl Brokers {
 }
 
 /// The options with which mqadmin and the small clients call others. The account is in
-/// `SKUA_ACCESS_KEY` and `SKUA_SECRET_KEY`, or in RocketMQ's `conf/tools.yml` under
+/// the context, in `SKUA_ACCESS_KEY` and `SKUA_SECRET_KEY`, or in RocketMQ's `conf/tools.yml` under
 /// `ROCKETMQ_HOME`.
 pub fn tool_options() -> anyhow::Result<ClientOptions> {
     let wanted = TlsSettings::of(None)?;
-    let tls = wanted.client(wanted.config.enable)?;
+    let tls = match context::active().and_then(|(_, context)| context.tls()) {
+        Some(options) => Some(ClientTls::new(options).context("cannot use the context's TLS")?),
+        None => wanted.client(wanted.config.enable)?,
+    };
     Ok(ClientOptions { hook: signing(tool_credentials()?), tls, ..ClientOptions::default() })
 }
 
@@ -241,6 +245,14 @@ fn key_files(key: &Option<String>, password: &Option<String>, cert: &Option<Stri
 
 fn tool_credentials() -> anyhow::Result<Option<Credentials>> {
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    if let Some((name, context)) = context::active()
+        && let Some(user) = &context.user
+    {
+        let Some(password) = context.password.clone().or(variable("SKUA_SECRET_KEY")) else {
+            bail!("context {name} has no password for {user}: set SKUA_SECRET_KEY");
+        };
+        return Ok(Some(Credentials::new(user, &password)));
+    }
     match (variable("SKUA_ACCESS_KEY"), variable("SKUA_SECRET_KEY")) {
         (Some(access_key), Some(secret)) => {
             return Ok(Some(Credentials::new(&access_key, &secret)));

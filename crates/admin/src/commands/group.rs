@@ -215,7 +215,7 @@ async fn delete_group(context: &Context<'_>) -> Result<(), Failure> {
     }
     if let Some(cluster) = cluster {
         for name in [retry_topic(group), dlq_topic(group)] {
-            topic::delete(context, &name, cluster).await?;
+            topic::delete(&context.cluster, &name, cluster).await?;
         }
     }
     Ok(())

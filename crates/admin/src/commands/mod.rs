@@ -11,7 +11,7 @@ mod consumer;
 mod controller;
 mod export;
 mod group;
-mod kv;
+pub mod kv;
 mod lite;
 pub mod message;
 mod namesrv;

@@ -114,7 +114,11 @@ pub const TOPIC_CLUSTER_LIST: SubCommand = SubCommand {
 
 /// Creates or changes a topic at one broker. The names in `topic.attributes` begin with `+` (set)
 /// or `-` (remove).
-pub async fn update(context: &Context<'_>, addr: &str, topic: &TopicConfig) -> Result<(), Failure> {
+pub async fn update(
+    cluster: &client::Cluster,
+    addr: &str,
+    topic: &TopicConfig,
+) -> Result<(), Failure> {
     let attribute = |(name, value): (&String, &String)| match value.as_str() {
         "" => name.clone(),
         value => format!("{name}={value}"),
@@ -132,7 +136,7 @@ pub async fn update(context: &Context<'_>, addr: &str, topic: &TopicConfig) -> R
         attributes: Some(attributes.join(",").into()),
         ..Default::default()
     };
-    context.cluster.broker(addr, &header).await.map(drop)
+    cluster.broker(addr, &header).await.map(drop)
 }
 
 /// A topic's configuration as Java prints it.
@@ -202,7 +206,7 @@ async fn update_topic(context: &Context<'_>) -> Result<(), Failure> {
         attributes: attributes(context.get("a").unwrap_or_default())?,
     };
     for addr in context.masters().await? {
-        update(context, &addr, &topic).await?;
+        update(&context.cluster, &addr, &topic).await?;
         let sentence = format!("create topic to {addr} success.");
         context.print(&Done::new(sentence).with("brokerAddr", addr))?;
     }
@@ -250,7 +254,7 @@ async fn set_order(context: &Context<'_>, topic: &TopicConfig) -> Result<(), Fai
 }
 
 /// The list `before` with `entry` in place of the entry of `broker`.
-fn merge_order(before: &str, broker: &str, entry: &str) -> String {
+pub fn merge_order(before: &str, broker: &str, entry: &str) -> String {
     let mut entries: BTreeMap<&str, &str> = before
         .split(';')
         .filter(|part| !part.is_empty())
@@ -298,13 +302,13 @@ async fn update_topic_perm(context: &Context<'_>) -> Result<(), Failure> {
         if old == perm {
             return context.print(&Done::new("new perm equals to the old one!"));
         }
-        update(context, addr, &topic).await?;
+        update(&context.cluster, addr, &topic).await?;
         context.print(&changed(old, addr))?;
         return context.print(&Printed { config: &topic, end: "." });
     }
     let (topic, old) = topic_of(None)?;
     for addr in context.masters().await? {
-        update(context, &addr, &topic).await?;
+        update(&context.cluster, &addr, &topic).await?;
         context.print(&changed(old, &addr))?;
     }
     Ok(())
@@ -313,7 +317,7 @@ async fn update_topic_perm(context: &Context<'_>) -> Result<(), Failure> {
 async fn delete_topic(context: &Context<'_>) -> Result<(), Failure> {
     let topic = context.required("t")?;
     let cluster = context.required("c")?;
-    delete(context, topic, cluster).await?;
+    delete(&context.cluster, topic, cluster).await?;
     let sentence = format!("delete topic [{topic}] from cluster [{cluster}] success.");
     context.print(&Done::new(sentence).with("topic", topic).with("cluster", cluster))?;
     let sentence = format!("delete topic [{topic}] from NameServer success.");
@@ -321,13 +325,13 @@ async fn delete_topic(context: &Context<'_>) -> Result<(), Failure> {
 }
 
 /// Deletes `topic` from every master of `cluster`, then from the name servers.
-pub async fn delete(context: &Context<'_>, topic: &str, cluster: &str) -> Result<(), Failure> {
-    let info = context.cluster.info().await?;
+pub async fn delete(servers: &client::Cluster, topic: &str, cluster: &str) -> Result<(), Failure> {
+    let info = servers.info().await?;
     for addr in route::masters_of(&info, cluster)? {
-        context.cluster.broker(&addr, &DeleteTopicInBroker { topic: topic.into() }).await?;
+        servers.broker(&addr, &DeleteTopicInBroker { topic: topic.into() }).await?;
     }
     let header = DeleteTopicInNamesrv { topic: topic.into(), cluster_name: Some(cluster.into()) };
-    context.cluster.every_namesrv(&header).await.map(drop)
+    servers.every_namesrv(&header).await.map(drop)
 }
 
 #[derive(Serialize)]

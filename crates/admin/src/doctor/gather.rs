@@ -210,7 +210,7 @@ async fn consumers(cluster: &Cluster, addr: &str, group: &str) -> Option<usize> 
 }
 
 /// The address of a Skua broker's metrics.
-fn http_addr(addr: &str, answer: &Answer) -> Option<String> {
+pub fn http_addr(addr: &str, answer: &Answer) -> Option<String> {
     let (host, listens) = addr.rsplit_once(':')?;
     let port = match answer.setting("httpPort")?.parse::<i32>().ok()? {
         -1 => return None,
@@ -221,7 +221,7 @@ fn http_addr(addr: &str, answer: &Answer) -> Option<String> {
 }
 
 /// The body of an HTTP answer, whatever its status.
-async fn get(addr: &str, path: &str, wait: Duration) -> Option<String> {
+pub async fn get(addr: &str, path: &str, wait: Duration) -> Option<String> {
     let ask = async {
         let mut socket = TcpStream::connect(addr).await.ok()?;
         let request = format!("GET {path} HTTP/1.0\r\nHost: {addr}\r\nConnection: close\r\n\r\n");

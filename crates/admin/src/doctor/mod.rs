@@ -6,6 +6,7 @@
 mod facts;
 mod gather;
 mod rules;
+pub mod support;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -20,17 +20,23 @@ pub struct Defaults {
     pub json: bool,
 }
 
+fn variable(name: &str) -> Option<std::ffi::OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+/// The folder with the user's own settings for all tools.
+pub fn folder() -> Option<PathBuf> {
+    let home = || Some(PathBuf::from(variable("HOME")?).join(".config"));
+    Some(variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(home)?.join("skua"))
+}
+
 /// The path of the file. `SKUA_MQADMIN_CONF` counts even if the file does not exist, so that
 /// reading it fails.
 pub fn path() -> Option<PathBuf> {
-    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     if let Some(named) = variable("SKUA_MQADMIN_CONF") {
         return Some(named.into());
     }
-    let own = variable("XDG_CONFIG_HOME")
-        .map(PathBuf::from)
-        .or_else(|| Some(PathBuf::from(variable("HOME")?).join(".config")))
-        .map(|folder| folder.join("skua/mqadmin.conf"));
+    let own = folder().map(|folder| folder.join("mqadmin.conf"));
     own.into_iter().chain([PathBuf::from(SYSTEM)]).find(|path| path.is_file())
 }
 

@@ -21,7 +21,7 @@ Names, options and printed columns are those of RocketMQ 5.5.0's `mqadmin`. All 
 const MIDDLE: &str = "
 Exit status: 0 if the command succeeded; 1 if it failed, with the cause and the address in one line on the error output; 2 if the command line is wrong, or if Skua does not have the feature.
 
-The name servers come from `-n`, else from the environment variable `NAMESRV_ADDR`, else from the file with default options. The path of that file is `$SKUA_MQADMIN_CONF`, else `~/.config/skua/mqadmin.conf`, else `/etc/skua/mqadmin.conf`:
+The name servers come from `-n`, else from the environment variable `NAMESRV_ADDR` or a [context](command-line.md#contexts), else from the file with default options. The path of that file is `$SKUA_MQADMIN_CONF`, else `~/.config/skua/mqadmin.conf`, else `/etc/skua/mqadmin.conf`:
 
 ```
 namesrvAddr=192.168.0.1:9876;192.168.0.2:9876
@@ -31,7 +31,7 @@ json=false
 
 A dry run (`--dry-run`) sends only requests that read. It prints each request that would change something, for example `would send DELETE_TOPIC_IN_BROKER to 192.168.0.1:10911: topic=TopicTest`.
 
-`skua completion bash` (or `zsh`, `fish`) prints a script that completes commands and options in a shell.
+`skua completion bash` (or `zsh`, `fish`) prints a script that completes commands, options, topics and groups in a shell.
 
 With `--json` every answer is one line with one JSON value; a command that does several things prints several lines. The fields listed here keep their names in later versions, and new fields may be added. `list[].name` is a field of each element of a list. `*` stands for a name that is data, such as a topic or a key.
 

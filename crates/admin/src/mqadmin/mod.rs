@@ -24,7 +24,7 @@ use crate::terminal::Harmless;
 
 /// The environment and the output of a call of mqadmin. Tests pass their own values.
 pub struct Surroundings<'a> {
-    /// The value of `NAMESRV_ADDR`.
+    /// The name servers of the context, or the value of `NAMESRV_ADDR`.
     pub name_servers: Option<String>,
     /// The file with default options, if there is one.
     pub defaults: Option<PathBuf>,
@@ -33,7 +33,7 @@ pub struct Surroundings<'a> {
 }
 
 /// Runs one command. `args` does not include the name of the program.
-pub fn main(args: Vec<String>) -> ExitCode {
+pub fn main(args: Vec<String>, name_servers: Option<String>) -> ExitCode {
     let (out, err) = (std::io::stdout().lock(), std::io::stderr().lock());
     // Programs that read the answer get the names as they are.
     let mut out: Box<dyn Write> = match out.is_terminal() {
@@ -43,12 +43,7 @@ pub fn main(args: Vec<String>) -> ExitCode {
     let mut err = Harmless(err);
     let status = run(
         &args,
-        Surroundings {
-            name_servers: std::env::var("NAMESRV_ADDR").ok().filter(|addrs| !addrs.is_empty()),
-            defaults: defaults::path(),
-            out: &mut *out,
-            err: &mut err,
-        },
+        Surroundings { name_servers, defaults: defaults::path(), out: &mut *out, err: &mut err },
     );
     ExitCode::from(status)
 }
@@ -185,8 +180,16 @@ fn find(name: &str) -> Option<&'static SubCommand> {
     COMMANDS.iter().copied().find(|command| command.name.eq_ignore_ascii_case(name))
 }
 
+/// The value of `-n` in a command line.
+pub fn given_name_servers(args: &[String]) -> Option<String> {
+    let (name, args) = args.split_first()?;
+    Some(Syntax::new(find(name)?.options).parse(args).ok()?.get("n")?.to_owned())
+}
+
 fn unknown(name: &str, err: &mut dyn Write) -> u8 {
-    let _ = writeln!(err, "The sub command {name} not exist.");
+    let nearest = skua_config::nearest(name, COMMANDS.iter().map(|command| command.name));
+    let hint = nearest.map(|name| format!(" Did you mean {name}?")).unwrap_or_default();
+    let _ = writeln!(err, "The sub command {name} not exist.{hint}");
     2
 }
 

@@ -29,5 +29,6 @@ pub fn skua() -> Command {
     {
         command.env_remove(name);
     }
+    command.env_remove("SKUA_CONTEXT").env("XDG_CONFIG_HOME", "/nonexistent");
     command
 }

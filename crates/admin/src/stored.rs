@@ -1,0 +1,156 @@
+//! Finds stored messages and makes copies of them, for the command line and the console.
+
+use std::ops::Range;
+
+use skua_protocol::body::{ConsumeType, ConsumerConnection, GroupList};
+use skua_protocol::message_id::parse_offset_id;
+use skua_protocol::names::retry_topic;
+use skua_protocol::properties::{DLQ_ORIGIN_TOPIC, RETRY_TOPIC};
+use skua_protocol::record::Message;
+use skua_protocol::request::{GetConsumerConnectionList, QueryMessage, QueryTopicConsumeByWho};
+use skua_protocol::{Command, ResponseCode};
+
+use crate::client::Cluster;
+use crate::client::consumer::{Consumer, PullStatus};
+use crate::client::producer::NewMessage;
+use crate::client::route::{self, Queue};
+use crate::commands::message::by_offset_id;
+use crate::failure::{Failure, Role};
+use crate::message::{plain_body, properties};
+
+/// Most messages that one broker finds for a key.
+pub const BY_KEY_MAX: usize = 64;
+pub const PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
+/// Properties that belong to the first journey of a message. Those of timers do too.
+const NOT_COPIED: [&str; 13] = [
+    "UNIQ_KEY",
+    "WAIT",
+    "MIN_OFFSET",
+    "MAX_OFFSET",
+    "RECONSUME_TIME",
+    "MAX_RECONSUME_TIMES",
+    "DELAY",
+    "REAL_TOPIC",
+    "REAL_QID",
+    "TRAN_MSG",
+    "PGROUP",
+    "POP_CK",
+    "__CRC32#",
+];
+
+/// Messages, each with the name of its broker.
+pub type Found = Vec<(String, Message)>;
+
+/// Finds a message by its offset id or its unique id.
+pub async fn by_id(cluster: &Cluster, topic: &str, id: &str) -> Result<Found, Failure> {
+    match at_a_broker(cluster, topic, id).await? {
+        Some(found) if *found.1.topic == *topic => Ok(vec![found]),
+        _ => indexed(cluster, topic, id, true, 0..i64::MAX).await,
+    }
+}
+
+/// Finds a message by its offset id. The id contains an address, so this checks that a broker has
+/// that address: a visitor must not make this process connect anywhere else.
+async fn at_a_broker(
+    cluster: &Cluster,
+    topic: &str,
+    id: &str,
+) -> Result<Option<(String, Message)>, Failure> {
+    let Ok((addr, _)) = parse_offset_id(id) else { return Ok(None) };
+    let Ok(broker) = route::broker_name_of(&cluster.info().await?, &addr.to_string()) else {
+        return Ok(None);
+    };
+    Ok(by_offset_id(cluster, topic, id).await?.map(|message| (broker, message)))
+}
+
+/// Finds messages through the index of keys.
+pub async fn indexed(
+    cluster: &Cluster,
+    topic: &str,
+    key: &str,
+    is_id: bool,
+    times: Range<i64>,
+) -> Result<Found, Failure> {
+    let header = QueryMessage {
+        topic: topic.into(),
+        key: key.into(),
+        max_num: BY_KEY_MAX as i32,
+        // The index has only whole seconds, so the caller must check the exact times.
+        begin_timestamp: (times.start - 1000).max(0),
+        end_timestamp: times.end,
+        unique_key_query: Some(is_id),
+        ..Default::default()
+    };
+    let mut found = Vec::new();
+    for broker in cluster.route(topic).await?.broker_datas {
+        let Some(addr) = route::any_addr(&broker) else { continue };
+        let messages =
+            match cluster.call(addr, Command::request(&header)).await?.accepted(Role::Broker) {
+                Err(none) if none.is_code(ResponseCode::QueryNotFound) => continue,
+                answer => answer?.messages()?,
+            };
+        // The index holds only hashes of keys, and two keys may have the same hash.
+        let wanted = messages.into_iter().filter(|message| {
+            let has_key = message.properties().keys().any(|own| own == key);
+            *message.topic == *topic
+                && if is_id { message.unique_id() == Some(key) } else { has_key }
+        });
+        found.extend(wanted.map(|message| (broker.broker_name.clone(), message)));
+    }
+    Ok(found)
+}
+
+/// The messages at these offsets that still exist.
+pub async fn read(
+    consumer: &Consumer<'_>,
+    queue: &Queue,
+    offsets: Range<i64>,
+) -> Result<Vec<Message>, Failure> {
+    let (mut found, mut offset) = (Vec::new(), offsets.start);
+    while offset < offsets.end {
+        let wanted = i32::try_from(offsets.end - offset).unwrap_or(i32::MAX);
+        let pulled = consumer.pull(queue, offset, wanted, None).await?;
+        found.extend(pulled.messages.into_iter().filter(|of| of.queue_offset < offsets.end));
+        if pulled.status == PullStatus::NoNewMessage || pulled.next_offset <= offset {
+            break;
+        }
+        offset = pulled.next_offset;
+    }
+    Ok(found)
+}
+
+/// A new message with the body and the properties of a stored one.
+pub fn copy(message: &Message) -> Result<NewMessage, Failure> {
+    let body = plain_body(message).map_err(|cause| Failure::other(cause.to_string()))?;
+    let mut properties = properties(message);
+    properties.retain(|name, _| !NOT_COPIED.contains(&&**name) && !name.starts_with("TIMER_"));
+    Ok(NewMessage { body, properties, ..NewMessage::default() })
+}
+
+/// The topic that a retried message or a dead letter was sent to first.
+pub fn first_topic(message: &Message) -> Result<&str, Failure> {
+    let topic = message.property(RETRY_TOPIC).or(message.property(DLQ_ORIGIN_TOPIC));
+    topic.ok_or_else(|| Failure::other("the message does not say which topic it was sent to first"))
+}
+
+/// The topic in which the group looks for retries. A group that pops has one for each topic.
+pub async fn retries(cluster: &Cluster, addr: &str, group: &str, topic: &str) -> String {
+    let usual = retry_topic(group);
+    let answer =
+        cluster.broker(addr, &GetConsumerConnectionList { consumer_group: group.into() }).await;
+    let clients: ConsumerConnection = answer.and_then(|answer| answer.json()).unwrap_or_default();
+    if clients.consume_type == ConsumeType::Pop || !clients.subscription_table.contains_key(&usual)
+    {
+        for popped in [format!("{usual}+{topic}"), format!("{usual}_{topic}")] {
+            // The name alone could be that of another group's retries.
+            let header = QueryTopicConsumeByWho { topic: (&*popped).into() };
+            if let Ok(answer) = cluster.broker(addr, &header).await
+                && let Ok(readers) = answer.json::<GroupList>()
+                && readers.group_list.iter().any(|reader| reader == group)
+            {
+                return popped;
+            }
+        }
+    }
+    usual
+}

@@ -1,0 +1,62 @@
+//! `skua changes`.
+
+use serde_json::{Value, json};
+use skua_protocol::Millis;
+
+use super::table::{one_line, table};
+use super::{Tool, is_found, moment};
+use crate::failure::Failure;
+use crate::{changes, client, time};
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Only changes whose action, target or user contains this text
+    search: Option<String>,
+    /// Only changes since this time: 15m (ago), 10:00 (today), 2026-01-31T10:00
+    #[arg(long, value_name = "TIME", value_parser = moment)]
+    since: Option<Millis>,
+    /// Show this many of the newest changes
+    #[arg(short, long, value_name = "COUNT", default_value_t = 30)]
+    limit: usize,
+}
+
+pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
+    let brokers = tool.brokers().await?;
+    let count = if args.search.is_some() { usize::MAX } else { args.limit };
+    let members = brokers.iter().flat_map(|of| of.broker_addrs.values().map(move |at| (of, at)));
+    let asked = members.map(|(broker, addr)| async move {
+        let found = tool.or_gap(changes::newest(&tool.cluster, addr, count).await);
+        found.into_iter().flatten().rev().map(move |change| (&broker.broker_name, change))
+    });
+    let mut all: Vec<_> = client::all(asked).await.into_iter().flatten().collect();
+    all.retain(|(_, of)| {
+        let is_wanted = |text: &String| is_found(text, args.search.as_deref());
+        [&of.action, &of.target, &of.user].into_iter().any(is_wanted)
+            && args.since.is_none_or(|since| of.time >= since.0)
+    });
+    all.sort_by_key(|(_, change)| change.time);
+    let all = &all[all.len().saturating_sub(args.limit)..];
+
+    let values = Value::from_iter(all.iter().map(|(broker, change)| {
+        let mut value = json!(change);
+        value["broker"] = json!(broker);
+        value
+    }));
+    let rows = all.iter().map(|(broker, of)| {
+        let time = time::to_second(Millis(of.time));
+        [&time, broker, &of.user, &of.address, &of.action, &of.target].map(String::clone)
+    });
+    let rows = table(["TIME", "BROKER", "USER", "FROM", "ACTION", "TARGET"], rows);
+    let mut lines = rows.split_inclusive('\n');
+    let mut text = lines.next().unwrap_or_default().to_owned();
+    for (line, (_, change)) in lines.zip(all) {
+        text += line;
+        for (sign, values) in [('-', &change.old), ('+', &change.new)] {
+            if !values.is_empty() {
+                text += &format!("  {sign} {}\n", one_line(values));
+            }
+        }
+    }
+    tool.print(&values, &text);
+    Ok(())
+}

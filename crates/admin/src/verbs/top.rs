@@ -1,0 +1,294 @@
+//! `skua top`. The rates come from the growth of counters and offsets between two looks.
+
+use std::collections::{HashMap, VecDeque};
+use std::io::{IsTerminal, Read, Write, stdin, stdout};
+use std::time::{Duration, Instant};
+
+use rustix::termios::{self, OptionalActions, Termios};
+use serde::Serialize;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::survey::{Filter, GroupSummary, TopicSummary};
+use super::table::{joined, number, one_line, rate, span, table};
+use super::{Tool, topic};
+use crate::client::{self, route};
+use crate::failure::Failure;
+use crate::mqadmin::defaults::seconds_or_why;
+use crate::time;
+
+/// Rates are averages over this time, because consumers commit only every few seconds.
+const WINDOW: Duration = Duration::from_secs(10);
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    filter: Filter,
+    /// Pause between two views
+    #[arg(short, long, value_name = "SECONDS", default_value = "2", value_parser = seconds_or_why)]
+    interval: Duration,
+    /// Print this many views and end [default without a terminal or with --json: 1]
+    #[arg(long)]
+    count: Option<u64>,
+}
+
+#[derive(Default, Serialize)]
+struct View {
+    time: i64,
+    brokers: Vec<Member>,
+    groups: Vec<Group>,
+    topics: Vec<TopicSummary>,
+    problems: Vec<String>,
+}
+
+/// A master or a slave. Its figures are missing if it does not answer.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Member {
+    broker: String,
+    address: String,
+    role: &'static str,
+    in_per_second: Option<f64>,
+    out_per_second: Option<f64>,
+    disk_percent: Option<f64>,
+    behind_bytes: Option<i64>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Group {
+    #[serde(flatten)]
+    sum: GroupSummary,
+    lag_per_second: f64,
+}
+
+/// Recent values of counters, by name.
+#[derive(Default)]
+struct History(HashMap<String, VecDeque<(Instant, i64)>>);
+
+impl History {
+    /// Notes a value and returns its change per second.
+    fn change(&mut self, name: String, value: i64, now: Instant) -> f64 {
+        let seen = self.0.entry(name).or_default();
+        while seen.get(1).is_some_and(|(at, _)| now - *at >= WINDOW) {
+            seen.pop_front();
+        }
+        let first = seen.front().copied().filter(|(at, _)| *at < now);
+        seen.push_back((now, value));
+        first.map_or(0.0, |(at, old)| (value - old) as f64 / (now - at).as_secs_f64())
+    }
+}
+
+async fn look(tool: &Tool, filter: &Filter, history: &mut History) -> View {
+    let now = Instant::now();
+    let mut view = View { time: time::now().0, ..View::default() };
+    let brokers = tool.or_gap(tool.brokers().await).unwrap_or_default();
+    let states = client::all(brokers.iter().map(|broker| {
+        client::all(broker.broker_addrs.values().map(|addr| tool.cluster.runtime(addr)))
+    }));
+    let (states, (groups, _), topics) =
+        tokio::join!(states, tool.groups(&brokers, filter), tool.topics(&brokers, filter));
+    // A counter falls after a restart or a reset.
+    let mut growth = |name, value| history.change(name, value, now).max(0.0);
+    for (broker, states) in brokers.iter().zip(states) {
+        let mut master_end = None;
+        for ((id, addr), state) in broker.broker_addrs.iter().zip(states) {
+            let state = tool.or_gap(state);
+            let value = |key: &str| state.as_ref()?.get(key)?.parse::<f64>().ok();
+            let mut rate = |key| Some(growth(format!("{key} {addr}"), value(key)? as i64));
+            let (is_master, end) = (*id == route::MASTER_ID, value("commitLogMaxOffset"));
+            view.brokers.push(Member {
+                broker: broker.broker_name.clone(),
+                address: addr.clone(),
+                role: match &state {
+                    None => "no answer",
+                    Some(_) if is_master => "master",
+                    Some(_) => "slave",
+                },
+                in_per_second: rate("msgPutTotalTodayNow"),
+                out_per_second: rate("msgGetTotalTodayNow"),
+                disk_percent: value("commitLogDiskRatio").map(|ratio| (ratio * 100.0).round()),
+                behind_bytes: master_end.zip(end).map(|(to, at)| f64::max(to - at, 0.0) as i64),
+            });
+            if is_master {
+                master_end = end;
+            }
+        }
+    }
+    for mut of in topics {
+        let ends = of.ends.iter();
+        let rates = ends.map(|(at, end)| growth(format!("in {} {at}", of.topic), *end));
+        of.in_per_second = rates.fold(0.0, |sum, rate| sum + rate);
+        view.topics.push(of);
+    }
+    view.topics.sort_by(|a, b| b.in_per_second.total_cmp(&a.in_per_second));
+    for mut sum in groups {
+        let mut change = |what: &str, to| history.change(format!("{} {what}", sum.group), to, now);
+        let rates = sum.committed.iter().map(|(at, offset)| change(at, *offset).max(0.0));
+        sum.out_per_second = rates.fold(0.0, |sum, rate| sum + rate);
+        // The lag is not compared with one from more or fewer brokers.
+        let lag_per_second = change(&sum.committed.len().to_string(), sum.lag);
+        view.groups.push(Group { sum, lag_per_second });
+    }
+    history.0.retain(|_, seen| seen.back().is_some_and(|(at, _)| *at == now));
+    view.problems = tool.gaps.borrow().iter().map(|gap| one_line(gap)).collect();
+    view
+}
+
+impl View {
+    /// The view in at most about `height` lines.
+    fn text(&self, height: usize) -> String {
+        let total = |of: fn(&Member) -> Option<f64>| rate(self.brokers.iter().filter_map(of).sum());
+        let mut text = format!(
+            "{}   in {}/s   out {}/s   lag {}\n",
+            time::to_second(skua_protocol::Millis(self.time)),
+            total(|member| member.in_per_second),
+            total(|member| member.out_per_second),
+            number(self.groups.iter().map(|group| group.sum.lag).sum()),
+        );
+        text.extend(self.problems.iter().map(|problem| format!("! {problem}\n")));
+        let brokers = self.brokers.iter().map(|of| {
+            let [sent, read] = [of.in_per_second, of.out_per_second].map(|of| joined(of.map(rate)));
+            let disk = joined(of.disk_percent.map(|percent| format!("{percent}%")));
+            let behind = joined(of.behind_bytes.map(number));
+            [of.broker.clone(), of.address.clone(), of.role.into(), sent, read, disk, behind]
+        });
+        let groups = self.groups.iter().map(|Group { sum, lag_per_second }| {
+            let trend = match *lag_per_second {
+                _ if sum.lag == 0 => String::new(),
+                up if up > 0.0 => format!("grows by {}/s", rate(up)),
+                down if down < 0.0 => {
+                    format!("done in {}", span((sum.lag as f64 / -down * 1e3) as i64))
+                }
+                _ => "steady".to_owned(),
+            };
+            let (lag, out) = (number(sum.lag), rate(sum.out_per_second));
+            [sum.group.clone(), lag, out, trend, joined(&sum.topics)]
+        });
+        let titles = ["BROKER", "ADDRESS", "ROLE", ">IN/S", ">OUT/S", ">DISK", ">BYTES BEHIND"];
+        let tables = [
+            table(titles, brokers),
+            table(["GROUP", ">LAG", ">OUT/S", "TREND", "TOPICS"], groups),
+            topic::list(&self.topics),
+        ];
+        // Short tables leave their share of the lines to the long ones.
+        let lens = tables.each_ref().map(|table| table.lines().count());
+        let room = height.saturating_sub(text.lines().count() + tables.len());
+        let fits = |most: &usize| lens.iter().map(|len| len.min(most)).sum::<usize>() <= room;
+        let most = (3..=lens.iter().sum()).take_while(fits).last().unwrap_or(3);
+        for (table, len) in tables.iter().zip(lens) {
+            let shown = if len > most { most - 1 } else { len };
+            text.push('\n');
+            text.extend(table.split_inclusive('\n').take(shown));
+            if shown < len {
+                text += &format!("and {} more\n", len - shown);
+            }
+        }
+        text
+    }
+}
+
+/// The terminal's second screen, with keys that arrive at once. Dropping it restores the terminal.
+struct Screen(Termios);
+
+impl Screen {
+    fn open() -> std::io::Result<Self> {
+        let before = termios::tcgetattr(stdin())?;
+        let mut raw = before.clone();
+        raw.make_raw();
+        termios::tcsetattr(stdin(), OptionalActions::Now, &raw)?;
+        let screen = Self(before);
+        // Also hides the cursor and cuts long lines.
+        screen.write("\x1b[?1049h\x1b[?25l\x1b[?7l\x1b[HAsking the brokers. Press q to quit.")?;
+        Ok(screen)
+    }
+
+    fn write(&self, text: &str) -> std::io::Result<()> {
+        stdout().write_all(text.as_bytes()).and_then(|()| stdout().flush())
+    }
+
+    fn draw(&self, view: &View) -> std::io::Result<()> {
+        let rows = termios::tcgetwinsize(stdout()).map_or(0, |size| size.ws_row);
+        let height = usize::from(if rows == 0 { 24 } else { rows }) - 1;
+        let (mut frame, mut is_title) = ("\x1b[H".to_owned(), true);
+        for line in view.text(height).lines().take(height) {
+            let style = if is_title || line.starts_with('!') { "\x1b[1m" } else { "" };
+            frame += &format!("\x1b[K{style}{line}\x1b[m\r\n");
+            is_title = line.is_empty();
+        }
+        self.write(&format!("{frame}\x1b[J\x1b[{}HPress q to quit.", height + 1))
+    }
+}
+
+impl Drop for Screen {
+    fn drop(&mut self) {
+        // The terminal may be gone.
+        let _ = self.write("\x1b[?7h\x1b[?25h\x1b[?1049l");
+        let _ = termios::tcsetattr(stdin(), OptionalActions::Now, &self.0);
+    }
+}
+
+pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
+    // A wrong address ends the command. Later failures are shown in the view.
+    tool.brokers().await?;
+    if stdin().is_terminal() && stdout().is_terminal() && !tool.json && args.count.is_none() {
+        return watch(tool, args).await.map_err(Failure::Output);
+    }
+    let mut history = History::default();
+    look(tool, &args.filter, &mut history).await;
+    for _ in 0..args.count.unwrap_or(1) {
+        tokio::time::sleep(args.interval).await;
+        tool.gaps.take();
+        let view = look(tool, &args.filter, &mut history).await;
+        tool.print(&view, &(view.text(usize::MAX) + "\n"));
+    }
+    Ok(())
+}
+
+async fn watch(tool: &Tool, args: &Args) -> std::io::Result<()> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let screen = Screen::open()?;
+    let (quit, has_quit) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || {
+        // The last two keys are Ctrl-C and Ctrl-D.
+        quit.send(
+            stdin().lock().bytes().map_while(Result::ok).find(|key| b"q\x03\x04".contains(key)),
+        )
+    });
+    let views = async {
+        let mut history = History::default();
+        loop {
+            let began = Instant::now();
+            screen.draw(&look(tool, &args.filter, &mut history).await)?;
+            tool.gaps.take();
+            // A large cluster is asked less often.
+            tokio::time::sleep((began.elapsed() * 4).min(WINDOW).max(args.interval)).await;
+        }
+    };
+    tokio::select! {
+        failed = views => failed,
+        _ = has_quit => Ok(()),
+        _ = terminate.recv() => Ok(()),
+        _ = tokio::signal::ctrl_c() => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_is_the_average_of_the_window() {
+        let (mut history, start) = (History::default(), Instant::now());
+        let rates = [(0, 500), (5, 600), (10, 600), (15, 600)].map(|(second, value)| {
+            history.change("a".into(), value, start + Duration::from_secs(second))
+        });
+        assert_eq!(rates, [0.0, 20.0, 10.0, 0.0]);
+    }
+
+    #[test]
+    fn a_long_table_is_cut_to_the_screen() {
+        let topics = (0..100).map(|_| TopicSummary::default()).collect();
+        let text = View { topics, ..View::default() }.text(24);
+        assert_eq!((text.lines().count(), text.lines().last()), (24, Some("and 84 more")));
+    }
+}

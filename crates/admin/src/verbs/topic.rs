@@ -1,0 +1,407 @@
+//! `skua topic`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::{Args, Subcommand, ValueEnum};
+use serde_json::json;
+use skua_protocol::body::{
+    BrokerData, GroupList, PERM_READ, PERM_WRITE, TopicConfig, TopicConfigSerializeWrapper,
+    TopicStats,
+};
+use skua_protocol::request::{
+    DeleteKvConfig, GetAllTopicConfig, GetConsumeStats, GetTopicConfig, GetTopicStatsInfo,
+    QueryTopicConsumeByWho,
+};
+
+use super::survey::{
+    Filter, GroupSummary, MESSAGE_TYPE, TopicSummary, addr, message_type, require_masters, unknown,
+};
+use super::table::{age, counted, facts, joined, number, rate, table};
+use super::{Consent, Needs, Tool, plain};
+use crate::commands::{kv, topic};
+use crate::failure::Failure;
+
+/// Queues of a new topic on each broker, as with `mqadmin updateTopic`.
+const QUEUES: i32 = 8;
+
+#[derive(Debug, Subcommand)]
+pub enum What {
+    /// List topics with their messages and rates
+    #[command(visible_alias = "ls")]
+    List(Filter),
+    /// Show a topic's settings, queues and consumer groups
+    Describe {
+        /// The name of the topic
+        topic: String,
+    },
+    /// Create a topic on all brokers of a cluster; never changes a topic that exists
+    Create {
+        /// The name of the new topic
+        name: String,
+        #[command(flatten)]
+        settings: Settings,
+        /// The cluster, if the name servers know several
+        #[arg(short, long)]
+        cluster: Option<String>,
+        /// Accept that brokers have the topic, and create it only on the others
+        #[arg(long)]
+        if_not_exists: bool,
+    },
+    /// Change the given settings of a topic, and keep all others
+    #[command(mut_group("Settings", |group| group.required(true)))]
+    Alter {
+        /// The name of the topic
+        topic: String,
+        #[command(flatten)]
+        settings: Settings,
+        #[command(flatten)]
+        consent: Consent,
+    },
+    /// Delete a topic with its messages and offsets
+    #[command(visible_alias = "rm")]
+    Delete {
+        /// The name of the topic
+        topic: String,
+        #[command(flatten)]
+        consent: Consent,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Settings {
+    /// Queues on each broker [new topics: 8]
+    #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..=i64::from(skua_protocol::QueueCount::MAX)))]
+    queues: Option<i32>,
+    /// Queues that get new messages. Lower this first to empty queues before you remove them
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..=i64::from(skua_protocol::QueueCount::MAX)))]
+    write_queues: Option<i32>,
+    /// The type of the messages; fifo is for ordered ones [new topics: normal]
+    #[arg(long = "type", value_name = "TYPE", ignore_case = true, value_parser = ["normal", "fifo", "delay", "transaction", "priority", "lite", "mixed"])]
+    kind: Option<String>,
+    /// Whether clients may read and write [new topics: read-write]
+    #[arg(long, value_enum)]
+    access: Option<Access>,
+    /// Set an attribute, or remove it with NAME=; can be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = attribute)]
+    attribute: Vec<(String, String)>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Access {
+    ReadWrite = (PERM_READ | PERM_WRITE) as isize,
+    Read = PERM_READ as isize,
+    Write = PERM_WRITE as isize,
+    None = 0,
+}
+
+fn access(config: &TopicConfig) -> String {
+    let bits = config.perm & Access::ReadWrite as i32;
+    let found = Access::value_variants().iter().find(|access| **access as i32 == bits);
+    found.and_then(Access::to_possible_value).map(|name| name.get_name().into()).unwrap_or_default()
+}
+
+fn attribute(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').filter(|(name, _)| !name.is_empty() && !text.contains(','));
+    pair.map(|(name, value)| (name.into(), value.into())).ok_or("not NAME=VALUE without a comma")
+}
+
+impl Settings {
+    fn applied_to(&self, old: &TopicConfig) -> Result<TopicConfig, Failure> {
+        let mut new = old.clone();
+        if let Some(count) = self.queues {
+            new.read_queue_nums = count.into();
+        }
+        if let Some(count) = self.write_queues.or(self.queues) {
+            new.write_queue_nums = count.into();
+            let read = new.read_queue_nums.get();
+            if count > read {
+                return Err(Failure::other(format!(
+                    "{count} queues would get messages, but only {read} can be read"
+                )));
+            }
+        }
+        if let Some(access) = self.access {
+            new.perm = new.perm & !(Access::ReadWrite as i32) | access as i32;
+        }
+        new.attributes.extend(self.kind.iter().map(|of| (MESSAGE_TYPE.into(), of.to_uppercase())));
+        new.attributes.extend(self.attribute.iter().cloned());
+        new.attributes.retain(|_, value| !value.is_empty());
+        Ok(new)
+    }
+}
+
+pub(super) async fn run(tool: &Tool, what: &What) -> Result<(), Failure> {
+    match what {
+        What::List(filter) => {
+            let topics = tool.topics(&tool.brokers().await?, filter).await;
+            tool.print(&topics, &list(&topics));
+            Ok(())
+        }
+        What::Describe { topic } => describe(tool, topic).await,
+        What::Create { name, settings, cluster, if_not_exists } => {
+            let config = TopicConfig::new(name, QUEUES, Access::ReadWrite as i32);
+            create(tool, &settings.applied_to(&config)?, cluster.as_ref(), *if_not_exists).await
+        }
+        What::Alter { topic, settings, consent } => alter(tool, topic, settings, consent).await,
+        What::Delete { topic, consent } => delete(tool, topic, consent).await,
+    }
+}
+
+pub(super) fn list(topics: &[TopicSummary]) -> String {
+    let rows = topics.iter().map(|of| {
+        let (queues, messages) = (number(of.queue_count), number(of.messages));
+        let (rate, last) = (rate(of.in_per_second), age(of.last_message_at));
+        [of.topic.clone(), of.kind.clone(), queues, messages, rate, last]
+    });
+    table(["TOPIC", "TYPE", ">QUEUES", ">MESSAGES", ">IN/S", "LAST MESSAGE"], rows)
+}
+
+/// A topic on one broker.
+struct Part<'a> {
+    broker: &'a BrokerData,
+    config: TopicConfig,
+    stats: TopicStats,
+}
+
+async fn parts<'a>(tool: &Tool, brokers: &'a [BrokerData], topic: &str) -> Vec<Part<'a>> {
+    let mut parts = Vec::new();
+    for (broker, config) in tool.ask_all(brokers, &GetTopicConfig { topic: topic.into() }).await {
+        let header = GetTopicStatsInfo { topic: topic.into() };
+        let stats = tool.ask_all(std::slice::from_ref(broker), &header).await.pop();
+        parts.extend(stats.map(|(_, stats)| Part { broker, config, stats }));
+    }
+    parts.sort_by_key(|part| &part.broker.broker_name);
+    parts
+}
+
+fn summary(parts: &[Part<'_>]) -> TopicSummary {
+    let mut sum = TopicSummary::default();
+    parts.iter().for_each(|part| sum.add(&part.config, &part.stats));
+    sum
+}
+
+async fn readers(tool: &Tool, brokers: &[BrokerData], topic: &str) -> BTreeSet<String> {
+    let header = QueryTopicConsumeByWho { topic: topic.into() };
+    let lists = tool.ask_all::<GroupList>(brokers, &header).await;
+    lists.into_iter().flat_map(|(_, list)| list.group_list).collect()
+}
+
+const SETTINGS: [&str; 5] = ["queues", "write queues", "type", "access", "attributes"];
+
+/// The values of [`SETTINGS`].
+fn settings_of(config: &TopicConfig) -> [String; 5] {
+    let others = config.attributes.iter().filter(|(name, _)| *name != MESSAGE_TYPE);
+    let others = joined(others.map(|(name, value)| format!("{name}={value}")));
+    let (read, write) = (config.read_queue_nums.to_string(), config.write_queue_nums.to_string());
+    [read, write, message_type(config), access(config), others]
+}
+
+async fn describe(tool: &Tool, topic: &str) -> Result<(), Failure> {
+    let brokers = tool.route(topic).await?.broker_datas;
+    let parts = parts(tool, &brokers, topic).await;
+    if parts.is_empty() {
+        return Err(Failure::other(tool.gaps.take().pop_first().unwrap_or_default()));
+    }
+    let brokers: Vec<_> = parts.iter().map(|part| part.broker.clone()).collect();
+    let mut groups = Vec::new();
+    for group in readers(tool, &brokers, topic).await {
+        let (consumer_group, topic) = (group.as_str().into(), Some(topic.into()));
+        let header = GetConsumeStats { consumer_group, topic, topic_list: None };
+        let stats = tool.ask_all(&brokers, &header).await;
+        if !stats.is_empty() {
+            groups.push(GroupSummary::of(&group, stats.iter().map(|(_, stats)| stats)));
+        }
+    }
+    let sum = summary(&parts);
+    let queues = || parts.iter().flat_map(|part| &part.stats.offset_table);
+    let mut value = json!(sum);
+    value["groups"] = json!(groups);
+    value["brokers"] = parts.iter().map(|of| (&of.broker.broker_name, json!(of.config))).collect();
+    value["queues"] = queues()
+        .map(|(queue, of)| {
+            json!({"broker": queue.broker_name, "queueId": queue.queue_id,
+                   "firstOffset": of.min_offset, "endOffset": of.max_offset})
+        })
+        .collect();
+
+    let head = facts([
+        ("Topic", topic.to_owned()),
+        ("Messages", number(sum.messages)),
+        ("In per second", rate(sum.in_per_second)),
+        ("Last message", age(sum.last_message_at)),
+    ]);
+    let rows = parts.iter().map(|part| {
+        let [read, write, kind, access, others] = settings_of(&part.config);
+        [part.broker.broker_name.clone(), read, write, kind, access, others]
+    });
+    let brokers = table(["BROKER", ">QUEUES", ">WRITTEN", "TYPE", "ACCESS", "ATTRIBUTES"], rows);
+    let rows = queues().map(|(queue, of)| {
+        let [id, first, end] =
+            [queue.queue_id.into(), of.min_offset, of.max_offset].map(|at| at.to_string());
+        let last = age(Some(of.last_update_timestamp).filter(|at| *at > 0));
+        [queue.broker_name.clone(), id, first, end, number(of.max_offset - of.min_offset), last]
+    });
+    let queues = table(["BROKER", ">QUEUE", ">FIRST", ">END", ">MESSAGES", "LAST MESSAGE"], rows);
+    let rows = groups.iter().map(|of| [of.group.clone(), number(of.lag), rate(of.out_per_second)]);
+    let groups = match groups.is_empty() {
+        true => "No group reads this topic.\n".to_owned(),
+        false => table(["GROUP", ">LAG", ">OUT/S"], rows),
+    };
+    tool.print(&value, &[head, brokers, queues, groups].join("\n"));
+    Ok(())
+}
+
+/// A broker with the old attributes and the new settings of a topic.
+type Update<'a> = (&'a BrokerData, &'a BTreeMap<String, String>, TopicConfig);
+
+async fn write(tool: &Tool, updates: &[Update<'_>]) -> Result<(), Failure> {
+    for (at, (broker, old, new)) in updates.iter().enumerate() {
+        // Brokers take only the differences, and refuse some attributes even with their old value.
+        let set = new.attributes.iter().filter(|(name, value)| old.get(*name) != Some(value));
+        let set = set.map(|(name, value)| (format!("+{name}"), value.clone()));
+        let gone = old.keys().filter(|name| !new.attributes.contains_key(*name));
+        let attributes = set.chain(gone.map(|name| (format!("-{name}"), String::new()))).collect();
+        let config = TopicConfig { attributes, ..new.clone() };
+        match topic::update(&tool.cluster, addr(broker), &config).await {
+            Err(failure) if at > 0 => {
+                let done = joined(updates[..at].iter().map(|update| &update.0.broker_name));
+                return Err(Failure::other(format!("done only on {done}: {}", plain(&failure))));
+            }
+            written => written?,
+        }
+    }
+    Ok(())
+}
+
+async fn create(
+    tool: &Tool,
+    config: &TopicConfig,
+    cluster: Option<&String>,
+    may_exist: bool,
+) -> Result<(), Failure> {
+    let topic = &config.topic_name;
+    let mut brokers = tool.brokers().await?;
+    let clusters: BTreeSet<String> = brokers.iter().map(|of| of.cluster.clone()).collect();
+    match cluster {
+        Some(name) if clusters.contains(name) => brokers.retain(|of| of.cluster == *name),
+        Some(name) => return Err(unknown("cluster", name, clusters.iter())),
+        None if clusters.len() > 1 => {
+            return Err(Failure::other(format!("choose a --cluster: {}", joined(clusters))));
+        }
+        None => {}
+    }
+    require_masters(&brokers)?;
+    // Ask the brokers, because a name server may not know all topics yet.
+    let mut lacking: Vec<(_, TopicConfigSerializeWrapper)> =
+        tool.ask_all(&brokers, &GetAllTopicConfig::default()).await;
+    tool.require_complete()?;
+    lacking.retain(|(_, table)| !table.topic_config_table.contains_key(topic));
+    if lacking.len() < brokers.len() && !may_exist {
+        let text = format!("topic {topic} exists already; `skua topic alter` changes it");
+        return Err(Failure::other(text));
+    }
+    let none = BTreeMap::new();
+    let updates: Vec<_> = lacking.iter().map(|(at, _)| (*at, &none, config.clone())).collect();
+    write(tool, &updates).await?;
+    let names: Vec<_> = lacking.iter().map(|(broker, _)| &broker.broker_name).collect();
+    let queues = counted(config.read_queue_nums.get().into(), "queue");
+    let done = format!("Created topic {topic} with {queues} on {}.", joined(&names));
+    tool.print_change(json!({"topic": topic, "brokers": names}), !names.is_empty(), &done);
+    Ok(())
+}
+
+/// The harm that new settings can do, as sentences.
+fn warnings(Part { broker, config: old, stats }: &Part<'_>, new: &TopicConfig) -> Vec<String> {
+    let removed = new.read_queue_nums.get()..old.read_queue_nums.get();
+    let hidden = stats.offset_table.iter().filter(|(queue, _)| removed.contains(&queue.queue_id));
+    let messages = counted(hidden.map(|(_, of)| of.max_offset - of.min_offset).sum(), "message");
+    let queues = counted(removed.len() as i64, "queue");
+    let is_ordered = old.order || message_type(old) == "fifo";
+    let all = [
+        (!removed.is_empty(), &*format!("{queues} with {messages} will no longer be read")),
+        (old.is_readable() && !new.is_readable(), "consumers will be refused"),
+        (old.is_writable() && !new.is_writable(), "producers will be refused"),
+        (
+            is_ordered && old.write_queue_nums != new.write_queue_nums,
+            "keys will move to other queues, so new messages may overtake older ones",
+        ),
+        (message_type(old) != message_type(new), "gRPC producers must send the new type"),
+        (
+            settings_of(old)[4] != settings_of(new)[4],
+            "attributes may change how long messages stay",
+        ),
+    ];
+    let found = all.into_iter().filter(|(is_true, _)| *is_true);
+    found.map(|(_, text)| format!("On {}, {text}.", broker.broker_name)).collect()
+}
+
+async fn alter(
+    tool: &Tool,
+    topic: &str,
+    settings: &Settings,
+    consent: &Consent,
+) -> Result<(), Failure> {
+    let brokers = tool.route(topic).await?.broker_datas;
+    require_masters(&brokers)?;
+    let parts = parts(tool, &brokers, topic).await;
+    tool.require_complete()?;
+    let (mut updates, mut rows, mut harm) = (Vec::new(), Vec::new(), Vec::new());
+    for part in &parts {
+        let new = settings.applied_to(&part.config)?;
+        let values = settings_of(&part.config).into_iter().zip(settings_of(&new));
+        for ((old, new), name) in values.zip(SETTINGS).filter(|((old, new), _)| old != new) {
+            rows.push([part.broker.broker_name.clone(), name.to_owned(), old, new]);
+        }
+        harm.extend(warnings(part, &new));
+        updates.push((part.broker, &part.config.attributes, new));
+    }
+    let changes = rows.iter().map(|[broker, name, old, new]| {
+        json!({"broker": broker, "setting": name, "old": old, "new": new})
+    });
+    let plan = json!({"topic": topic, "changes": changes.collect::<Vec<_>>(), "warnings": harm});
+    let mut effect = table(["BROKER", "SETTING", "OLD", "NEW"], rows.clone());
+    effect.extend(harm.iter().map(|line| format!("{line}\n")));
+    let needs = if harm.is_empty() { Needs::Nothing } else { Needs::Yes };
+    let goes = !rows.is_empty() && consent.ask(tool, &effect, needs)?;
+    if goes {
+        write(tool, &updates).await?;
+        // Producers take the queues of a topic from this list, if `updateTopic -o` has made one.
+        if let Some(mut list) = kv::get(&tool.cluster, kv::ORDER_TOPIC_CONFIG, topic).await? {
+            for (BrokerData { broker_name: name, .. }, _, new) in &updates {
+                list = topic::merge_order(&list, name, &format!("{name}:{}", new.write_queue_nums));
+            }
+            kv::put(&tool.cluster, kv::ORDER_TOPIC_CONFIG, topic, &list).await?;
+        }
+    }
+    tool.print_change(plan, goes, &format!("Changed topic {topic}."));
+    Ok(())
+}
+
+async fn delete(tool: &Tool, topic: &str, consent: &Consent) -> Result<(), Failure> {
+    let brokers = tool.route(topic).await?.broker_datas;
+    require_masters(&brokers)?;
+    let parts = parts(tool, &brokers, topic).await;
+    let (messages, groups) = (summary(&parts).messages, readers(tool, &brokers, topic).await);
+    let names: Vec<_> = parts.iter().map(|part| &part.broker.broker_name).collect();
+    let mut effect = format!(
+        "Topic {topic} with {} will be deleted on {}. This cannot be undone.\n",
+        counted(messages, "message"),
+        joined(&names)
+    );
+    if !groups.is_empty() {
+        effect += &format!("These groups read it: {}\n", joined(&groups));
+    }
+    let goes = consent.ask(tool, &effect, Needs::Name(topic))?;
+    if goes {
+        for cluster in brokers.iter().map(|of| &of.cluster).collect::<BTreeSet<_>>() {
+            topic::delete(&tool.cluster, topic, cluster).await?;
+        }
+        if parts.iter().any(|part| part.config.order) {
+            let (namespace, key) = (kv::ORDER_TOPIC_CONFIG.into(), topic.into());
+            tool.cluster.every_namesrv(&DeleteKvConfig { namespace, key }).await?;
+        }
+    }
+    let plan = json!({"topic": topic, "brokers": names, "messages": messages, "groups": groups});
+    tool.print_change(plan, goes, &format!("Deleted topic {topic}."));
+    Ok(())
+}

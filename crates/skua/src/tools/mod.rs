@@ -1,0 +1,6 @@
+//! The commands that work on this machine's files or on the command line itself.
+
+pub mod bundle;
+pub mod completion;
+pub mod context;
+pub mod generate;

@@ -1,0 +1,11 @@
+# For prometheus.yml. List every server with its httpPort, which is listenPort + 3 by default.
+# The alert rules need job names that begin with "skua".
+scrape_configs:
+  - job_name: skua-broker
+    scrape_interval: 15s
+    static_configs:
+      - targets: ["127.0.0.1:10914"]
+  - job_name: skua-namesrv
+    scrape_interval: 15s
+    static_configs:
+      - targets: ["127.0.0.1:9879"]
