@@ -9,12 +9,14 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
 use skua_protocol::Millis;
 use skua_protocol::service::ConnectionId;
+use skua_protocol::sync::{read_lock, write_lock};
 
 /// Microseconds between two checks for one address, which allows about 600 checks a second. So a client
 /// with a wrong password that retries every few milliseconds does not wait.
@@ -147,7 +149,7 @@ impl State {
 
 impl Trials {
     fn change(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        write_lock(&self.state)
     }
 
     fn count(&self, state: &State) {
@@ -162,7 +164,7 @@ impl Trials {
         from: IpAddr,
         user: impl FnOnce() -> Option<&'a str>,
     ) -> bool {
-        let state = || self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = || read_lock(&self.state);
         self.suspects.load(Relaxed) > 0 && state().is_suspect(connection, from, user)
     }
 

@@ -1,7 +1,9 @@
 //! How many calls of each method were answered with each code, and how long they took.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+
+use skua_protocol::sync::lock;
 
 use crate::proto::Code;
 
@@ -23,7 +25,7 @@ impl Calls {
     pub(crate) fn count(&self, method: &'static str, code: i32, took_ms: i64) {
         let took_ms = took_ms.max(0);
         let range = BOUNDS_MS.iter().position(|bound| took_ms <= *bound);
-        let mut calls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = lock(&self.0);
         let times = calls.entry((method, code)).or_default();
         times.ranges[range.unwrap_or(BOUNDS_MS.len())] += 1;
         times.sum_ms += took_ms;
@@ -31,7 +33,7 @@ impl Calls {
 
     /// Each method with a code and the times of these calls.
     pub fn all(&self) -> Vec<(&'static str, &'static str, Times)> {
-        let calls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let calls = lock(&self.0);
         let name = |code| Code::try_from(code).unwrap_or(Code::Unspecified).as_str_name();
         calls.iter().map(|((method, code), times)| (*method, name(*code), *times)).collect()
     }

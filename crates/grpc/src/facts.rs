@@ -2,10 +2,11 @@
 //! are kept for a short time.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use skua_protocol::Millis;
 use skua_protocol::body::{GroupRetryPolicyType, SubscriptionGroupConfig};
+use skua_protocol::sync::lock;
 
 use crate::brokers::{FoundTopic, Queues};
 use crate::message::duration;
@@ -191,7 +192,7 @@ struct Kept {
 
 impl Facts {
     fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.kept)
     }
 
     /// The topic, and true if the caller has to look whether it has changed.

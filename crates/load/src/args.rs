@@ -6,7 +6,8 @@ use clap::{Parser, Subcommand, ValueEnum};
 use skua_admin::client::{Cluster, split_addresses};
 use skua_protocol::command::HeaderCodec;
 
-use crate::{Pace, parse_seconds, store};
+use crate::numbers::parse_seconds;
+use crate::{Pace, store};
 
 /// Measure a server, or the store on a disk.
 #[derive(Debug, Parser)]

@@ -15,6 +15,7 @@ pub mod memory;
 pub mod meter;
 mod moment;
 mod namesrv;
+mod numbers;
 mod pop;
 mod produce;
 mod report;
@@ -30,11 +31,13 @@ use serde::Serialize;
 use skua_admin::client::route;
 use skua_admin::failure::Failure;
 
-pub use args::Args;
 use args::{Common, Connect, Consume, Namesrv, Produce, What};
 use connection::ConnectionError;
+use numbers::seconds;
 use report::Report;
 use target::Target;
+
+pub use args::Args;
 
 /// The length of a run.
 #[derive(Clone, Debug)]
@@ -67,26 +70,6 @@ enum BenchError {
     Report(#[from] serde_json::Error),
     #[error("the task of a connection stopped: {0}")]
     Task(String),
-}
-
-/// Reads an option with seconds, such as `0.5` or `10s`.
-fn parse_seconds(text: &str) -> Result<f64, String> {
-    match text.trim_end_matches('s').parse::<f64>() {
-        Ok(seconds) if (0.0..=86_400.0).contains(&seconds) => Ok(seconds),
-        _ => Err("not a number of seconds from 0 to 86400".to_owned()),
-    }
-}
-
-/// The options of the command line have seconds as numbers from 0 to 86,400.
-fn seconds(given: f64) -> Duration {
-    Duration::from_secs_f64(given)
-}
-
-/// The next number of a simple pseudorandom sequence (Knuth's constants). The upper bits are the
-/// good ones.
-fn random(state: &mut u64) -> u64 {
-    *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-    *state
 }
 
 /// Runs the benchmark and prints its report.

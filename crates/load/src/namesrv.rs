@@ -153,7 +153,7 @@ impl Jobs for Routes {
 
     fn begin(&mut self, slot: u32, _: i128, out: &mut Vec<u8>) {
         let mut number = [0; TOPIC_MARK.len()];
-        digits((crate::random(&mut self.state) >> 33) % self.topics, &mut number);
+        digits((crate::numbers::random(&mut self.state) >> 33) % self.topics, &mut number);
         self.template.write(slot, &[&number], out);
     }
 

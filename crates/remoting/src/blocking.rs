@@ -4,10 +4,11 @@
 //! is not polled cannot block a thread. Connections take turns, and no client gets all threads.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use skua_protocol::service::ConnectionId;
 use skua_protocol::share::{Holder, Part, give_way, may_take, room};
+use skua_protocol::sync::lock;
 
 /// Called exactly once, whether the job runs or is refused. Must not panic.
 pub(crate) type Job = Box<dyn FnOnce(Turn) + Send>;
@@ -150,7 +151,7 @@ impl BlockingPool {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

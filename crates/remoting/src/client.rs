@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,15 +14,15 @@ use skua_protocol::command::Command;
 use skua_protocol::header::DecodeFieldsError;
 use skua_protocol::request::Request;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, PeerError, Service};
+use skua_protocol::sync::lock;
 use skua_protocol::units::Millis;
 use tokio::time::{Instant, timeout_at};
 
-use crate::connection;
 use crate::dial::{self, DialError};
 use crate::link::Link;
 use crate::shared::{Shared, Stage};
 use crate::tls::{ClientTls, Stream};
-use crate::{AnswerCodec, Limits, Metrics};
+use crate::{AnswerCodec, Limits, Metrics, connection};
 
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
@@ -302,7 +303,7 @@ impl Inner {
     }
 
     fn routes(&self) -> MutexGuard<'_, HashMap<String, Arc<Route>>> {
-        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.routes)
     }
 }
 
@@ -318,7 +319,7 @@ impl Slot {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Arc<Link>>> {
-        self.link.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.link)
     }
 }
 

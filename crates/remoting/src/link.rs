@@ -7,7 +7,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use skua_protocol::command::Command;
 use skua_protocol::pushes::{Outbox, Recipient};
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
 use skua_protocol::share::Holder;
+use skua_protocol::sync::lock;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -268,7 +269,7 @@ impl Link {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

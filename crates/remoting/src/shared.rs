@@ -2,14 +2,16 @@
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use skua_protocol::Millis;
 use skua_protocol::pushes::Pushes;
 use skua_protocol::service::{ConnectionId, Peer, Service};
 use skua_protocol::share::{Holder, Part, give_way, room};
+use skua_protocol::sync::lock;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -208,7 +210,7 @@ impl Shared {
     /// `holder`.
     pub fn has_place(&self, holder: &Holder) -> bool {
         let now = self.clock();
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = lock(&self.refused);
         if refused.as_ref().is_some_and(|(until, most)| now < *until && most == holder) {
             return false;
         }
@@ -268,7 +270,7 @@ impl Shared {
     }
 
     fn links(&self) -> MutexGuard<'_, HashMap<ConnectionId, Arc<Link>>> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.links)
     }
 }
 

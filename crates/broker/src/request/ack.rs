@@ -12,7 +12,7 @@ use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, ResponseCode, json, names};
 
 use super::bounds::{max_of, min_of};
-use super::call::{Call, blocking, reply};
+use super::call::{Call, Served, blocking, reply};
 use super::lite;
 use super::pop::check_invisible_time;
 use crate::broker::Broker;
@@ -24,30 +24,22 @@ use crate::pop::record::{Ack, Entry, changed};
 /// Most messages that one item of a batch may acknowledge.
 const BATCH_MAX: usize = 4096;
 
-pub fn ack(call: &Call<'_>, request: Command) -> Outcome {
+pub fn ack(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
-    let header: AckMessage = match request.header() {
-        Ok(header) => header,
-        Err(error) => return reply(Err(error.into())),
-    };
-    if let Err(error) = check_queue(broker, peer, &header.topic, header.queue_id) {
-        return reply(Err(error));
-    }
+    let header: AckMessage = request.header()?;
+    check_queue(broker, peer, &header.topic, header.queue_id)?;
     if let Some(name) = lite_topic(&header.lite_topic) {
         let broker = broker.clone();
-        return blocking(move || lite::ack(&broker, &header, &name, now));
+        return Ok(blocking(move || lite::ack(&broker, &header, &name, now)));
     }
-    let receipt = match checked_ack(broker, &header) {
-        Ok(receipt) => receipt,
-        Err(error) => return reply(Err(error)),
-    };
+    let receipt = checked_ack(broker, &header)?;
     if receipt.is_ordered() {
         let (broker, peer) = (broker.clone(), peer.clone());
-        return blocking(move || {
+        return Ok(blocking(move || {
             let place = (&*header.topic, &*header.consumer_group, header.queue_id);
             ack_ordered(&broker, &peer, place, header.offset, receipt.pop_time, now)?;
             Ok(Command::success())
-        });
+        }));
     }
     let ack = Ack {
         offset: header.offset,
@@ -61,7 +53,7 @@ pub fn ack(call: &Call<'_>, request: Command) -> Outcome {
         topic: header.topic.to_string(),
     };
     let stored = append(broker, receipt.revive_queue, &[Entry::Ack(ack)], true, now);
-    reply(stored.map(|()| Command::success()))
+    Ok(reply(stored.map(|()| Command::success())))
 }
 
 fn checked_ack(broker: &Broker, header: &AckMessage) -> Result<Receipt, RequestError> {
@@ -165,25 +157,22 @@ fn ack_ordered(
     }
 }
 
-pub fn batch_ack(call: &Call<'_>, request: Command) -> Outcome {
+pub fn batch_ack(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
     if request.body.is_empty() {
-        return Outcome::Reply(Command::response(ResponseCode::NoMessage));
+        return Ok(Outcome::Reply(Command::response(ResponseCode::NoMessage)));
     }
-    let batch: BatchAckBody = match json::from_slice(&request.body) {
-        Ok(batch) => batch,
-        Err(error) => return reply(Err(RequestError::from(error))),
-    };
+    let batch: BatchAckBody = json::from_slice(&request.body)?;
     if batch.acks.is_empty() {
-        return Outcome::Reply(Command::response(ResponseCode::NoMessage));
+        return Ok(Outcome::Reply(Command::response(ResponseCode::NoMessage)));
     }
     let (broker, peer) = (broker.clone(), peer.clone());
-    blocking(move || {
+    Ok(blocking(move || {
         for item in &batch.acks {
             ack_item(&broker, &peer, &batch.broker_name, item, now)?;
         }
         Ok(Command::success())
-    })
+    }))
 }
 
 /// Ignores offsets that are not in the queue.

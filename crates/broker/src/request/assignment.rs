@@ -11,19 +11,16 @@ use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, json};
 
-use super::call::{Answer, Call, reply};
+use super::call::{Answer, Call, Served};
 use crate::broker::Broker;
 use crate::error::RequestError;
 
-pub fn query(call: &Call<'_>, request: Command) -> Outcome {
+pub fn query(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
-    let asked: QueryAssignmentBody = match json::from_slice(&request.body) {
-        Ok(asked) => asked,
-        Err(error) => return reply(Err(RequestError::from(error))),
-    };
+    let asked: QueryAssignmentBody = json::from_slice(&request.body)?;
     let route = broker.outside().route(&asked.topic);
     let broker = broker.clone();
-    Outcome::Later(Box::pin(async move {
+    Ok(Outcome::Later(Box::pin(async move {
         // If no name server knows the topic, use only this broker's queues.
         let queues = match route.await {
             Some(route) => queues_of(&asked.topic, &route),
@@ -40,7 +37,7 @@ pub fn query(call: &Call<'_>, request: Command) -> Outcome {
         let body =
             Assignments { message_queue_assignments: queues.into_iter().map(assignment).collect() };
         Command::success().with_body(json::to_vec(&body))
-    }))
+    })))
 }
 
 /// Most queues that are taken from a route, because name servers repeat what others told them.

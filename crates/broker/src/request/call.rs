@@ -11,6 +11,9 @@ use crate::error::RequestError;
 /// A handler's answer, or the reason why there is none.
 pub type Answer = Result<Command, RequestError>;
 
+/// The result of a handler whose answer may come later.
+pub type Served = Result<Outcome, RequestError>;
+
 /// The sender, the broker and the time, which each handler gets with the request.
 pub struct Call<'a> {
     pub broker: &'a Arc<Broker>,

@@ -15,7 +15,7 @@ use skua_protocol::request::{
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, json, names};
 
-use super::call::{Answer, Call, reply};
+use super::call::{Answer, Call, Served, reply};
 use super::starts;
 use crate::broker::Broker;
 use crate::client::{ConsumerBeat, Member};
@@ -27,19 +27,16 @@ use crate::topic_table::{note_new_topics, retry_topic_config};
 /// Handles a heartbeat. Missing groups and retry topics are created first. The name servers must
 /// know the retry topics before the other members hear of the client and before the client gets its
 /// answer, because clients ask for the route at once, and again only after 20 to 30 seconds.
-pub fn heartbeat(call: &Call<'_>, request: Command) -> Outcome {
+pub fn heartbeat(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
-    let heartbeat = match HeartbeatData::decode(&request.body) {
-        Ok(heartbeat) => heartbeat,
-        Err(error) => return reply(Err(error.into())),
-    };
+    let heartbeat = HeartbeatData::decode(&request.body)?;
     if heartbeat.client_id.is_empty() {
-        return reply(Err(RequestError::MissingMember("clientID")));
+        return Err(RequestError::MissingMember("clientID"));
     }
     broker.address_warnings.check(
         &**peer,
         broker.identity.store_host.ip(),
-        &broker.identity.address.clone(),
+        &broker.identity.address,
     );
     let member =
         Member::new(peer.clone(), &heartbeat.client_id, request.language, request.version, now);
@@ -47,20 +44,18 @@ pub fn heartbeat(call: &Call<'_>, request: Command) -> Outcome {
     let member = member.of_user(user);
     let mut subscriptions =
         heartbeat.consumer_data_set.iter().flat_map(|consumer| &consumer.subscription_data_set);
-    if let Err(error) = subscriptions.try_for_each(SubscriptionLength::check_data) {
-        return reply(Err(error.into()));
-    }
+    subscriptions.try_for_each(SubscriptionLength::check_data)?;
     let beat = Beat { member, heartbeat, log_end: broker.store.dispatched() };
     // Ignore the topics that this check uses, because the heartbeat waits for them below.
     let (needs_disk, _) = note_new_topics(|| {
         beat.consumers(broker).any(|consumer| needs_disk(broker, consumer, beat.is_short()))
     });
-    if needs_disk {
+    Ok(if needs_disk {
         let broker = broker.clone();
         Outcome::Blocking(Box::new(move || beat.serve(&broker, now)))
     } else {
         beat.serve(broker, now)
-    }
+    })
 }
 
 /// Whether the consumer's group or retry topic must be created.

@@ -9,7 +9,7 @@ use skua_protocol::request::{
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, json};
 
-use super::call::{Answer, Call, blocking, reply};
+use super::call::{Answer, Call, Served, blocking, reply};
 use crate::broker::Broker;
 use crate::broker::replication::ENDED_QUEUES;
 use crate::error::RequestError;
@@ -160,49 +160,40 @@ pub fn all_held(call: &Call<'_>, request: Command) -> Outcome {
 }
 
 /// Does what operators ask of the group.
-pub fn raft_control(call: &Call<'_>, request: Command) -> Outcome {
+pub fn raft_control(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
-    let header: RaftControl = match request.header() {
-        Ok(header) => header,
-        Err(error) => return reply(Err(error.into())),
-    };
+    let header: RaftControl = request.header()?;
     let done = broker.outside().raft_control(header);
-    Outcome::Later(Box::pin(async move {
+    Ok(Outcome::Later(Box::pin(async move {
         match done.await {
             Ok(body) => Command::success().with_body(body),
             Err(cause) => RequestError::Raft(cause).answer(),
         }
-    }))
+    })))
 }
 
 /// Hands this master's role to a slave, for an operator.
-pub fn hand_over(call: &Call<'_>, request: Command) -> Outcome {
+pub fn hand_over(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
-    let header: HandOver = match request.header() {
-        Ok(header) => header,
-        Err(error) => return reply(Err(error.into())),
-    };
+    let header: HandOver = request.header()?;
     let done = broker.outside().hand_over(header);
-    Outcome::Later(Box::pin(async move {
+    Ok(Outcome::Later(Box::pin(async move {
         match done.await {
             Ok(done) => Command::success().with_header(&done),
             Err(cause) => RequestError::NotHandedOver(cause).answer(),
         }
-    }))
+    })))
 }
 
 /// Takes over the master's role.
-pub fn take_over(call: &Call<'_>, request: Command) -> Outcome {
+pub fn take_over(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
-    let header: TakeOver = match request.header() {
-        Ok(header) => header,
-        Err(error) => return reply(Err(error.into())),
-    };
+    let header: TakeOver = request.header()?;
     let done = broker.outside().take_over(header);
-    Outcome::Later(Box::pin(async move {
+    Ok(Outcome::Later(Box::pin(async move {
         match done.await {
             Ok(done) => Command::success().with_header(&done),
             Err(cause) => RequestError::NotTakenOver(cause).answer(),
         }
-    }))
+    })))
 }

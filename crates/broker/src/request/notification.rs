@@ -15,7 +15,7 @@ use skua_protocol::{Command, Millis, ResponseCode};
 use skua_store::{ReadLimits, ReadStatus};
 
 use super::bounds::{max_of, min_of};
-use super::call::{Answer, Call};
+use super::call::{Answer, Call, Served};
 use super::pop::{check_topic_and_group, has_messages, park_in, retry_topics};
 use crate::broker::Broker;
 use crate::error::RequestError;
@@ -33,15 +33,12 @@ fn check_broker(broker: &Broker) -> Result<(), RequestError> {
     Ok(())
 }
 
-pub fn notification(call: &Call<'_>, request: Command) -> Outcome {
+pub fn notification(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
-    let header: Notification = match request.header() {
-        Ok(header) => header,
-        Err(error) => return Outcome::Reply(RequestError::from(error).answer()),
-    };
+    let header: Notification = request.header()?;
     let (broker, peer) = (broker.clone(), peer.clone());
     // The request may create a group, which writes to the disk.
-    Outcome::Blocking(Box::new(move || start(&broker, &peer, header, now)))
+    Ok(Outcome::Blocking(Box::new(move || start(&broker, &peer, header, now))))
 }
 
 fn start(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, header: Notification, now: Millis) -> Outcome {

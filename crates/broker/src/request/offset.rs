@@ -15,7 +15,7 @@ use skua_protocol::{Command, Millis, ResponseCode, json};
 use skua_store::Boundary;
 
 use super::bounds::{max_of, min_of, offset_at};
-use super::call::{Answer, Call, blocking, reply};
+use super::call::{Answer, Call, Served, blocking, reply};
 use super::{starts, to_client};
 use crate::broker::Broker;
 use crate::error::RequestError;
@@ -23,17 +23,14 @@ use crate::lite;
 use crate::pop::resume::Mark;
 
 /// A group's offset. For a group without one, [`starts`] finds the start, or the client decides.
-pub fn query(call: &Call<'_>, request: Command) -> Outcome {
+pub fn query(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
-    let header: QueryConsumerOffset = match request.header() {
-        Ok(header) => header,
-        Err(error) => return reply(Err(error.into())),
-    };
+    let header: QueryConsumerOffset = request.header()?;
     let found =
         |offset| Ok(Command::success().with_header(&QueryConsumerOffsetResponse { offset }));
     let QueryConsumerOffset { consumer_group, topic, queue_id, set_zero_if_not_found } = header;
     broker.tables.offsets.log_committed(&consumer_group, &topic, queue_id);
-    match broker.tables.offsets.committed(&consumer_group, &topic, queue_id) {
+    Ok(match broker.tables.offsets.committed(&consumer_group, &topic, queue_id) {
         Some(offset) if offset >= 0 => reply(found(offset)),
         _ if set_zero_if_not_found == Some(false) => reply(Err(RequestError::OffsetUnknown)),
         _ => {
@@ -45,7 +42,7 @@ pub fn query(call: &Call<'_>, request: Command) -> Outcome {
                 }
             })
         }
-    }
+    })
 }
 
 /// The offset that this broker knows, if it finds no leader of its group.

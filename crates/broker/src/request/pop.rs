@@ -12,7 +12,7 @@ use skua_protocol::request::{PopMessage, PopMessageResponse};
 use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, names};
 
-use super::call::{Answer, Call};
+use super::call::{Answer, Call, Served};
 use super::pull::filter::may_filter_by;
 use crate::broker::Broker;
 use crate::error::RequestError;
@@ -76,17 +76,14 @@ pub fn rollback(_: &Call<'_>, _: Command) -> Answer {
     Ok(Command::success())
 }
 
-pub fn pop(call: &Call<'_>, request: Command) -> Outcome {
+pub fn pop(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
-    let header: PopMessage = match request.header() {
-        Ok(header) => header,
-        Err(error) => return Outcome::Reply(RequestError::from(error).answer()),
-    };
+    let header: PopMessage = request.header()?;
     if broker.tables.groups.would_create(&header.consumer_group, broker.auto_create_groups()) {
         let (broker, peer) = (broker.clone(), peer.clone());
-        return Outcome::Blocking(Box::new(move || start(&broker, &peer, &header, now, true)));
+        return Ok(Outcome::Blocking(Box::new(move || start(&broker, &peer, &header, now, true))));
     }
-    start(broker, peer, &header, now, false)
+    Ok(start(broker, peer, &header, now, false))
 }
 
 fn start(

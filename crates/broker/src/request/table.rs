@@ -5,7 +5,7 @@ use skua_protocol::service::Outcome;
 use skua_protocol::{Command, RequestCode, served};
 
 use super::audit::{self, Subject};
-use super::call::{Answer, Call, reply};
+use super::call::{Answer, Call, Served, reply};
 use super::row::{About, Agrees, LogicalQueue, Row, Runs, ServedBy, Share};
 use super::{
     ack, assignment, auth, clean, client, config, group, ha, lite, lock, maintenance, notification,
@@ -35,6 +35,12 @@ impl IntoOutcome for Outcome {
 impl IntoOutcome for Answer {
     fn into_outcome(self) -> Outcome {
         reply(self)
+    }
+}
+
+impl IntoOutcome for Served {
+    fn into_outcome(self) -> Outcome {
+        self.unwrap_or_else(|error| reply(Err(error)))
     }
 }
 

@@ -15,7 +15,7 @@ use skua_protocol::{Command, Millis, json};
 use skua_store::Boundary;
 
 use super::bounds::{max_of, offset_at};
-use super::call::{Answer, Call, reply};
+use super::call::{Answer, Call, Served, reply};
 use crate::broker::Broker;
 use crate::client::Member;
 use crate::error::RequestError;
@@ -30,45 +30,38 @@ const CALL_TIMEOUT_MS: u64 = 10_000;
 const STATUS_TIMEOUT_MS: u64 = 5_000;
 
 /// Asks a consumer for its own state.
-pub fn running_info(call: &Call<'_>, request: Command) -> Outcome {
-    let broker = call.broker;
-    match request.header::<GetConsumerRunningInfo>() {
-        Ok(header) => {
-            let (group, client) = (&*header.consumer_group, &*header.client_id);
-            call_client(broker, group, client, Command::request(&header))
-        }
-        Err(error) => reply(Err(error.into())),
-    }
+pub fn running_info(call: &Call<'_>, request: Command) -> Served {
+    let header: GetConsumerRunningInfo = request.header()?;
+    Ok(call_client(
+        call.broker,
+        &header.consumer_group,
+        &header.client_id,
+        Command::request(&header),
+    ))
 }
 
 /// Lets a consumer consume one stored message now, and returns the result. Reads the disk.
-pub fn consume_directly(call: &Call<'_>, request: Command) -> Outcome {
+pub fn consume_directly(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
-    let prepared = (|| -> Result<(String, String, Command), RequestError> {
-        let mut header: ConsumeMessageDirectly = request.header()?;
-        let group = header.consumer_group.to_string();
-        let client = header.client_id.as_deref().unwrap_or("null").to_owned();
-        let id = header.msg_id.as_deref().unwrap_or_default();
-        let (_, offset) =
-            parse_offset_id(id).map_err(|cause| RequestError::Other(cause.to_string()))?;
-        let missing = || RequestError::NoMessageToView(offset.0 as i64);
-        let found = broker.store.record_at(offset, None).ok().flatten().ok_or_else(missing)?;
-        let body = broker.open_record(&**peer, &request, found, now)?.ok_or_else(missing)?;
-        let topic = header.topic.as_ref().and_then(|topic| broker.tables.topics.get(topic));
-        let config = broker.tables.groups.get(&group);
-        header.broker_name = Some(broker.identity.name.as_str().into());
-        if let Some(topic) = topic {
-            header.topic_sys_flag = Some(topic.config.topic_sys_flag);
-        }
-        if let Some(config) = config {
-            header.group_sys_flag = Some(config.group_sys_flag);
-        }
-        Ok((group, client, Command::request(&header).with_body(body)))
-    })();
-    match prepared {
-        Ok((group, client, onward)) => call_client(broker, &group, &client, onward),
-        Err(error) => reply(Err(error)),
+    let mut header: ConsumeMessageDirectly = request.header()?;
+    let group = header.consumer_group.to_string();
+    let client = header.client_id.as_deref().unwrap_or("null").to_owned();
+    let id = header.msg_id.as_deref().unwrap_or_default();
+    let (_, offset) =
+        parse_offset_id(id).map_err(|cause| RequestError::Other(cause.to_string()))?;
+    let missing = || RequestError::NoMessageToView(offset.0 as i64);
+    let found = broker.store.record_at(offset, None).ok().flatten().ok_or_else(missing)?;
+    let body = broker.open_record(&**peer, &request, found, now)?.ok_or_else(missing)?;
+    let topic = header.topic.as_ref().and_then(|topic| broker.tables.topics.get(topic));
+    let config = broker.tables.groups.get(&group);
+    header.broker_name = Some(broker.identity.name.as_str().into());
+    if let Some(topic) = topic {
+        header.topic_sys_flag = Some(topic.config.topic_sys_flag);
     }
+    if let Some(config) = config {
+        header.group_sys_flag = Some(config.group_sys_flag);
+    }
+    Ok(call_client(broker, &group, &client, Command::request(&header).with_body(body)))
 }
 
 /// Sends a request to one client of a group, and returns its answer. `onward` must be a new
@@ -170,22 +163,17 @@ fn check_version(member: &Member) -> Result<(), RequestError> {
 }
 
 /// The offsets of a group's clients, for all clients or for one.
-pub fn status(call: &Call<'_>, request: Command) -> Outcome {
+pub fn status(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
-    let header: InvokeBrokerToGetConsumerStatus = match request.header() {
-        Ok(header) => header,
-        Err(error) => return reply(Err(error.into())),
-    };
+    let header: InvokeBrokerToGetConsumerStatus = request.header()?;
     let (group, topic) = (header.group.clone(), header.topic.clone());
     let members = broker.consumers.get(&group).map(|group| group.members.clone());
     let members = members.unwrap_or_default();
     if members.is_empty() {
         let text = format!("No Any Consumer online in the consumer group: [{group}]");
-        return reply(Err(RequestError::Other(text)));
+        return Err(RequestError::Other(text));
     }
-    if let Err(error) = members.iter().try_for_each(|member| check_version(member)) {
-        return reply(Err(error));
-    }
+    members.iter().try_for_each(|member| check_version(member))?;
     let only = header.client_addr.filter(|client| !client.trim().is_empty());
     let asked = GetConsumerStatusFromClient { topic, group, client_addr: None };
     let calls: Vec<_> = members
@@ -196,7 +184,7 @@ pub fn status(call: &Call<'_>, request: Command) -> Outcome {
             (member.client_id.to_string(), answer)
         })
         .collect();
-    Outcome::Later(Box::pin(async move {
+    Ok(Outcome::Later(Box::pin(async move {
         let mut status = ConsumerStatus::default();
         for (client, answer) in calls {
             // Java: a client that does not answer is left out.
@@ -212,7 +200,7 @@ pub fn status(call: &Call<'_>, request: Command) -> Outcome {
             }
         }
         Command::success().with_body(status.to_json())
-    }))
+    })))
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub struct Args {
     #[arg(value_name = "DIR", default_value = ".")]
     dir: PathBuf,
     /// Seconds for each measurement.
-    #[arg(short, long, default_value_t = 2.0, value_parser = crate::parse_seconds)]
+    #[arg(short, long, default_value_t = 2.0, value_parser = crate::numbers::parse_seconds)]
     duration: f64,
     /// Lengths of message bodies.
     #[arg(long, value_delimiter = ',', default_values_t = [100, 1024, 4096])]
@@ -92,7 +92,7 @@ pub fn run(args: &Args) -> ExitCode {
 }
 
 fn measure(args: &Args) -> Result<Report, BenchError> {
-    let pace = Pace { duration: crate::seconds(args.duration), bytes: args.mib << 20 };
+    let pace = Pace { duration: crate::numbers::seconds(args.duration), bytes: args.mib << 20 };
     let mut report = Report::default();
     let ready = || memory::touch(&args.dir, args.touch);
     for size in &args.sizes {

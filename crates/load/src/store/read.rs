@@ -89,7 +89,7 @@ fn random(store: &Store, each: u64, cold: bool, duration: Duration) -> ReadRate 
     let mut state = 1;
     let mut meter = Meter::start();
     while meter.is_within(duration) {
-        let state = crate::random(&mut state);
+        let state = crate::numbers::random(&mut state);
         let queue = QueueId((state >> 33) as u32 % QUEUES);
         let from = ((state >> 20) % each) as i64;
         let read = pull(store, queue, from, ReadLimits { max_messages: 1 });

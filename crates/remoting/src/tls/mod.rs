@@ -11,7 +11,7 @@ mod verify;
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -19,13 +19,15 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use skua_protocol::sync::lock;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-pub use files::FileError;
 use files::Watched;
-pub use stream::Stream;
 use verify::{AnyClient, AnyServer, KnownClients, KnownServers};
+
+pub use files::FileError;
+pub use stream::Stream;
 
 /// The first byte of a TLS handshake. No PROXY preamble begins with it, and no frame, because the
 /// frame would be too long.
@@ -131,7 +133,7 @@ impl ServerTls {
         if self.options.mode == Mode::Disabled || self.options.test {
             return None;
         }
-        let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watched = lock(&self.watched);
         watched.changed().then(|| {
             let loaded = self.load()?;
             self.config.store(Some(Arc::new(loaded)));
@@ -217,7 +219,7 @@ impl ClientTls {
         if self.options.test {
             return None;
         }
-        let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watched = lock(&self.watched);
         watched.changed().then(|| {
             let loaded = self.load()?;
             self.config.store(Some(Arc::new(loaded)));

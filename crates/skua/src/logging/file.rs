@@ -4,7 +4,9 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+
+use skua_protocol::sync::lock;
 
 #[derive(Debug)]
 pub struct RotatedFile {
@@ -39,7 +41,7 @@ impl RotatedFile {
     }
 
     pub fn reopen(&self) -> io::Result<()> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = lock(&self.open);
         *open = Open::append(&self.path)?;
         Ok(())
     }
@@ -72,7 +74,7 @@ impl RotatedFile {
 /// Each call has one whole line, which stays in one file.
 impl Write for &RotatedFile {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = lock(&self.open);
         if open.size > 0 && open.size + line.len() as u64 > self.size_max {
             // If the folder is full or its permission is lost, the log goes on and the file keeps
             // growing.

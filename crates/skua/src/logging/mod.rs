@@ -9,14 +9,15 @@ mod file;
 
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
-use tracing_subscriber::fmt::MakeWriter;
+use skua_protocol::sync::lock;
+use tracing_subscriber::fmt::{self, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
+use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
 use file::RotatedFile;
 
@@ -105,7 +106,7 @@ pub fn configured(levels: &str) {
 /// Changes the levels. Logs the change.
 pub fn set_levels(levels: &str) {
     let Some(running) = RUNNING.get() else { return };
-    let mut held = running.levels.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut held = lock(&running.levels);
     if *held == levels {
         return;
     }

@@ -34,7 +34,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use self::held::{Answer, Connection, Connections, Place, Request};
+use self::held::{Answer, Connection, Connections, OpenConnection, Request};
 use self::metrics::{Node, WatchedPort};
 use super::server_options;
 use crate::clock;
@@ -386,7 +386,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 }
 
 /// Serves a connection until it ends or has to give way to others.
-fn watch_over<F>(place: Place, remote: SocketAddr, serving: F)
+fn watch_over<F>(place: OpenConnection, remote: SocketAddr, serving: F)
 where
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {

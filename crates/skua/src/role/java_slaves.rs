@@ -6,9 +6,10 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use skua_acl::{Signer, Visitor};
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, RequestCode};
 
 /// A slave is gone if it has not asked for this time.
@@ -42,7 +43,7 @@ impl JavaSlaves {
     }
 
     fn known(&self, now: Millis) -> MutexGuard<'_, HashMap<IpAddr, Millis>> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.0);
         known.retain(|_, seen| now.since(*seen).abs() < REMEMBERED_MS);
         known
     }

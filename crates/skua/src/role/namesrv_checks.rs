@@ -6,10 +6,11 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use skua_protocol::Millis;
 use skua_protocol::share::{Holder, may_take};
+use skua_protocol::sync::lock;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Questions at the same time: for accounts that were right lately, and as many for all others.
@@ -74,7 +75,7 @@ impl Drop for Waits<'_> {
 
 impl Checks {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     fn wait(&self, from: IpAddr, len: usize) -> Result<Waits<'_>, String> {

@@ -13,7 +13,7 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use anyhow::ensure;
 use arc_swap::ArcSwap;
@@ -29,6 +29,7 @@ use skua_protocol::request::{RegisterBroker, Vouch, VouchResponse};
 use skua_protocol::request_code::{Effect, Server};
 use skua_protocol::right::Right;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, frame};
 use skua_remoting::{CallError, Client};
 use tokio::net::lookup_host;
@@ -180,10 +181,6 @@ fn may(signer: Signer, code: RequestCode) -> bool {
         Signer::Brokers => code.is_from_brokers(),
         Signer::Other => false,
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Change {

@@ -5,10 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
 
 use skua_protocol::share::{Holder, Part, give_way};
+use skua_protocol::sync::lock;
 use tokio::sync::Notify;
 
 /// Most connections at a time, which is more than any port of this kind needs.
@@ -28,15 +30,11 @@ struct Connection {
     gives_way: Notify,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Places {
     /// Returns a place for a new connection. If there is none, the oldest unproved connection gives way, from
     /// the address that has the most. Connections from known addresses are the last to do so. `None` if all
     /// places are in use by servers.
-    pub fn enter(self: &Arc<Self>, from: IpAddr, is_known: bool) -> Option<Place> {
+    pub fn enter(self: &Arc<Self>, from: IpAddr, is_known: bool) -> Option<PeerPermit> {
         let mut open = lock(&self.open);
         if open.len() >= PLACES {
             let oldest = |is_known: bool| {
@@ -64,18 +62,18 @@ impl Places {
             gives_way: Notify::new(),
         });
         open.insert(number, connection.clone());
-        Some(Place { all: self.clone(), number, connection })
+        Some(PeerPermit { all: self.clone(), number, connection })
     }
 }
 
 /// The place of an open connection.
-pub struct Place {
+pub struct PeerPermit {
     all: Arc<Places>,
     number: u64,
     connection: Arc<Connection>,
 }
 
-impl Place {
+impl PeerPermit {
     /// The other side has shown that it belongs here, and keeps its place.
     pub fn prove(&self) {
         self.connection.is_proved.store(true, Relaxed);
@@ -90,7 +88,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for PeerPermit {
     fn drop(&mut self) {
         let mut open = lock(&self.all.open);
         // The number may belong to a newer connection if this one gave way.
@@ -116,7 +114,7 @@ mod tests {
         let knocks = places.enter(at(2), false).expect("a free place");
         let strangers: Vec<_> = (0..500).map(|_| places.enter(at(3), false)).collect();
         assert!(strangers.iter().all(Option::is_some));
-        let is_open = |place: &Place| lock(&places.open).contains_key(&place.number);
+        let is_open = |place: &PeerPermit| lock(&places.open).contains_key(&place.number);
         assert!(is_open(&slave) && is_open(&knocks));
         assert_eq!(lock(&places.open).len(), PLACES);
         drop((strangers, knocks, slave));
@@ -131,7 +129,7 @@ mod tests {
         assert!(lock(&places.open).contains_key(&known.number));
         drop((known, others));
         let servers: Vec<_> = (0..PLACES).filter_map(|_| places.enter(at(9), true)).collect();
-        servers.iter().for_each(Place::prove);
+        servers.iter().for_each(PeerPermit::prove);
         assert!(places.enter(at(10), true).is_none());
     }
 }

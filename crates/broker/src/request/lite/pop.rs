@@ -26,7 +26,7 @@ use crate::pop::order::{Acked, Counts, OrderedPop};
 use crate::pop::polls::{ANY_QUEUE, Ticket};
 use crate::pop::receipt::Receipt;
 use crate::pop::record::MESSAGES_MAX;
-use crate::request::call::Call;
+use crate::request::call::{Call, Served};
 use crate::request::pop::{check_invisible_time, first_offset, park_in};
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
@@ -93,19 +93,16 @@ impl Attempt {
     }
 }
 
-pub fn pop(call: &Call<'_>, request: Command) -> Outcome {
+pub fn pop(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
-    let header: PopLiteMessage = match request.header() {
-        Ok(header) => header,
-        Err(error) => return Outcome::Reply(RequestError::from(error).answer()),
-    };
+    let header: PopLiteMessage = request.header()?;
     let (broker, peer) = (broker.clone(), peer.clone());
-    Outcome::Blocking(Box::new(move || match check(&broker, peer.holder(), &header, now) {
+    Ok(Outcome::Blocking(Box::new(move || match check(&broker, peer.holder(), &header, now) {
         Ok(pop) => start(broker, peer, pop, now),
         Err(error) => {
             Outcome::Reply(error.answer().with_header(&PopLiteMessageResponse::default()))
         }
-    }))
+    })))
 }
 
 fn check(

@@ -4,8 +4,9 @@
 use std::collections::HashMap;
 use std::error::Error;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,7 @@ use http_body::{Body, Frame, SizeHint};
 use skua_acl::Trials;
 use skua_protocol::service::ConnectionId;
 use skua_protocol::share::{Holder, Part, give_way, room};
+use skua_protocol::sync::lock;
 use skua_remoting::descriptors;
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep};
@@ -69,10 +71,6 @@ pub struct Connection {
     all: Arc<Connections>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Connections {
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
@@ -103,7 +101,7 @@ impl Connections {
 
     /// A new connection. `None` if there is no place and nobody has more connections than this client.
     /// `is_short` means that the process has few descriptors left.
-    pub fn enter(self: &Arc<Self>, holder: Holder, is_short: bool) -> Option<Place> {
+    pub fn enter(self: &Arc<Self>, holder: Holder, is_short: bool) -> Option<OpenConnection> {
         let now = self.clock();
         let mut open = lock(&self.open);
         // Half the descriptors are for the other ports and for files.
@@ -137,7 +135,7 @@ impl Connections {
             all: self.clone(),
         });
         open.insert(connection.id, connection.clone());
-        Some(Place(connection))
+        Some(OpenConnection(connection))
     }
 
     /// Whether `wanted` more bytes may be held for `of`. If not, connections have to go.
@@ -198,9 +196,9 @@ impl Connections {
 }
 
 /// The place of an open connection.
-pub struct Place(pub Arc<Connection>);
+pub struct OpenConnection(pub Arc<Connection>);
 
-impl Drop for Place {
+impl Drop for OpenConnection {
     fn drop(&mut self) {
         lock(&self.0.all.open).remove(&self.0.id);
     }

@@ -37,7 +37,7 @@ use super::copies::{self, Copies};
 use super::entry::{self, Listening};
 use super::member::Handle;
 use super::peer_queue::{PeerQueue, send_all};
-use crate::role::places::{Place, Places};
+use crate::role::places::{PeerPermit, Places};
 use crate::security::Tls;
 
 const MAGIC: &[u8; 8] = b"SKUAPEER";
@@ -260,7 +260,7 @@ impl PeerNetwork {
         self: &Arc<Self>,
         stream: TcpStream,
         member: &Handle,
-        place: &Place,
+        place: &PeerPermit,
     ) -> io::Result<()> {
         let connection = self.connections.fetch_add(1, Ordering::Relaxed);
         let received = self.receive(stream, connection, member, place).await;
@@ -283,7 +283,7 @@ impl PeerNetwork {
         stream: TcpStream,
         connection: u64,
         member: &Handle,
-        place: &Place,
+        place: &PeerPermit,
     ) -> io::Result<()> {
         let stream = match self.tls.replication.is_some() {
             true => timeout(GREETING, self.tls.server.accept(stream)).await??,

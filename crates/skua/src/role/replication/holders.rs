@@ -10,9 +10,10 @@ use std::fs::{self, File};
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use skua_config::FlushDiskType;
+use skua_protocol::sync::lock;
 use skua_store::{Disk, RealDisk};
 
 use super::Shared;
@@ -32,14 +33,14 @@ impl Holders {
 
     /// Creates the file if it does not exist, which notes that this broker has slaves.
     fn note_any(&self) -> io::Result<()> {
-        let _hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
+        let _hosts = lock(&self.hosts);
         File::options().create(true).append(true).open(&self.path).map(drop)
     }
 
     /// Changes the count of a host. Writes the file if the host's first connection has come or its
     /// last one has ended.
     fn change(&self, host: IpAddr, change: impl FnOnce(usize) -> usize) -> io::Result<()> {
-        let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hosts = lock(&self.hosts);
         let before = hosts.get(&host).copied().unwrap_or(0);
         let now = change(before);
         match now {

@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 use super::holders::Holder;
 use super::{Shared, entry_key, reverse_group, write_or_flush};
 use crate::clock;
-use crate::role::places::{Place, Places};
+use crate::role::places::{PeerPermit, Places};
 use crate::security::nonce;
 
 /// The time limit of a TLS handshake.
@@ -137,7 +137,7 @@ async fn serve(
     to: Recipient,
     stream: TcpStream,
     addr: SocketAddr,
-    place: &Place,
+    place: &PeerPermit,
 ) {
     let _ = stream.set_nodelay(true);
     let Ok(local) = stream.local_addr() else { return };
@@ -188,7 +188,7 @@ async fn run(
     to: Recipient,
     stream: Stream,
     (addr, local): (SocketAddr, SocketAddr),
-    place: &Place,
+    place: &PeerPermit,
 ) -> std::io::Result<LinkError> {
     // After a start nothing counts as flushed yet. Without this wait the other broker would seem to
     // have the longer log.
