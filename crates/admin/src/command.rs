@@ -102,6 +102,11 @@ impl<'a> Context<'a> {
         let _ = writeln!(self.err.borrow_mut(), "mqadmin: {failure}");
     }
 
+    /// Prints a warning. The exit status stays 0.
+    pub fn warn(&self, text: &str) {
+        let _ = writeln!(self.err.borrow_mut(), "mqadmin: warning: {text}");
+    }
+
     /// An error if [`Context::complain`] was called.
     pub fn finish(&self) -> Result<(), Failure> {
         match self.failed.get() {

@@ -2,22 +2,51 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use crate::{addresses, members};
+
 /// Addresses as `host:port`, separated by `;`. Blanks around `;` are ignored here. Java takes them
 /// as a part of the host.
 pub(crate) fn addresses(text: &str) -> Result<(), String> {
-    let mut addresses = text.split(';').map(str::trim).filter(|address| !address.is_empty());
-    let valid = addresses.all(|address| {
-        address.rsplit_once(':').is_some_and(|(host, port)| {
-            !host.is_empty()
-                && !host.contains(char::is_whitespace)
-                && port.parse::<u16>().is_ok_and(|port| port != 0)
-        })
-    });
-    if valid {
-        Ok(())
-    } else {
-        Err("host:port;host:port, for example 127.0.0.1:9876;192.168.0.1:9876".into())
-    }
+    let accepted =
+        "host:port;host:port, separated by `;`, for example 127.0.0.1:9876;192.168.0.1:9876";
+    require(addresses::split(text).all(addresses::is_valid), accepted)
+}
+
+/// One `host:port`, or nothing.
+pub(crate) fn address(text: &str) -> Result<(), String> {
+    require(
+        text.is_empty() || addresses::is_valid(text),
+        "one host:port, for example 192.168.0.1:10912",
+    )
+}
+
+/// The members of a group that elects its master.
+pub(crate) fn peers(text: &str) -> Result<(), String> {
+    members::parse(text).map(drop).map_err(|cause| {
+        format!(
+            "members separated by `;`, for example n0-10.0.0.1:40911;n1-10.0.0.2:40911, but {cause}"
+        )
+    })
+}
+
+/// Names of keys, separated by `;`.
+pub(crate) fn key_names(text: &str) -> Result<(), String> {
+    let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "._".contains(c));
+    require(text.split(';').map(str::trim).all(is_name), "names of keys, separated by `;`")
+}
+
+/// Request codes or names of gRPC methods, separated by `,`.
+pub(crate) fn requests(text: &str) -> Result<(), String> {
+    let is_one = |code: &str| code.chars().all(|c| c.is_ascii_alphanumeric() || "._/-".contains(c));
+    require(text.split(',').map(str::trim).all(is_one), "request codes, separated by `,`")
+}
+
+pub(crate) fn request_mode(text: &str) -> Result<(), String> {
+    one_of(text, &["PULL", "POP"])
+}
+
+fn require(is_valid: bool, accepted: &str) -> Result<(), String> {
+    if is_valid { Ok(()) } else { Err(accepted.to_owned()) }
 }
 
 /// IP addresses or networks such as `10.0.0.0/8`, separated by `,`.
@@ -90,11 +119,15 @@ pub(crate) fn delay_levels(text: &str) -> Result<(), String> {
 
 /// One folder, or several separated by `,`.
 pub(crate) fn folders(text: &str) -> Result<(), String> {
-    if text.split(',').any(|folder| folder.trim().is_empty()) {
+    if text.split(',').any(|folder| folder.trim().is_empty() || folder.contains(';')) {
         Err("a folder, or several folders separated by ,".into())
     } else {
         Ok(())
     }
+}
+
+pub(crate) fn optional_folders(text: &str) -> Result<(), String> {
+    if text.is_empty() { Ok(()) } else { folders(text) }
 }
 
 /// Log levels, as `info` or `skua_store=debug,info`.

@@ -1,6 +1,6 @@
 //! Makes `docs/configuration.md` from the table of keys.
 
-use crate::table::{ByRequest, Effect, Key, classes};
+use crate::table::{ByRequest, Effect, Key, NoEffect, classes};
 
 const INTRODUCTION: &str = "# Configuration keys
 
@@ -8,7 +8,7 @@ This page is for everyone who writes a configuration file. It lists all keys. Th
 
 A file has `key=value` lines in Java's properties syntax, in UTF-8 or ISO-8859-1. Blanks around values are ignored. `$HOME`, `${NAME}` and `${user.home}` are replaced by environment variables and the home folder. If a key occurs twice, the last line counts. The command line replaces values of the file, and the file replaces `NAMESRV_ADDR`.
 
-A wrong value prevents the start. The message names the file, the line and what the key accepts. An unknown key, or a key without effect, causes a warning.
+A wrong value prevents the start. The message names the file, the line and what the key accepts. The log names unknown keys, and keys without effect whose value is not the default. A misspelt key that decides the role of a broker prevents the start, and so do the keys of the tiered store.
 
 The keys of a proxy are at the end of the page. Its file, `rmq-proxy.json`, is a JSON object.
 
@@ -16,7 +16,9 @@ The column \"a change counts\" says what `updateBrokerConfig` and `updateNamesrv
 
 - **at once**: the new value has an effect immediately;
 - **at start**: the new value has an effect from the next start;
-- **no effect**: Skua knows the key, but does not use it;
+- **no effect**: this setting is not built yet;
+- **not needed**: the key tunes a part of the Java server that Skua does not have, such as a thread pool;
+- **ignored**: RocketMQ ignores the key too;
 - **default only**: any other value prevents the start, because Skua does not have that feature;
 - **not settable**: RocketMQ has the field, but no file can set it.
 
@@ -41,7 +43,7 @@ pub fn page() -> String {
         keys.iter().for_each(|key| row(&mut out, key));
     }
     out.push_str(
-        "\n## Other spellings\n\nSkua reads these with a warning if the correct spelling is missing.\n\n",
+        "\n## Other spellings\n\nSkua reads these with a warning if the correct spelling is missing. RocketMQ ignores them.\n\n",
     );
     out.push_str("| given | read as |\n|---|---|\n");
     for key in classes().into_iter().flat_map(|(_, keys)| keys) {
@@ -65,7 +67,9 @@ fn row(out: &mut String, key: &Key) {
     let effect = match key.effect {
         Effect::Live => "at once",
         Effect::Restart => "at start",
-        Effect::Inert => "no effect",
+        Effect::Inert(NoEffect::NotBuilt) => "no effect",
+        Effect::Inert(NoEffect::NotNeeded) => "not needed",
+        Effect::Inert(NoEffect::AsInRocketMq) => "ignored",
         Effect::Refused | Effect::NotServed => "default only",
         Effect::Unset => "not settable",
     };

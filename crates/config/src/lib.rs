@@ -3,9 +3,11 @@
 //! This crate reads no files and no environment variables; the caller passes them in. The keys are
 //! in [`table`]. [`Settings::load`] has the rules that turn a file into a configuration.
 
+pub mod addresses;
 mod check;
 pub mod docs;
 mod environment;
+pub mod members;
 mod nearest;
 pub mod properties;
 mod settings;
@@ -22,7 +24,7 @@ pub use properties::Properties;
 pub use settings::{ConfigError, Editor, HIDDEN, Role, Settings, Warning, is_secret};
 pub use table::{
     AuthConfig, BrokerConfig, ByRequest, ClientConfig, ClientLibraryConfig, ControllerConfig,
-    Effect, Key, NamesrvConfig, ProxyConfig, ServerConfig, StoreConfig, TlsConfig,
+    Effect, Key, NamesrvConfig, NoEffect, ProxyConfig, ServerConfig, StoreConfig, TlsConfig,
 };
 pub use value::{BrokerRole, FlushDiskType, MetricsExporterType, SlaveRefill, Value};
 

@@ -111,6 +111,82 @@ fn a_key_without_effect_warns() {
     assert_eq!(settings.pairs()["warmMapedFileEnable"], "true", "listed as given");
 }
 
+fn warnings(text: &str) -> String {
+    load(text).expect(text).1.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn a_list_with_another_separator_is_refused() {
+    for (key, first, second, right) in [
+        ("dLegerPeers", "n0-a:1", "n1-b:2", ";"),
+        ("dLegerPeers", "n0-[::1]:1", "n1-[::1]:2", ";"),
+        ("namesrvAddr", "10.0.0.1:9876", "10.0.0.2:9876", ";"),
+        ("grpcEndpoints", "10.0.0.1:8081", "10.0.0.2:8081", ";"),
+        ("configBlackList", "brokerName", "listenPort", ";"),
+        ("deleteWhen", "04", "16", ";"),
+        ("authenticationWhitelist", "10", "11", ","),
+        ("proxyProtocolFrom", "10.0.0.1", "10.0.0.2", ","),
+    ] {
+        for separator in [";", ",", ", ", " ", "|", "；", "，"] {
+            let line = format!("{key}={first}{separator}{second}");
+            match load(&line) {
+                Ok(_) => assert_eq!(separator.trim(), right, "{line}"),
+                Err(error) => {
+                    assert!(
+                        separator != right && error.to_string().contains("separated by"),
+                        "{error}"
+                    );
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn dangerous_lines_stop_the_start_and_say_what_to_do() {
+    for (file, part) in [
+        ("brokerRoll=SLAVE", "did you mean brokerRole?"),
+        ("enableDLedgerCommitLog=true", "did you mean enableDLegerCommitLog?"),
+        ("messageStorePlugIn=org.apache.rocketmq.tieredstore.TieredMessageStore", "tiered store"),
+        ("tieredStoreFilePath=/cold", "tiered store"),
+        ("messageStorePlugIn=com.example.Own", "an empty value only"),
+        ("storePathCommitLog=/a;/b", "separated by ,"),
+        ("haMasterAddress=a:1;b:2", "one host:port"),
+        ("listenPort=10911 # ours", "A comment needs a line of its own"),
+        ("namesrvAddr=\"a:1\"", "without quotes"),
+    ] {
+        let text = load(file).expect_err(file).to_string();
+        assert!(text.contains(part) && text.contains("broker.conf:1"), "{file}: {text}");
+    }
+}
+
+#[test]
+fn warnings_give_the_true_reason() {
+    for (file, part) in [
+        ("sendMessageThreadPoolNums=128", "not needed in Skua"),
+        ("storePathConsumeQueue=/a", "RocketMQ ignores it too"),
+        ("mapedFileSizeConsumeQueue=300000", "RocketMQ ignores it too"),
+        ("enableSlaveActingMaster=true", "not built yet"),
+        ("metricsExporterType=OTLP_GRPC", "not built yet"),
+        ("mapedFileSizeCommitLog=65536", "add the line mappedFileSizeCommitLog=65536"),
+        ("brokerIP=10.0.0.1", "did you mean brokerIP1?"),
+        ("brokerClusterName=C brokerName=a", "includes `brokerName`"),
+        ("brokerName=a # ours", "includes `#`"),
+        ("{\"brokerName\": \"a\"}", "looks like JSON"),
+    ] {
+        let said = warnings(file);
+        assert!(said.contains(part) && said.lines().count() == 1, "{file}: {said}");
+    }
+    let store = loaded("mapedFileSizeConsumeQueue=300000").store;
+    assert_eq!(store.mapped_file_size_consume_queue, 6_000_000, "as in RocketMQ");
+}
+
+/// RocketMQ's `updateBrokerConfig` writes such a file.
+#[test]
+fn a_file_with_all_defaults_has_no_warning() {
+    assert_eq!(warnings(&loaded("").to_text()), "");
+}
+
 #[test]
 fn a_key_of_another_program_warns_whose_it_is() {
     let (_, warnings) = load("kvConfigPath=/a\nvipChannelEnabled=true").expect("known keys");

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use skua_config::table::classes;
 use skua_config::{Effect, Environment, Key, Properties, Role, Settings, docs};
 
-/// Keys of the table that are in no class of RocketMQ: two that its start script reads, four from
+/// Keys of the table that are in no class of RocketMQ: two that its start script reads, five from
 /// its examples, and Skua's own keys.
-const IN_NO_CLASS: [&str; 23] = [
+const IN_NO_CLASS: [&str; 24] = [
     "abortFile",
     "advertisedPort",
     "boundSignaturesOnly",
@@ -17,6 +17,7 @@ const IN_NO_CLASS: [&str; 23] = [
     "haTlsEnable",
     "httpPort",
     "logLevel",
+    "mapedFileSizeConsumeQueue",
     "maxMessagesPerSecondOfGroup",
     "maxMessagesPerSecondOfTopic",
     "maxRequestsPerSecondOfConnection",
@@ -79,7 +80,8 @@ fn no_other_key_is_in_the_table_but_those_with_a_reason() {
     let rocketmq: BTreeSet<_> = rocketmq_rows().iter().map(|row| (row[0], row[1])).collect();
     // In Java the keys of TLS are system properties and not fields of a class. The list has no keys of
     // rmq-proxy.json.
-    let is_listed = |row: &&Key| !["TlsSystemConfig", "ProxyConfig"].contains(&row.class);
+    let is_listed =
+        |row: &&Key| !["TlsSystemConfig", "ProxyConfig"].contains(&row.class) && !row.is_newer();
     let others = rows().filter(is_listed).filter(|row| !rocketmq.contains(&(row.class, row.name)));
     let others: BTreeSet<_> = others.map(|row| row.name).collect();
     assert_eq!(others, BTreeSet::from(IN_NO_CLASS));

@@ -26,3 +26,15 @@ impl ReconnectPause {
         pause
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A synchronous master refuses sends until its slave is back.
+    #[test]
+    fn a_slave_tries_every_second_however_long_its_master_was_away() {
+        let mut pause = ReconnectPause::default();
+        assert!((0..100).all(|_| pause.next_ms() <= 1000));
+    }
+}

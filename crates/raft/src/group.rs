@@ -55,6 +55,17 @@ pub enum Role {
     Candidate,
 }
 
+impl std::fmt::Display for Role {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Leader { .. } => f.write_str("leader"),
+            Self::Follower { leader: Some(leader) } => write!(f, "follower of {leader}"),
+            Self::Follower { leader: None } => f.write_str("follower without a leader"),
+            Self::Candidate => f.write_str("candidate"),
+        }
+    }
+}
+
 /// A task for the owner of a [`Group`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
@@ -439,7 +450,7 @@ impl Group {
             }
         };
         if role != self.role {
-            tracing::info!(term = raft.term, ?role, "role in the group");
+            tracing::info!(term = raft.term, %role, "role in the group");
             self.role = role;
             self.effects.push_back(Effect::Role(role));
         }

@@ -88,6 +88,16 @@ pub enum Change {
     Remove(PeerId),
 }
 
+impl std::fmt::Display for Change {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::AddLearner(peer) => write!(f, "{} at {} is added", peer.id, peer.address),
+            Self::Promote(id) => write!(f, "{id} votes"),
+            Self::Remove(id) => write!(f, "{id} is removed"),
+        }
+    }
+}
+
 impl Change {
     pub(crate) fn id(&self) -> PeerId {
         match self {

@@ -9,6 +9,16 @@ use crate::error::OpenError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PeerId(pub u64);
 
+/// The name that operators use, such as `n0`.
+impl std::fmt::Display for PeerId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.0.checked_sub(1) {
+            Some(number) => write!(f, "n{number}"),
+            None => f.write_str("nobody"),
+        }
+    }
+}
+
 /// One member in `dLegerPeers`, written there as `n0-host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
@@ -108,14 +118,14 @@ impl GroupOptions {
         let mut ids = BTreeSet::new();
         for Peer { id, address } in &self.peers {
             if id.0 == 0 || address.is_empty() || address.len() > ADDRESS_MAX {
-                return wrong(format!("peer {} has the address {address:?}", id.0));
+                return wrong(format!("peer {id} has the address {address:?}"));
             }
             if !ids.insert(*id) {
-                return wrong(format!("two peers have the id n{}", id.0 - 1));
+                return wrong(format!("two peers have the id {id}"));
             }
         }
         if !ids.contains(&self.id) {
-            return wrong(format!("n{} is not among the peers", self.id.0.wrapping_sub(1)));
+            return wrong(format!("{} is not among the peers", self.id));
         }
         if self.index_file_slots == 0 || self.tick_ms == 0 || self.entry_bytes == 0 {
             return wrong("a length or time is 0".to_owned());

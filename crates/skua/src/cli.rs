@@ -181,6 +181,9 @@ pub struct Broker {
     /// RocketMQ's flag for the gRPC protocol, which Skua's broker always serves
     #[arg(long)]
     pub enable_proxy: bool,
+    /// With --enable-proxy: an rmq-proxy.json, for its port and its name servers (-pc)
+    #[arg(long = "proxyConfigPath", value_name = "FILE", requires = "enable_proxy")]
+    pub proxy_config: Option<PathBuf>,
 }
 
 #[derive(Args)]
@@ -219,6 +222,9 @@ pub struct Common {
     /// Name servers, as ADDR;ADDR
     #[arg(short = 'n', long = "namesrvAddr", value_name = "ADDRS")]
     pub namesrv_addr: Option<String>,
+    /// Further words, such as autoCreateTopicEnable=true, have no effect, as in RocketMQ
+    #[arg(value_name = "WORD")]
+    pub words: Vec<String>,
     /// Print all configuration items and exit
     #[arg(short = 'p', long = "printConfigItem")]
     pub print_all: bool,
@@ -241,7 +247,8 @@ pub fn arguments(given: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     };
     let given = program.map(OsString::from).into_iter().chain(given);
     let mut arguments: Vec<_> = [OsString::from("skua")].into_iter().chain(given).collect();
-    if arguments.get(1).is_some_and(|program| program == "proxy" || program == "mqproxy") {
+    let program = arguments.get(1).and_then(|program| program.to_str());
+    if matches!(program, Some("proxy" | "mqproxy" | "broker" | "mqbroker")) {
         for argument in &mut arguments {
             if let Some((_, long)) = PROXY_OPTIONS.iter().find(|(short, _)| argument == short) {
                 *argument = long.into();

@@ -10,6 +10,12 @@ pub fn now() -> Millis {
     Millis(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
 }
 
+/// The value of `TZ`, if it names no time zone that this machine knows.
+pub fn unknown_zone() -> Option<String> {
+    let zone = std::env::var("TZ").ok().filter(|zone| !zone.is_empty() && zone != "UTC")?;
+    jiff::tz::TimeZone::try_system().is_err().then_some(zone)
+}
+
 /// The hour of the day in this machine's time zone.
 pub fn local_hour(at: Millis) -> u8 {
     let zone = jiff::tz::TimeZone::system();

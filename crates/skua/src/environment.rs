@@ -98,7 +98,8 @@ pub fn host_name() -> String {
 
 /// The home folder. RocketMQ's default paths are in it.
 pub fn home() -> String {
-    std::env::var("HOME").ok().filter(|home| !home.is_empty()).unwrap_or_else(|| "/".into())
+    let home = std::env::home_dir().map(|home| home.to_string_lossy().into_owned());
+    home.filter(|home| !home.is_empty()).unwrap_or_else(|| "/".into())
 }
 
 pub fn cores() -> usize {

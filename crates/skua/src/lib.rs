@@ -14,6 +14,7 @@ mod clock;
 mod environment;
 mod files;
 pub mod http;
+pub mod java_options;
 mod logging;
 mod playground;
 mod role;
@@ -34,6 +35,11 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return skua_admin::fail("context", &format!("{error:#}"), 2),
     };
+    if let Some(zone) = clock::unknown_zone() {
+        eprintln!(
+            "skua: times are in UTC, because the time zone TZ={zone} is unknown: correct it, or install tzdata"
+        );
+    }
     // These programs call a cluster from outside.
     let calls = matches!(
         cli.program,
@@ -50,7 +56,7 @@ pub fn main() -> ExitCode {
         match security::tool_options() {
             Ok(options) => skua_admin::client::connect_with(options),
             Err(error) => {
-                eprintln!("skua: {error:#}");
+                eprintln!("skua: {}", with_causes(&error));
                 return ExitCode::FAILURE;
             }
         }
@@ -89,15 +95,22 @@ pub fn main() -> ExitCode {
         }
         Program::Store(args) => {
             return skua_storetool::run(&args, &|place| {
-                server::store_options(place).map_err(|error| format!("{error:#}"))
+                server::store_options(place).map_err(|error| with_causes(&error))
             });
         }
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("skua: {error:#}");
+            eprintln!("skua: {}", with_causes(&error));
             ExitCode::FAILURE
         }
     }
+}
+
+/// An error with its causes. Many errors have their cause in their own text; it is not repeated.
+fn with_causes(error: &anyhow::Error) -> String {
+    error.chain().skip(1).map(ToString::to_string).fold(error.to_string(), |text, cause| {
+        if text.contains(&cause) { text } else { format!("{text}: {cause}") }
+    })
 }

@@ -2,7 +2,8 @@
 //! configuration file. The servers can be killed, frozen and started again.
 
 use std::fs::{self, File};
-use std::io::BufRead;
+use std::io::{BufRead, Read, Seek, SeekFrom};
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -10,13 +11,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
 use rustix::process::{Pid, Signal, kill_process};
+use skua_config::{Properties, addresses};
 use tokio::sync::mpsc;
 
 use crate::signals::Signals;
 
-/// Distance between the ports of two brokers. Each broker also uses the ports two below and one
-/// above its own.
+/// Distance between the ports of two brokers. Each broker also uses the ports from two below to
+/// three above its own. The HTTP port of a name server is this far above its own port.
 const PORT_STEP: u16 = 10;
+/// Longest wait for a server to start.
+const START: Duration = Duration::from_secs(60);
 /// Longest wait for a server to stop.
 const STOP: Duration = Duration::from_secs(10);
 
@@ -62,19 +66,64 @@ struct Node {
     name: String,
     /// The role, for people.
     role: String,
-    addr: String,
+    port: u16,
     dir: PathBuf,
     /// The program of `skua`, and its configuration file.
     program: &'static str,
     file: PathBuf,
+    /// The content for a new configuration file.
+    text: String,
     child: Option<Child>,
     frozen: bool,
 }
 
 impl Node {
+    /// Fails if another program uses a port of this server. A broker of the playground would
+    /// otherwise register at somebody else's name server.
+    fn check_ports(&self) -> anyhow::Result<()> {
+        let own = self.port;
+        let (ports, option) = match self.program {
+            "namesrv" => (vec![own, own + PORT_STEP], "--namesrv-port"),
+            _ => (vec![own, own.saturating_sub(2), own + 1, own + 2, own + 3], "--listen-port"),
+        };
+        for port in ports {
+            if let Err(cause) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
+                bail!("{} needs port {port}: {cause}. Choose other ports with {option}", self.name);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the configuration file. A file that exists stays, because it may have been edited, but
+    /// it must have this playground's port and name servers.
+    fn prepare(&self) -> anyhow::Result<()> {
+        let path = self.file.display();
+        if !self.file.exists() {
+            let written =
+                fs::create_dir_all(&self.dir).and_then(|()| fs::write(&self.file, &self.text));
+            return written.with_context(|| format!("cannot write {path}"));
+        }
+        let found = fs::read(&self.file).with_context(|| format!("cannot read {path}"))?;
+        let [found, wanted] =
+            [&found[..], self.text.as_bytes()].map(|text| Properties::parse(text, ""));
+        for key in ["listenPort", "namesrvAddr"] {
+            let Some(wanted) = wanted.get(key) else { continue };
+            ensure!(
+                addresses::split(found.get(key).unwrap_or_default()).eq(addresses::split(wanted)),
+                "{path} must have {key}={wanted}. Use the options of the first start, or another --dir"
+            );
+        }
+        Ok(())
+    }
+
+    /// Starts the server, and waits until it serves.
     fn start(&mut self) -> anyhow::Result<()> {
         ensure!(!self.is_running(), "{} is running", self.name);
-        let log = File::options().create(true).append(true).open(self.dir.join("server.log"))?;
+        self.prepare()?;
+        let path = self.dir.join("server.log");
+        let log = File::options().create(true).append(true).open(&path)?;
+        let mut new_lines = File::open(&path)?;
+        new_lines.seek(SeekFrom::End(0))?;
         let errors = log.try_clone()?;
         let mut command = Command::new(std::env::current_exe()?);
         command.arg(self.program).arg("-c").arg(&self.file).current_dir(&self.dir);
@@ -84,7 +133,21 @@ impl Node {
         let child = command.stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
         self.child = Some(child.with_context(|| format!("cannot start {}", self.name))?);
         self.frozen = false;
-        Ok(())
+        let (deadline, mut said) = (Instant::now() + START, Vec::new());
+        loop {
+            let is_running = self.is_running();
+            new_lines.read_to_end(&mut said)?;
+            let said = String::from_utf8_lossy(&said);
+            let last = said.lines().last().unwrap_or("it wrote nothing");
+            ensure!(is_running, "{} did not start: {last} ({})", self.name, path.display());
+            if said.contains("boot success") {
+                return Ok(());
+            }
+            if Instant::now() > deadline {
+                self.end(Signal::KILL)?;
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
     }
 
     fn is_running(&mut self) -> bool {
@@ -136,42 +199,47 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Writes the configuration files.
+    /// Checks the ports, then writes the configuration files.
     fn new(args: &Playground) -> anyhow::Result<Self> {
-        let dir = &args.dir;
-        fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
-        let dir = dir.canonicalize()?;
+        let dir = std::path::absolute(&args.dir)?;
         let mut nodes = Vec::new();
         let mut addrs = Vec::new();
         for nth in 0..args.namesrvs {
-            let port = args.namesrv_port.checked_add(nth).context("a port below 65536")?;
+            let port =
+                args.namesrv_port.checked_add(nth).filter(|port| *port < u16::MAX - PORT_STEP);
+            let port = port.context("--namesrv-port is too high")?;
             let name = format!("namesrv-{}", nth + 1);
             let addr = format!("127.0.0.1:{port}");
-            let folder = folder(&dir, &name)?;
-            let text =
-                format!("listenPort={port}\nkvConfigPath={}/kvConfig.json\n", folder.display());
-            nodes.push(node(&name, "name server", &addr, folder, "namesrv", &text)?);
+            let folder = dir.join(&name);
+            let text = format!(
+                "bindAddress=127.0.0.1\nlistenPort={port}\nhttpPort={}\nkvConfigPath={}/kvConfig.json\n",
+                port + PORT_STEP,
+                folder.display()
+            );
+            nodes.push(node(&name, "name server", port, folder, "namesrv", text));
             addrs.push(addr);
         }
         let namesrv = addrs.join(";");
         let ports = (0..brokers(args.mode).len()).map(|nth| {
             let steps = u16::try_from(nth).ok().and_then(|nth| nth.checked_mul(PORT_STEP));
             let port = steps.and_then(|steps| args.listen_port.checked_add(steps));
-            port.filter(|port| *port < u16::MAX - PORT_STEP).context("ports below 65536")
+            port.filter(|port| *port < u16::MAX - PORT_STEP).context("--listen-port is too high")
         });
         let ports = ports.collect::<anyhow::Result<Vec<u16>>>()?;
         for ((name, broker_name, role), port) in brokers(args.mode).iter().zip(&ports) {
             let port = *port;
-            let folder = folder(&dir, name)?;
+            let folder = dir.join(name);
             let text = if args.mode == Mode::Raft {
                 let own = broker_conf(broker_name, "ASYNC_MASTER", port, &namesrv, &folder);
                 own + &member_conf(role, &ports)
             } else {
                 broker_conf(broker_name, role, port, &namesrv, &folder)
             };
-            let addr = format!("127.0.0.1:{port}");
-            nodes.push(node(name, role, &addr, folder, "broker", &text)?);
+            nodes.push(node(name, role, port, folder, "broker", text));
         }
+        nodes.iter().try_for_each(Node::check_ports)?;
+        keep_mode(&dir, args.mode)?;
+        nodes.iter().try_for_each(Node::prepare)?;
         Ok(Self { nodes, namesrv })
     }
 
@@ -187,7 +255,8 @@ impl Cluster {
             let state = node.state();
             let pid = node.child.as_ref().filter(|_| state != "stopped").map(Child::id);
             let pid = pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
-            tell!("{:<12} {:<13} {:<18} {pid:>8}  {state}", node.name, node.role, node.addr);
+            let addr = format!("127.0.0.1:{}", node.port);
+            tell!("{:<12} {:<13} {addr:<18} {pid:>8}  {state}", node.name, node.role);
         }
     }
 
@@ -216,8 +285,10 @@ impl Cluster {
         }
         Ok(true)
     }
+}
 
-    fn end(&mut self) {
+impl Drop for Cluster {
+    fn drop(&mut self) {
         for node in self.nodes.iter_mut().rev().filter(|node| node.child.is_some()) {
             if node.is_running() && node.end(Signal::TERM).is_err() {
                 eprintln!("{} did not stop", node.name);
@@ -271,7 +342,7 @@ fn broker_conf(broker_name: &str, role: &str, port: u16, namesrv: &str, folder: 
     format!(
         "brokerClusterName=playground\nbrokerName={broker_name}\nbrokerId={id}\nbrokerRole={role}\n\
          flushDiskType=ASYNC_FLUSH\nnamesrvAddr={namesrv}\nlistenPort={port}\nhaListenPort={ha}\n\
-         brokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nstorePathRootDir={dir}/store\n\
+         bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nstorePathRootDir={dir}/store\n\
          storePathCommitLog={dir}/store/commitlog\nmappedFileSizeCommitLog=67108864\n\
          # Consumers go on reading from the slave when the master is gone.\nslaveReadEnable=true\n",
         ha = port.saturating_add(1),
@@ -279,27 +350,32 @@ fn broker_conf(broker_name: &str, role: &str, port: u16, namesrv: &str, folder: 
     )
 }
 
-fn folder(dir: &Path, name: &str) -> anyhow::Result<PathBuf> {
-    let folder = dir.join(name);
-    fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
-    Ok(folder)
+/// Records the mode in the folder. Fails if the files there were made for another mode.
+fn keep_mode(dir: &Path, mode: Mode) -> anyhow::Result<()> {
+    let mode = mode.to_possible_value().context("every mode has a name")?;
+    let (file, mode) = (dir.join("mode"), mode.get_name());
+    if let Ok(found) = fs::read_to_string(&file) {
+        ensure!(
+            found == mode,
+            "{} has a playground `{found}`. Choose another --dir",
+            dir.display()
+        );
+    }
+    let written = fs::create_dir_all(dir).and_then(|()| fs::write(&file, mode));
+    written.with_context(|| format!("cannot write {}", file.display()))
 }
 
 fn node(
     name: &str,
     role: &str,
-    addr: &str,
+    port: u16,
     dir: PathBuf,
     program: &'static str,
-    text: &str,
-) -> anyhow::Result<Node> {
+    text: String,
+) -> Node {
     let file = dir.join(format!("{program}.conf"));
-    // Keep a file that exists, because it may have been edited.
-    if !file.exists() {
-        fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))?;
-    }
-    let (name, role, addr) = (name.to_owned(), role.to_owned(), addr.to_owned());
-    Ok(Node { name, role, addr, dir, program, file, child: None, frozen: false })
+    let (name, role) = (name.to_owned(), role.to_owned());
+    Node { name, role, port, dir, program, file, text, child: None, frozen: false }
 }
 
 /// Runs until the user quits, or until a signal comes.
@@ -331,7 +407,6 @@ pub async fn run(args: Playground, mut signals: Signals) -> anyhow::Result<()> {
             }
         }
     }
-    cluster.end();
     Ok(())
 }
 

@@ -21,8 +21,6 @@ use crate::tools::context;
 
 /// How often certificates are checked for changes.
 const LOOK: Duration = Duration::from_secs(1);
-/// The variables from which Java's start scripts take system properties.
-const JAVA_OPTIONS: [&str; 3] = ["JAVA_TOOL_OPTIONS", "JAVA_OPT", "JAVA_OPT_EXT"];
 
 /// Signs every request with these credentials, for the server that gets the request.
 pub fn signing(credentials: Option<Credentials>) -> Option<Hook> {
@@ -140,14 +138,8 @@ struct TlsSettings {
 impl TlsSettings {
     fn of(settings: Option<&Settings>) -> anyhow::Result<Self> {
         let mut wanted = Self { config: TlsConfig::default(), is_enable_set: false };
-        for variable in JAVA_OPTIONS {
-            let options = std::env::var(variable).unwrap_or_default();
-            for option in options.split_whitespace() {
-                let given = option.strip_prefix("-D").and_then(|rest| rest.split_once('='));
-                if let Some((key, value)) = given {
-                    wanted.take(key, value.trim_matches(['"', '\'']), variable)?;
-                }
-            }
+        for property in crate::java_options::properties() {
+            wanted.take(&property.name, &property.value, property.variable)?;
         }
         for row in TlsConfig::KEYS {
             if let Some(value) = settings.and_then(|settings| settings.given(row.name)) {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
-use skua_config::{Environment, Properties, Role, Settings};
+use skua_config::{Environment, Properties, Role, Settings, Warning};
 use skua_store::StoreOptions;
 
 use crate::cli::{Broker, Common, Console, NameServer, Proxy, RaftRestore, Standalone};
@@ -13,13 +13,13 @@ use crate::environment::{self, Advertised};
 use crate::http::{self, Health, Http};
 use crate::logging::LogArgs;
 use crate::playground::{self, Playground};
-use crate::role::address::host_and_port;
+use crate::role::address::{host_and_port, wait_for_own_name};
 use crate::role::broker::BrokerRole;
 use crate::role::namesrv::NameServer as NameServerRole;
 use crate::role::proxy::Proxy as ProxyRole;
 use crate::security::{Tls, tool_options};
 use crate::signals::Signals;
-use crate::{files, logging, signals};
+use crate::{files, java_options, logging, signals};
 
 /// After this many tasks, a busy thread checks the sockets. Each task may serve two rounds of a
 /// connection's requests. With tokio's default of 61, a pull can wait for tens of milliseconds
@@ -30,6 +30,7 @@ pub fn namesrv(args: NameServer) -> anyhow::Result<()> {
     let (env, _) = surroundings(None, &args.common.log)?;
     let config = args.common.config.clone();
     let settings = load(Role::NameServer, args.common.config.as_deref(), &[], &env)?;
+    warn_of_words(&args.common.words, &settings);
     if args.common.print_all {
         skua_admin::say(&settings.listing(false).to_string());
         return Ok(());
@@ -53,11 +54,17 @@ pub fn namesrv(args: NameServer) -> anyhow::Result<()> {
 }
 
 pub fn broker(args: Broker) -> anyhow::Result<()> {
-    let Common { config, namesrv_addr, print_all, log } = args.common;
+    let Common { config, namesrv_addr, words, print_all, log } = args.common;
+    if args.proxy_config.is_some() {
+        let broker_config = config.map(|path| path.to_string_lossy().into_owned());
+        let (config, mode) = (args.proxy_config, Some("LOCAL".to_owned()));
+        return proxy(Proxy { config, namesrv_addr, mode, broker_config, print_all, log });
+    }
     let (env, advertised) = surroundings(None, &log)?;
     let overrides: Vec<_> =
         namesrv_addr.iter().map(|addrs| ("namesrvAddr", addrs.as_str())).collect();
     let settings = load(Role::Broker, config.as_deref(), &overrides, &env)?;
+    warn_of_words(&words, &settings);
     if print_all {
         skua_admin::say(&settings.listing(false).to_string());
         return Ok(());
@@ -75,7 +82,7 @@ fn serve_broker(
     advertised: &Advertised,
 ) -> anyhow::Result<()> {
     run(async {
-        let signals = Signals::listen()?;
+        let mut signals = Signals::listen()?;
         signals::on_hangup(config.clone())?;
         let namesrv = settings.broker.namesrv_addr.clone();
         let name = settings.broker.broker_name.clone();
@@ -89,6 +96,11 @@ fn serve_broker(
         let tls = Tls::of(&settings)?;
         warn_of_openness(&settings, "broker.conf");
         warn_of_readers(&settings, config.as_deref());
+        tokio::select! {
+            known = wait_for_own_name(&settings, &tls, &health) => known?,
+            _ = signals.next() => return Ok(false),
+        }
+        tracing::info!(folder = settings.store.store_path_root_dir, "opening the store");
         let role = BrokerRole::start(settings, config, &tls).await?;
         health.watch(role.watched());
         health.all_started();
@@ -181,7 +193,16 @@ pub fn standalone(args: Standalone) -> anyhow::Result<()> {
     let grpc = args.grpc_port.map(|port| port.to_string());
     overrides.extend(grpc.iter().map(|port| ("grpcServerPort", port.as_str())));
     overrides.extend(advertise.iter().map(|ip| ("brokerIP1", ip.as_str())));
-    let settings = load(Role::Broker, args.config.as_deref(), &overrides, &env)?;
+    let mut settings = load(Role::Broker, args.config.as_deref(), &overrides, &env)?;
+    // A server that listens on one address can be reached only there.
+    let bound = settings.server.bind_address.clone();
+    if !bound.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
+        settings.broker.namesrv_addr = host_and_port(&bound, &port);
+        if !settings.is_given("brokerIP1") {
+            settings.broker.broker_ip1 = bound;
+        }
+    }
+    let addr = settings.broker.namesrv_addr.clone();
     let name_server = [
         ("listenPort", port.as_str()),
         ("kvConfigPath", &kv),
@@ -191,17 +212,22 @@ pub fn standalone(args: Standalone) -> anyhow::Result<()> {
     ];
     let name_server = load(Role::NameServer, None, &name_server, &env)?;
     run(async {
-        let signals = Signals::listen()?;
+        let mut signals = Signals::listen()?;
         signals::on_hangup(args.config.clone())?;
         let health = Arc::<Health>::default();
         let http = Http::start(&settings, health.clone())?;
         // Both servers use the same TLS settings, because the name server of a standalone server
         // has no file.
         let tls = Tls::of(&settings)?;
-        let name_server = NameServerRole::start(name_server, &tls)?;
+        let name_server =
+            NameServerRole::start(name_server, &tls).context("the name server (--namesrv-port)")?;
         let reason = reason(&settings, "brokerIP1", &settings.broker.broker_ip1, &advertised);
         warn_of_openness(&settings, "a broker.conf for -c");
         warn_of_readers(&settings, args.config.as_deref());
+        tokio::select! {
+            known = wait_for_own_name(&settings, &tls, &health) => known?,
+            _ = signals.next() => return Ok(false),
+        }
         let broker = BrokerRole::start(settings, args.config, &tls).await?;
         health.watch(name_server.watched());
         health.watch(broker.watched());
@@ -275,7 +301,7 @@ pub fn restore_group(args: &RaftRestore) -> anyhow::Result<()> {
     let settings = load(Role::Broker, Some(&args.config), &[], &env)?;
     let options = crate::role::group_options(&settings)?;
     let options = options.context("enableDLegerCommitLog is not true there")?;
-    let name = format!("n{}", options.id.0 - 1);
+    let name = options.id;
     anyhow::ensure!(
         args.accept_loss,
         "nothing was done. {name} would be the only member of group {}. Entries that only the others \
@@ -314,6 +340,7 @@ fn surroundings(
     log: &LogArgs,
 ) -> anyhow::Result<(Environment, Advertised)> {
     logging::start(log)?;
+    java_options::warn_of_unread();
     let advertised = match advertise {
         Some(ip) => Advertised { ip, reason: "as --advertise says".into(), is_found: false },
         None => environment::advertised_ip(),
@@ -335,9 +362,23 @@ fn surroundings(
 fn reason(settings: &Settings, key: &str, ip: &str, advertised: &Advertised) -> String {
     let is_said = advertised.is_found && settings.is_given(key);
     if is_said || ip != advertised.ip.to_string() {
-        return format!("as {key} says");
+        return format!("as {} says", if settings.is_given(key) { key } else { "bindAddress" });
     }
     advertised.reason.clone()
+}
+
+/// Logs a warning for each word after the options, unless the configuration says the same. The words
+/// are not obeyed, because a command line must do what it did with RocketMQ.
+fn warn_of_words(words: &[String], settings: &Settings) {
+    for word in words {
+        let (key, value) = word.split_once('=').unwrap_or((word, ""));
+        if settings.pairs().get(key).is_none_or(|set| set != value) {
+            tracing::warn!(
+                "`{key}` on the command line has no effect, as in RocketMQ: write keys into a file, \
+                 and name the file with -c"
+            );
+        }
+    }
 }
 
 /// Logs a warning if anybody can use the server.
@@ -400,9 +441,16 @@ fn load(
         }
         None => Properties::default(),
     };
-    let (settings, warnings) = Settings::load(role, &properties, overrides, env)?;
+    let of_java = if role == Role::Broker { java_options::broker_keys()? } else { Vec::new() };
+    let of_java = of_java.iter().map(|(key, value)| (*key, value.as_str()));
+    let overrides: Vec<_> = of_java.chain(overrides.iter().copied()).collect();
+    let (settings, warnings) = Settings::load(role, &properties, &overrides, env)?;
     logging::configured(&settings.server.log_level);
-    for warning in warnings {
+    let needless: Vec<_> = warnings.iter().filter_map(Warning::needless_key).collect();
+    if !needless.is_empty() {
+        tracing::info!("{}: not needed in Skua: {}", properties.source, needless.join(", "));
+    }
+    for warning in warnings.iter().filter(|warning| warning.needless_key().is_none()) {
         tracing::warn!("{warning}");
     }
     Ok(settings)

@@ -113,10 +113,11 @@ fn the_package_is_installed_started_by_its_units_and_removed() {
     let begun = Instant::now();
     let addr = format!("127.0.0.1:{namesrv}");
     loop {
-        let listed = Command::new(root.join("usr/share/skua/bin/mqadmin"))
+        let listed = Command::new("sh")
+            .arg(root.join("usr/share/skua/bin/mqadmin"))
             .args(["clusterList", "-n", &addr])
             .output()
-            .expect("a link to the binary");
+            .expect("a script");
         if String::from_utf8_lossy(&listed.stdout).contains("broker-a") {
             break;
         }

@@ -12,10 +12,12 @@ use crate::retention::DiskFull;
 /// Why the store could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    #[error("another broker holds the lock file {}", .0.display())]
+    #[error("another broker holds the lock file {}; give each broker its own storePathRootDir", .0.display())]
     Locked(PathBuf),
     #[error("{} has {found} bytes, but {key} is {expected}", path.display())]
     FileSize { path: PathBuf, found: u64, expected: u64, key: &'static str },
+    #[error("the files in {} have {found} bytes, but {key} is {expected}; set {key}={found}, or remove the key", dir.display())]
+    QueueFileSize { dir: PathBuf, found: u64, expected: u64, key: &'static str },
     #[error("{} is not named by its first offset", .0.display())]
     FileName(PathBuf),
     #[error(

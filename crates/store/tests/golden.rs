@@ -181,7 +181,10 @@ fn deleted_consume_queues_are_built_again() {
             Arc::new(RealDisk),
             NOW,
         );
-        assert!(matches!(store, Err(OpenError::FileSize { .. })), "files are of 6,000,000 bytes");
+        assert!(
+            matches!(store, Err(OpenError::QueueFileSize { .. })),
+            "files are of 6,000,000 bytes"
+        );
 
         fs::remove_dir_all(golden.root.join("consumequeue")).expect("it is there");
         let options = StoreOptions {

@@ -183,8 +183,33 @@ fn doctor_sees_a_clock_that_is_apart() {
 }
 
 #[test]
-fn doctor_advises_against_a_raft_group_of_two() {
-    let group = Group::start(2, "");
-    let what = finds(&group.namesrv.addr, &[], "raft-peers", "group", "critical");
-    assert!(what.contains("lists 2"), "{what}");
+fn doctor_names_the_command_that_makes_a_group_of_two_grow() {
+    let mut group = Group::start(2, "");
+    let namesrv = group.namesrv.addr.clone();
+    // The operator lists a third member in all files, and restarts the brokers.
+    let address = group.newcomer(2);
+    for node in 0..2 {
+        let file = group.nodes[node].dir.join("broker.conf");
+        let text = fs::read_to_string(&file).expect("its file");
+        let text = text.replace("\ndLegerSelfId", &format!(";n2-{address}\ndLegerSelfId"));
+        group.nodes[node].process.kill();
+        fs::write(&file, text).expect("written");
+        group.restart(node);
+    }
+    group.wait_leader();
+    let what = finds(&namesrv, &[], "raft-peers", "group", "critical");
+    assert!(what.contains("a group of 2"), "{what}");
+    finds(&namesrv, &[], "raft-list-differs", "group", "warning");
+    let doctor = || {
+        let output = skua().args(["doctor", "-n", &namesrv]).output().expect("skua runs");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    };
+    let command = format!("skua raft add -n '{namesrv}' -b group n2 {address}");
+    for said in [doctor(), group.nodes[0].process.output()] {
+        assert!(said.contains(&command), "{said}");
+        assert!(!said.contains("haMasterAddress") && !said.contains("PeerId"), "{said}");
+    }
+    group.wait_leader();
+    assert_eq!(group.change(&["add", "n2", &address]), 3);
+    wait_until("no finding about the group", LIMIT, || (!doctor().contains("raft-")).then_some(()));
 }

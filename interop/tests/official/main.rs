@@ -18,6 +18,7 @@ mod doctor;
 mod examples;
 mod fairness;
 mod filters;
+mod first_day;
 mod full_disk;
 mod group_settings;
 mod grpc;

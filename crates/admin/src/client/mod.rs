@@ -107,7 +107,7 @@ impl Answer {
 
 /// Splits `a:1;b:2` and drops blanks and empty parts.
 pub fn split_addresses(list: &str) -> Vec<String> {
-    list.split(';').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
+    skua_config::addresses::split(list).map(str::to_owned).collect()
 }
 
 impl Cluster {
@@ -160,11 +160,15 @@ impl Cluster {
             return Ok(Answer { addr: addr.to_owned(), request: code, command });
         }
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        let command = self
-            .client
-            .call(addr, request, timeout_ms)
-            .await
-            .map_err(|cause| Failure::Call { addr: addr.to_owned(), cause: cause.to_string() })?;
+        let command = self.client.call(addr, request, timeout_ms).await.map_err(|cause| {
+            let cause = match skua_config::addresses::is_valid(addr) {
+                true => cause.to_string(),
+                false => format!(
+                    "`{addr}` is not an address: write host:port, and `;` between name servers"
+                ),
+            };
+            Failure::Call { addr: addr.to_owned(), cause }
+        })?;
         Ok(Answer { addr: addr.to_owned(), request: code, command })
     }
 

@@ -213,7 +213,25 @@ async fn update_topic(context: &Context<'_>) -> Result<(), Failure> {
     if order {
         set_order(context, &topic).await?;
     }
+    traps(&topic).for_each(|trap| context.warn(trap));
     context.print(&Printed { config: &topic, end: "" })
+}
+
+/// Warnings about settings that brokers accept, but that seldom do what people want.
+fn traps(topic: &TopicConfig) -> impl Iterator<Item = &'static str> {
+    let (read, write) = (topic.read_queue_nums.get(), topic.write_queue_nums.get());
+    let is_closed = topic.perm & (PERM_READ | PERM_WRITE) == 0;
+    let traps = [
+        (read < write, "-r is less than -w, so consumers miss the messages of some queues"),
+        (write == 0, "-w is 0, so producers cannot send to this topic"),
+        (is_closed, "-p allows neither sending nor consuming"),
+        (read.max(write) > 1024, "more than 1024 queues make clients and tools slow"),
+        (
+            topic.attributes.contains_key("+reserve.time"),
+            "reserve.time has no effect without a tiered store; fileReservedTime counts",
+        ),
+    ];
+    traps.into_iter().filter_map(|(applies, text)| applies.then_some(text))
 }
 
 async fn update_topic_list(context: &Context<'_>) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skua_protocol::Millis;
-use skua_protocol::body::HaRuntimeInfo;
+use skua_protocol::body::{HaRuntimeInfo, RaftStatus};
 
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
@@ -64,6 +64,8 @@ pub struct Answer {
     pub runtime: BTreeMap<String, String>,
     pub config: BTreeMap<String, String>,
     pub ha: Option<HaRuntimeInfo>,
+    /// The group that elects its master, as this member sees it. Only Skua tells this.
+    pub raft: Option<RaftStatus>,
     /// Topics without system topics.
     pub topics: BTreeSet<String>,
     pub groups: Vec<Group>,
@@ -89,6 +91,11 @@ impl Answer {
 
     pub fn metric(&self, name: &str) -> Option<f64> {
         self.metrics.get(name)?.first().copied()
+    }
+
+    /// True if the broker is in a group that elects its master.
+    pub fn elects(&self) -> bool {
+        self.setting("enableDLegerCommitLog").is_some_and(|on| on.eq_ignore_ascii_case("true"))
     }
 
     /// True for Skua, because Java's broker does not have the key `httpPort`.

@@ -15,7 +15,7 @@ use skua_protocol::names::{
 use skua_protocol::request::{
     AuthListAcl, AuthListUser, GetAllTopicConfig, GetAllTopicListFromNameServer,
     GetBrokerClusterInfo, GetBrokerConsumeStats, GetBrokerHaStatus, GetConsumerConnectionList,
-    GetSystemTopicListFromBroker,
+    GetSystemTopicListFromBroker, RaftControl,
 };
 use skua_protocol::{Command, ResponseCode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -103,6 +103,10 @@ async fn broker(cluster: &Cluster, key: &BrokerKey, addr: &str) -> Result<Answer
     answer.config = cluster.broker_config(addr).await.unwrap_or_default();
     if let Ok(ha) = cluster.broker(addr, &GetBrokerHaStatus {}).await {
         answer.ha = ha.json().ok();
+    }
+    if answer.is_skua() && answer.elects() {
+        let status = RaftControl { action: "status".into(), id: None, address: None };
+        answer.raft = cluster.broker(addr, &status).await.and_then(|told| told.json()).ok();
     }
     answer.topics = topics(cluster, key, addr).await.unwrap_or_default();
     if key.id == 0 {

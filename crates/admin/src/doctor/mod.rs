@@ -16,6 +16,7 @@ use clap::Parser;
 use serde::Serialize;
 
 use crate::client::split_addresses;
+pub use gather::get as http_get;
 use rules::{Bounds, Finding, Level};
 
 /// Examine a cluster from outside: print problems and how to solve them.
@@ -102,8 +103,8 @@ pub fn run(args: &Args) -> ExitCode {
 
 fn text(report: &Report<'_>) -> String {
     let mut text = String::new();
-    for finding in report.findings {
-        let Finding { level, code, of, what, advice } = finding;
+    let findings = rules::merged(report.findings);
+    for Finding { level, code, of, what, advice } in &findings {
         text.push_str(&format!("{level:<8} {code}  {of}: {what}\n         → {advice}\n"));
     }
     let plural = |count: usize| if count == 1 { "" } else { "s" };
@@ -113,10 +114,31 @@ fn text(report: &Report<'_>) -> String {
         plural(servers),
         plural(brokers)
     );
-    let count = report.findings.iter().filter(|finding| finding.level != Level::Note).count();
-    text.push_str(&match count {
-        0 => format!("{looked}: nothing to do.\n"),
-        count => format!("{looked}: {count} thing{} to look after.\n", plural(count)),
-    });
-    text
+    let notes = findings.iter().filter(|finding| finding.level == Level::Note).count();
+    let counted = |count: usize, what: &str| match count {
+        0 => format!("no {what}s"),
+        _ => format!("{count} {what}{}", plural(count)),
+    };
+    let problems = counted(findings.len() - notes, "problem");
+    text + &format!("{looked}: {problems}, {}.\n", counted(notes, "note"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn equal_notes_are_printed_once_and_counted() {
+        let findings = ["a:0", "b:0"].map(|of| Finding {
+            level: Level::Note,
+            code: "descriptors",
+            of: of.into(),
+            what: "few files".into(),
+            advice: "raise LimitNOFILE".into(),
+        });
+        let text =
+            text(&Report { healthy: true, name_servers: 1, brokers: 2, findings: &findings });
+        assert!(text.contains("a:0, b:0: few files"), "{text}");
+        assert!(text.ends_with("no problems, 1 note.\n"), "{text}");
+    }
 }

@@ -7,12 +7,21 @@ use crate::Environment;
 use crate::nearest::nearest;
 use crate::properties::{Properties, Property};
 use crate::table::{
-    AuthConfig, BrokerConfig, ClientConfig, ControllerConfig, Effect, NamesrvConfig, ProxyConfig,
-    ServerConfig, StoreConfig, TlsConfig,
+    AuthConfig, BrokerConfig, ClientConfig, ControllerConfig, Effect, Key, NamesrvConfig,
+    ProxyConfig, ServerConfig, StoreConfig, TlsConfig,
 };
-use crate::value::BrokerRole;
+use crate::value::{BrokerRole, MetricsExporterType, Value};
 
 const COMMAND_LINE: &str = "command line";
+/// Without one of these keys, a slave or a member of a group could start as a second master.
+const ROLE_KEYS: [&str; 6] = [
+    "brokerRole",
+    "brokerId",
+    "enableDLegerCommitLog",
+    "dLegerGroup",
+    "dLegerPeers",
+    "dLegerSelfId",
+];
 
 impl Settings {
     /// Loads the configuration of `role` from a file. Values in `overrides` replace those of the
@@ -45,6 +54,18 @@ impl Settings {
             }
             Role::NameServer => {}
             Role::Proxy => settings.derive_proxy(&file.source)?,
+        }
+        for exporter in
+            [settings.broker.metrics_exporter_type, settings.proxy.metrics_exporter_type]
+        {
+            if matches!(exporter, MetricsExporterType::OtlpGrpc | MetricsExporterType::Log) {
+                warnings.push(Warning::Overruled {
+                    key: "metricsExporterType",
+                    given: exporter.show().unwrap_or_default(),
+                    taken: "DISABLE".into(),
+                    reason: "this exporter is not built yet; /metrics on httpPort has the metrics",
+                });
+            }
         }
         Ok((settings, warnings))
     }
@@ -88,6 +109,14 @@ impl Settings {
     ) -> Result<(), ConfigError> {
         let (place, key) = (file.position(entry), entry.key.clone());
         let mut name = entry.key.as_str();
+        let is_tiered = name.starts_with("tiered") || entry.value.contains(".TieredMessageStore");
+        if self.role == Role::Broker && is_tiered {
+            return Err(ConfigError::TieredStore { place, key });
+        }
+        if name.starts_with('{') {
+            warnings.push(Warning::Json { place });
+            return Ok(());
+        }
         let alias = self.right_spelling(name);
         if let Some(right) = alias {
             let (place, key, right_key) = (place.clone(), key.clone(), right.to_owned());
@@ -95,19 +124,21 @@ impl Settings {
                 warnings.push(Warning::Shadowed { place, key, right: right_key });
                 return Ok(());
             }
-            warnings.push(Warning::Misspelt { place, key, right: right_key });
+            if self.rows(right).any(|row| !matches!(row.effect, Effect::Inert(_))) {
+                let value = entry.value.clone();
+                warnings.push(Warning::Misspelt { place, key, right: right_key, value });
+            }
             name = right;
         }
         let value = self.env.expand_noting(&entry.value, |variable| {
             let (place, key, variable) = (place.clone(), key.clone(), variable.to_owned());
             warnings.push(Warning::UnknownVariable { place, key, variable });
         });
-        let effects = || self.keys().filter(|row| row.name == name).map(|row| row.effect);
+        let effects = || self.rows(name).map(|row| row.effect);
         if effects().next().is_none() {
-            let nearest = || nearest(name, self.keys().map(|row| row.name)).map(str::to_owned);
             warnings.push(match self.class_elsewhere(name) {
                 Some(class) => Warning::Elsewhere { place, key, class },
-                None => Warning::Unknown { nearest: nearest(), place, key },
+                None => self.unknown(file, entry, &value)?,
             });
             self.given.insert(name.to_owned(), value);
             return Ok(());
@@ -117,18 +148,65 @@ impl Settings {
             return Ok(());
         }
         if effects().all(|effect| effect == Effect::Unset) {
-            warnings.push(Warning::NotSettable { place, key });
+            if !self.is_default(name, &value) {
+                warnings.push(Warning::NotSettable { place, key });
+            }
             return Ok(());
         }
         self.check(name, &value, &place)?;
-        if effects().all(|effect| matches!(effect, Effect::Inert | Effect::Unset)) {
-            warnings.push(Warning::NoEffect { place: place.clone(), key: key.clone() });
+        if effects().all(|effect| matches!(effect, Effect::Inert(_) | Effect::Unset))
+            && let Some(Effect::Inert(reason)) = effects().find(|effect| *effect != Effect::Unset)
+            && !self.is_default(name, &value)
+        {
+            warnings.push(Warning::NoEffect { place: place.clone(), key: key.clone(), reason });
+        }
+        if let Some(rest) = self.run_on(&value) {
+            warnings.push(Warning::RunOn { place: place.clone(), key, rest: rest.to_owned() });
         }
         self.give(name, &value, &place)?;
         if alias.is_some() {
             self.misspelt.insert(name.to_owned());
         }
         Ok(())
+    }
+
+    fn rows(&self, key: &str) -> impl Iterator<Item = &'static Key> {
+        self.keys().filter(move |row| row.name == key)
+    }
+
+    fn is_default(&self, key: &str, value: &str) -> bool {
+        self.rows(key)
+            .any(|row| row.default(&self.env).unwrap_or_default().eq_ignore_ascii_case(value))
+    }
+
+    /// The warning for an unknown key, or an error if the line was meant to set the broker's role.
+    fn unknown(
+        &self,
+        file: &Properties,
+        entry: &Property,
+        value: &str,
+    ) -> Result<Warning, ConfigError> {
+        let (place, key) = (file.position(entry), entry.key.clone());
+        let sets_role = |meant: &str| {
+            ROLE_KEYS.contains(&meant)
+                && file.get(meant).is_none()
+                && self.check(meant, value, &place).is_ok()
+                && !self.is_default(meant, value)
+        };
+        match nearest(&key, self.keys().map(|row| row.name)).map(str::to_owned) {
+            Some(meant) if sets_role(&meant) => {
+                Err(ConfigError::MisspeltRole { place, key, meant })
+            }
+            nearest => Ok(Warning::Unknown { place, key, nearest }),
+        }
+    }
+
+    /// The start of a comment or of another key within a value.
+    fn run_on<'a>(&self, value: &'a str) -> Option<&'a str> {
+        value.split_whitespace().skip(1).find_map(|word| match word.split_once('=') {
+            Some((key, _)) if self.rows(key).next().is_some() => Some(key),
+            _ => word.starts_with('#').then_some("#"),
+        })
     }
 
     fn give(&mut self, key: &str, value: &str, place: &str) -> Result<(), ConfigError> {

@@ -116,7 +116,8 @@ impl Settings {
             Role::Proxy => vec![&self.proxy, &self.server],
         };
         for part in listed {
-            for row in part.keys() {
+            // Skua answers as RocketMQ 5.5.0, so newer keys are listed only if they were given.
+            for row in part.keys().iter().filter(|row| !row.is_newer()) {
                 if let Some(value) = self.value(part, row) {
                     pairs.insert(row.name.to_owned(), value);
                 }

@@ -1,9 +1,11 @@
 //! Errors and warnings about a configuration.
 
+use crate::NoEffect;
+
 /// Why a role does not start, or why a change is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    #[error("{place}: {key}={given} is not accepted; {key} takes {accepted}")]
+    #[error("{place}: {key}={given} is not accepted; {key} takes {accepted}{}", syntax_hint(.given))]
     BadValue { place: String, key: String, given: String, accepted: String },
     #[error("{key} is not a configuration key{}", suggestion(.nearest.as_deref()))]
     UnknownKey { key: String, nearest: Option<String> },
@@ -18,6 +20,17 @@ pub enum ConfigError {
          guardedKeysByRequest=true there"
     )]
     Guarded { key: String },
+    #[error(
+        "{place}: {key} is not a configuration key; did you mean {meant}? Correct or remove the line, \
+         because without {meant} this broker could start in the wrong role"
+    )]
+    MisspeltRole { place: String, key: String, meant: String },
+    #[error(
+        "{place}: {key} belongs to the tiered store, which is not built yet. Consumers would miss the \
+         messages that are only there. If nobody needs them, remove messageStorePlugIn and the keys \
+         that begin with `tiered`"
+    )]
+    TieredStore { place: String, key: String },
     /// Values that are valid alone but not together.
     #[error("{0}")]
     Inconsistent(String),
@@ -30,20 +43,48 @@ pub enum Warning {
     Unknown { place: String, key: String, nearest: Option<String> },
     #[error("{place}: {key} has no effect here: it belongs to RocketMQ's {class}")]
     Elsewhere { place: String, key: String, class: &'static str },
-    #[error("{place}: {key} is read as {right}, its correct spelling")]
-    Misspelt { place: String, key: String, right: String },
+    #[error(
+        "{place}: {key} is read as {right}. RocketMQ ignores this spelling, so add the line {right}={value} before RocketMQ opens a store that Skua began"
+    )]
+    Misspelt { place: String, key: String, right: String, value: String },
     #[error("{place}: {key} is ignored, because {right} is given, too")]
     Shadowed { place: String, key: String, right: String },
     #[error("{place}: {key} is ignored, because it is given again further down")]
     Repeated { place: String, key: String },
-    #[error("{place}: {key} has no effect in Skua yet")]
-    NoEffect { place: String, key: String },
+    #[error("{place}: {key} has no effect: {reason}")]
+    NoEffect { place: String, key: String, reason: NoEffect },
+    #[error(
+        "{place}: the value of {key} includes `{rest}` and the rest of the line; each key and each comment needs a line of its own"
+    )]
+    RunOn { place: String, key: String, rest: String },
+    #[error("{place}: this looks like JSON, but the file must have key=value lines")]
+    Json { place: String },
     #[error("{place}: {key} cannot be set, as in RocketMQ")]
     NotSettable { place: String, key: String },
     #[error("{place}: {key} names ${{{variable}}}, which is not set; the text stays unchanged")]
     UnknownVariable { place: String, key: String, variable: String },
     #[error("{key}={given} is read as {taken}: {reason}")]
     Overruled { key: &'static str, given: String, taken: String, reason: &'static str },
+}
+
+impl Warning {
+    /// The key, if the warning only says that Skua does not need it. Nothing is wrong then.
+    pub fn needless_key(&self) -> Option<&str> {
+        match self {
+            Self::NoEffect { key, reason: NoEffect::NotNeeded, .. } => Some(key),
+            _ => None,
+        }
+    }
+}
+
+fn syntax_hint(value: &str) -> &'static str {
+    if value.starts_with(['"', '\'']) {
+        ". Write the value without quotes"
+    } else if value.contains('#') {
+        ". A comment needs a line of its own"
+    } else {
+        ""
+    }
 }
 
 fn suggestion(nearest: Option<&str>) -> String {

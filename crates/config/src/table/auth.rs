@@ -1,7 +1,7 @@
 //! Keys of authentication and authorization.
 
 use super::config_table;
-use crate::check::{auth_class, json_object, sockets};
+use crate::check::{auth_class, json_object, requests, sockets};
 
 config_table! {
     |env|
@@ -9,39 +9,39 @@ config_table! {
     pub struct AuthConfig("AuthConfig");
 
     /// Seconds for which an unused access rule stays cached.
-    inert file "aclCacheExpiredSecond": i32 = 600;
+    needless file "aclCacheExpiredSecond": i32 = 600;
     /// The most cached access rules.
-    inert file "aclCacheMaxNum": i32 = 1000;
+    needless file "aclCacheMaxNum": i32 = 1000;
     /// Seconds after which a cached access rule is read again.
-    inert file "aclCacheRefreshSecond": i32 = 60;
+    needless file "aclCacheRefreshSecond": i32 = 60;
     /// Folder of users and access rules. Skua always uses `{storePathRootDir}/config`.
     inert file "authConfigPath": Option<String> = None;
     /// Checks who a client is.
     restart file @important authentication_enabled "authenticationEnabled": bool = false;
     /// Java class that stores users. Skua stores them in config/auth.json.
-    inert file "authenticationMetadataProvider": Option<String> = None, checked auth_class;
+    needless file "authenticationMetadataProvider": Option<String> = None, checked auth_class;
     /// Java class that checks who a client is.
-    inert file "authenticationProvider": Option<String> = None, checked auth_class;
+    needless file "authenticationProvider": Option<String> = None, checked auth_class;
     /// Java class that decides when a client is checked; Skua checks each request.
-    inert file "authenticationStrategy": Option<String> = None, checked auth_class;
+    needless file "authenticationStrategy": Option<String> = None, checked auth_class;
     /// Request codes that need no authentication, separated by commas.
-    restart file authentication_whitelist "authenticationWhitelist": Option<String> = None;
+    restart file authentication_whitelist "authenticationWhitelist": Option<String> = None, checked requests;
     /// Checks what a client is allowed to do.
     restart file @important authorization_enabled "authorizationEnabled": bool = false;
     /// Java class that stores access rules. Skua stores them in config/auth.json.
-    inert file "authorizationMetadataProvider": Option<String> = None, checked auth_class;
+    needless file "authorizationMetadataProvider": Option<String> = None, checked auth_class;
     /// Java class that checks what a client is allowed to do.
-    inert file "authorizationProvider": Option<String> = None, checked auth_class;
+    needless file "authorizationProvider": Option<String> = None, checked auth_class;
     /// Java class that decides when rights are checked; Skua checks each request.
-    inert file "authorizationStrategy": Option<String> = None, checked auth_class;
+    needless file "authorizationStrategy": Option<String> = None, checked auth_class;
     /// Request codes that need no authorization, separated by commas.
-    restart file authorization_whitelist "authorizationWhitelist": Option<String> = None;
+    restart file authorization_whitelist "authorizationWhitelist": Option<String> = None, checked requests;
     /// Not a key of RocketMQ: brokers and super users must use the signatures of Skua's brokers and tools. Such a signature is valid only for one request, one server and a short time.
     restart file bound_signatures_only "boundSignaturesOnly": bool = false;
     /// Name of the cluster in rules. Skua always uses brokerClusterName.
-    inert file "clusterName": Option<String> = None;
+    needless file "clusterName": Option<String> = None;
     /// Name of the configuration. Skua always uses brokerName.
-    inert file "configName": Option<String> = None;
+    needless file "configName": Option<String> = None;
     /// The first user, who has all rights, as JSON with username and password.
     restart file init_authentication_user "initAuthenticationUser": Option<String> = None, checked json_object;
     /// Credentials of the broker's own requests, as JSON with accessKey and secretKey.
@@ -53,17 +53,17 @@ config_table! {
     /// Not a key of RocketMQ: sends the passwords of users to super users. mqadmin copyUser and RocketMQ's proxy need them.
     restart file show_passwords "showPasswords": bool = false;
     /// Seconds for which an authenticated connection is remembered.
-    inert file "statefulAuthenticationCacheExpiredSecond": i32 = 60;
+    needless file "statefulAuthenticationCacheExpiredSecond": i32 = 60;
     /// The most authenticated connections that are remembered.
-    inert file "statefulAuthenticationCacheMaxNum": i32 = 10_000;
+    needless file "statefulAuthenticationCacheMaxNum": i32 = 10_000;
     /// Seconds for which a connection's right is remembered.
-    inert file "statefulAuthorizationCacheExpiredSecond": i32 = 60;
+    needless file "statefulAuthorizationCacheExpiredSecond": i32 = 60;
     /// The most rights of connections that are remembered.
-    inert file "statefulAuthorizationCacheMaxNum": i32 = 10_000;
+    needless file "statefulAuthorizationCacheMaxNum": i32 = 10_000;
     /// Seconds for which an unused user stays cached.
-    inert file "userCacheExpiredSecond": i32 = 600;
+    needless file "userCacheExpiredSecond": i32 = 600;
     /// The most cached users.
-    inert file "userCacheMaxNum": i32 = 1000;
+    needless file "userCacheMaxNum": i32 = 1000;
     /// Seconds after which a cached user is read again.
-    inert file "userCacheRefreshSecond": i32 = 60;
+    needless file "userCacheRefreshSecond": i32 = 60;
 }

@@ -1,7 +1,7 @@
 //! Keys of the broker.
 
 use super::config_table;
-use crate::check::{addresses, host};
+use crate::check::{addresses, host, key_names, request_mode};
 use crate::value::INT_MAX;
 use crate::value::MetricsExporterType;
 
@@ -15,31 +15,35 @@ config_table! {
     /// Also prints account counters that are zero.
     inert open "accountStatsPrintZeroValues": bool = true;
     /// Threads for acknowledgements of popped messages.
-    inert open "ackMessageThreadPoolNums": i32 = 16;
+    needless open "ackMessageThreadPoolNums": i32 = 16;
     /// Acknowledgements that may wait for a thread.
-    inert open "ackThreadPoolQueueCapacity": i32 = 100_000;
+    needless open "ackThreadPoolQueueCapacity": i32 = 100_000;
     /// Checks requests with the access control lists of RocketMQ 4: `conf/plain_acl.yml` and `conf/acl/*.yml` below rocketmqHome.
     restart file @important acl_enable "aclEnable": bool = false;
     /// Threads for administration requests.
-    inert open "adminBrokerThreadPoolNums": i32 = 16;
+    needless open "adminBrokerThreadPoolNums": i32 = 16;
     /// Administration requests that may wait for a thread.
-    inert open "adminBrokerThreadPoolQueueCapacity": i32 = 10_000;
+    needless open "adminBrokerThreadPoolQueueCapacity": i32 = 10_000;
     /// Not a key of RocketMQ: the port that clients get, if address translation changes it. 0 means listenPort.
     restart guarded advertised_port "advertisedPort": u16 = 0;
     /// Allows delayed messages to be cancelled while the broker takes no sends.
     live open allow_recall_when_broker_not_writeable "allowRecallWhenBrokerNotWriteable": bool = true;
     /// Stores acknowledgements of popped messages without waiting.
-    inert open "appendAckAsync": bool = false;
+    needless open "appendAckAsync": bool = false;
     /// Stores check points of pop without waiting.
-    inert open "appendCkAsync": bool = false;
+    needless open "appendCkAsync": bool = false;
     /// Handles sends asynchronously within the broker.
-    inert open "asyncSendEnable": bool = true;
+    needless open "asyncSendEnable": bool = true;
     /// Creates a subscription group when its first consumer connects.
     live open @important auto_create_subscription_group "autoCreateSubscriptionGroup": bool = true;
     /// Creates a topic when the first message is sent to it, with the configuration of topic TBW102.
     live open @important auto_create_topic_enable "autoCreateTopicEnable": bool = true;
     /// Removes the counters of deleted topics and groups.
     inert open "autoDeleteUnusedStats": bool = true;
+    /// Since RocketMQ 5.5.1: groups of a list that are deleted per second.
+    inert open "batchDeleteSubscriptionGroupMaxRate": f64 = 10.0;
+    /// Since RocketMQ 5.5.1: topics of a list that are deleted per second.
+    inert open "batchDeleteTopicMaxRate": f64 = 10.0;
     /// Seconds after which a broadcasting client's offset always expires.
     inert open "broadcastOffsetExpireMaxSecond": i64 = 300;
     /// Seconds without a pull after which a broadcasting client's offset expires.
@@ -47,11 +51,11 @@ config_table! {
     /// Cluster that the broker belongs to.
     restart guarded @important broker_cluster_name "brokerClusterName": String = "DefaultCluster".into(), in 1..=255;
     /// File with the broker's configuration.
-    inert file "brokerConfigPath": Option<String> = None;
+    needless file "brokerConfigPath": Option<String> = None;
     /// Rank among candidates for master in controller mode. Lower numbers are preferred.
     inert open "brokerElectionPriority": i32 = i32::MAX;
     /// Refuses requests that waited too long for a thread.
-    inert open "brokerFastFailureEnable": bool = true;
+    needless open "brokerFastFailureEnable": bool = true;
     /// Milliseconds between two heartbeats to a name server, if a slave may act as master.
     inert open "brokerHeartbeatInterval": i32 = 1000;
     /// 0 for a master, above 0 for a slave. A master always gets 0.
@@ -59,7 +63,7 @@ config_table! {
     /// IP address or host name that clients get. The default is found from the machine's interfaces.
     restart guarded @important broker_ip1 "brokerIP1": String = env.ip.clone(), checked host, shown "<first non-loopback IPv4 of the machine>";
     /// Address that slaves get for replication. The default is found from the machine's interfaces.
-    restart guarded @important broker_ip2 "brokerIP2": String = env.ip.clone(), in 1..=255, shown "<first non-loopback IPv4 of the machine>";
+    restart guarded @important broker_ip2 "brokerIP2": String = env.ip.clone(), checked host, shown "<first non-loopback IPv4 of the machine>";
     /// Name that a master and its slaves share. The default is the machine's name.
     restart guarded @important broker_name "brokerName": String = env.host_name.clone(), in 1..=255, shown "<host name>";
     /// Milliseconds of silence after which name servers drop the broker, if a slave may act as master.
@@ -75,13 +79,13 @@ config_table! {
     /// Milliseconds between two checks which slaves have caught up, in controller mode.
     inert open "checkSyncStateSetPeriod": i64 = 5000;
     /// Milliseconds between two removals of missing brokers from the client's routes.
-    inert open "cleanOfflineBrokerInterval": i32 = 30_000;
+    ignored open "cleanOfflineBrokerInterval": i32 = 30_000;
     /// Deletes the pop retry topics of a topic together with it.
     live open clear_retry_topic_when_delete_topic "clearRetryTopicWhenDeleteTopic": bool = true;
     /// Client requests that may wait for a thread.
-    inert open "clientManagerThreadPoolQueueCapacity": i32 = 1_000_000;
+    needless open "clientManagerThreadPoolQueueCapacity": i32 = 1_000_000;
     /// Threads for client requests.
-    inert open "clientManageThreadPoolNums": i32 = 32;
+    needless open "clientManageThreadPoolNums": i32 = 32;
     /// Creates a topic with the cluster's name at the start.
     restart open cluster_topic_enable "clusterTopicEnable": bool = true;
     /// Slows down groups that read cold data.
@@ -95,15 +99,15 @@ config_table! {
     /// Compresses the body of registrations at name servers.
     live open compressed_register "compressedRegister": bool = false;
     /// Keys that no request may change, separated by `;`.
-    live file config_black_list "configBlackList": String = "configBlackList;brokerConfigPath".into();
+    live file config_black_list "configBlackList": String = "configBlackList;brokerConfigPath".into(), checked key_names;
     /// The format in which topics, groups and offsets are stored; v1 means JSON files.
     refused open "configManagerVersion": String = "v1".into();
     /// Bytes that a consumer may lag before disableConsumeIfConsumerReadSlowly stops it.
     inert open "consumerFallbehindThreshold": i64 = 17_179_869_184;
     /// Consumer requests that may wait for a thread.
-    inert open "consumerManagerThreadPoolQueueCapacity": i32 = 1_000_000;
+    needless open "consumerManagerThreadPoolQueueCapacity": i32 = 1_000_000;
     /// Threads for consumer requests.
-    inert open "consumerManageThreadPoolNums": i32 = 32;
+    needless open "consumerManageThreadPoolNums": i32 = 32;
     /// Offset commits after which the version of the offsets increases, which slaves read.
     restart open consumer_offset_update_version_step "consumerOffsetUpdateVersionStep": i64 = 500, in 1..=i64::MAX;
     /// Controllers, separated by `;`.
@@ -111,7 +115,7 @@ config_table! {
     /// Milliseconds of silence after which a controller drops the broker.
     inert open "controllerHeartBeatTimeoutMills": i64 = 10_000;
     /// The way in which consumers fetch messages if no request has set it: PULL or POP.
-    live open default_message_request_mode "defaultMessageRequestMode": String = "PULL".into();
+    live open default_message_request_mode "defaultMessageRequestMode": String = "PULL".into(), checked request_mode;
     /// Queues that a popping client shares; -1 for all.
     live open default_pop_share_queue_num "defaultPopShareQueueNum": i32 = -1;
     /// Queues of topic TBW102. A topic that is created by its first message gets at most this many.
@@ -133,7 +137,7 @@ config_table! {
     /// Counts traffic per topic and group in detail.
     live open enable_detail_stat "enableDetailStat": bool = true;
     /// Handles the end of a client's connection only through its groups.
-    inert open "enableFastChannelEventProcess": bool = false;
+    needless open "enableFastChannelEventProcess": bool = false;
     /// Exports metrics about lag and dead letters.
     inert open "enableLagAndDlqMetrics": bool = true;
     /// Delivers lite topics by events.
@@ -155,7 +159,7 @@ config_table! {
     /// Stores acknowledgements of popped messages in batches.
     inert open "enablePopBatchAck": bool = false;
     /// Merges check points and acknowledgements of pop in memory.
-    inert open "enablePopBufferMerge": bool = false;
+    needless open "enablePopBufferMerge": bool = false;
     /// Logs pops.
     inert open "enablePopLog": bool = false;
     /// Limits the unacknowledged messages of a popping group.
@@ -189,27 +193,27 @@ config_table! {
     /// Exports metrics of transactions.
     inert open "enableTransactionMetrics": bool = true;
     /// Requests to end transactions that may wait for a thread.
-    inert open "endTransactionPoolQueueCapacity": i32 = 100_000;
+    needless open "endTransactionPoolQueueCapacity": i32 = 100_000;
     /// Threads that end transactions.
-    inert open "endTransactionThreadPoolNums": i32 = (8 + 2 * env.cores).max(4 * env.cores.min(4)), shown "max(8+2*cores,4*sendMessageThreadPoolNums)";
+    needless open "endTransactionThreadPoolNums": i32 = (8 + 2 * env.cores).max(4 * env.cores.min(4)), shown "max(8+2*cores,4*sendMessageThreadPoolNums)";
     /// Estimates the lag of filtered subscriptions by sampling.
     inert open "estimateAccumulation": bool = true;
     /// Expected consumers per topic, which decides the size of filter bit maps.
     restart open expect_consumer_num_use_filter "expectConsumerNumUseFilter": i32 = 32, in 1..=1 << 20;
     /// Finds controllers with DNS.
     inert guarded "fetchControllerAddrByDnsLookup": bool = false;
-    /// Asks an HTTP address server for name servers.
-    inert guarded @important "fetchNamesrvAddrByAddressServer": bool = false;
-    /// Finds name servers with DNS.
-    inert guarded @important "fetchNameSrvAddrByDnsLookup": bool = false;
-    /// Milliseconds between two searches for name servers.
-    inert open "fetchNamesrvAddrInterval": i64 = 10_000;
+    /// Gets the name servers from an HTTP address server, if namesrvAddr is empty.
+    restart guarded @important by_address_server "fetchNamesrvAddrByAddressServer": bool = false;
+    /// Uses every address of each host name in namesrvAddr as a name server.
+    restart guarded @important by_dns_lookup "fetchNameSrvAddrByDnsLookup": bool = false;
+    /// Milliseconds between two searches for name servers, by DNS or at the address server.
+    restart open fetch_namesrv_addr_interval "fetchNamesrvAddrInterval": i64 = 10_000, in 100..=INT_MAX;
     /// Milliseconds for which the filters of a disconnected consumer are kept.
     live open filter_data_clean_time_span "filterDataCleanTimeSpan": i64 = 86_400_000;
     /// Applies SQL filters to retried messages.
     live open filter_support_retry "filterSupportRetry": bool = false;
     /// Milliseconds between two writes of earlier offsets.
-    inert open "flushConsumerOffsetHistoryInterval": i32 = 60_000;
+    ignored open "flushConsumerOffsetHistoryInterval": i32 = 60_000;
     /// Milliseconds between two writes of changed consumer offsets.
     live open flush_consumer_offset_interval "flushConsumerOffsetInterval": i32 = 5000, in 1..=INT_MAX;
     /// Always registers all topics. Otherwise the broker registers only where a name server has an older version.
@@ -219,15 +223,15 @@ config_table! {
     /// Bytes of cold data that all groups together may read in a period.
     live open global_cold_read_threshold "globalColdReadThreshold": i64 = 104_857_600;
     /// Not a key of broker.conf in RocketMQ: the endpoints given to clients of the gRPC protocol, as `host:port;host:port`. Empty: those that each client dialled.
-    restart guarded grpc_endpoints "grpcEndpoints": String = String::new();
+    restart guarded grpc_endpoints "grpcEndpoints": String = String::new(), checked addresses;
     /// Not a key of broker.conf in RocketMQ but of rmq-proxy.json: port for clients of the gRPC protocol; -1 for none. The broker starts without it if another program has the port, unless the key is given.
     restart guarded grpc_server_port "grpcServerPort": i32 = 8081, in -1..=65535;
     /// Threads for heartbeats.
-    inert open "heartbeatThreadPoolNums": i32 = env.cores.min(32), shown "min(32,cores)";
+    needless open "heartbeatThreadPoolNums": i32 = env.cores.min(32), shown "min(32,cores)";
     /// Heartbeats that may wait for a thread.
-    inert open "heartbeatThreadPoolQueueCapacity": i32 = 50_000;
+    needless open "heartbeatThreadPoolQueueCapacity": i32 = 50_000;
     /// Counts less exactly, for more speed.
-    inert open "highSpeedMode": bool = false;
+    ignored open "highSpeedMode": bool = false;
     /// The broker runs in a container with several brokers.
     inert open "inBrokerContainer": bool = false;
     /// A new popping group starts at the oldest message if that is in memory.
@@ -240,6 +244,8 @@ config_table! {
     inert open "isolateLogEnable": bool = false;
     /// Port that clients connect to; the default is 10911. The broker also listens on this port minus 2.
     restart guarded @important listen_port "listenPort": u16 = 6888;
+    /// Since RocketMQ 5.5.1: milliseconds for which a client's limit of lite events is cached.
+    needless open "liteEventCapacityCacheTtlMs": i64 = 5000;
     /// Milliseconds between two checks of lite events.
     live open lite_event_check_interval "liteEventCheckInterval": i64 = 10_000;
     /// Milliseconds before all lite events of a client are dispatched.
@@ -257,9 +263,9 @@ config_table! {
     /// Serves lite pull (request code 361).
     live open lite_pull_message_enable "litePullMessageEnable": bool = true;
     /// Threads for lite pulls.
-    inert open "litePullMessageThreadPoolNums": i32 = 16 + 2 * env.cores, shown "16+2*cores";
+    needless open "litePullMessageThreadPoolNums": i32 = 16 + 2 * env.cores, shown "16+2*cores";
     /// Lite pulls that may wait for a thread.
-    inert open "litePullThreadPoolQueueCapacity": i32 = 100_000;
+    needless open "litePullThreadPoolQueueCapacity": i32 = 100_000;
     /// Milliseconds between two checks of lite subscriptions.
     live open lite_subscription_check_interval "liteSubscriptionCheckInterval": i64 = 120_000;
     /// Milliseconds without renewal after which a lite subscription ends.
@@ -267,11 +273,11 @@ config_table! {
     /// Milliseconds between two checks for expired lite topics.
     live open lite_ttl_check_interval "liteTtlCheckInterval": i64 = 120_000;
     /// Milliseconds between two reads of routes for balancing on the server.
-    inert open "loadBalancePollNameServerInterval": i64 = 30_000;
+    needless open "loadBalancePollNameServerInterval": i64 = 30_000;
     /// Threads for balancing on the server.
-    inert open "loadBalanceProcessorThreadPoolNums": i32 = 32;
+    needless open "loadBalanceProcessorThreadPoolNums": i32 = 32;
     /// Balancing requests that may wait for a thread.
-    inert open "loadBalanceThreadPoolQueueCapacity": i32 = 100_000;
+    needless open "loadBalanceThreadPoolQueueCapacity": i32 = 100_000;
     /// Locks queues on a majority of replicas instead of one.
     inert open "lockInStrictMode": bool = false;
     /// A pull without messages waits as long as its client asks for. Otherwise it waits for shortPollingTimeMills.
@@ -296,18 +302,24 @@ config_table! {
     inert open "maxStatsIdleTimeInMinutes": i32 = -1;
     /// Not a key of RocketMQ: the most pulls of a subscription group that wait for messages at the same time. 0 means no limit.
     live open max_waiting_pulls_of_group "maxWaitingPullsOfGroup": i32 = 0, in 0..=INT_MAX;
-    /// Java classes that wrap the store.
-    inert open "messageStorePlugIn": String = String::new();
+    /// Java classes that wrap the store, such as the tiered store.
+    unserved open "messageStorePlugIn": String = String::new();
     /// Milliseconds between two exports to an OpenTelemetry collector.
     inert open "metricGrpcExporterIntervalInMills": i64 = 60_000;
     /// Milliseconds that an export to an OpenTelemetry collector may take.
     inert open "metricGrpcExporterTimeOutInMills": i64 = 3000;
     /// Milliseconds between two exports of metrics to the log.
     inert open "metricLoggingExporterIntervalInMills": i64 = 10_000;
+    /// Since RocketMQ 5.5.1: parts of an export by OTLP that are sent at once.
+    inert open "metricsExportBatchMaxConcurrent": i32 = 4;
     /// Data points per export.
     inert open "metricsExportBatchMaxDataPoints": i32 = 1000;
+    /// Since RocketMQ 5.5.1: splits large exports by OTLP.
+    inert open "metricsExportBatchSplitEnabled": bool = true;
     /// The exporter of metrics. Skua always serves metrics over HTTP, see httpPort. PROM moves them to metricsPromExporterPort. OTLP_GRPC and LOG are not supported.
     restart guarded metrics_exporter_type "metricsExporterType": MetricsExporterType = MetricsExporterType::Disable;
+    /// Since RocketMQ 5.5.1: how Java's exporter of metrics uses memory.
+    needless open "metricsExportOtelMemoryMode": String = "IMMUTABLE_DATA".into();
     /// Headers of exports to an OpenTelemetry collector.
     inert guarded "metricsGrpcExporterHeader": String = String::new();
     /// Address of the OpenTelemetry collector.
@@ -331,23 +343,23 @@ config_table! {
     /// Tells the consumers of a group when a consumer joins or leaves.
     live open notify_consumer_ids_changed_enable "notifyConsumerIdsChangedEnable": bool = true;
     /// Writes only changed offsets.
-    inert open "persistConsumerOffsetIncrementally": bool = false;
+    needless open "persistConsumerOffsetIncrementally": bool = false;
     /// Check points of pop kept in memory.
-    inert open "popCkMaxBufferSize": i32 = 200_000;
+    needless open "popCkMaxBufferSize": i32 = 200_000;
     /// Check points of pop kept in memory per queue.
-    inert open "popCkOffsetMaxQueueSize": i32 = 20_000;
+    needless open "popCkOffsetMaxQueueSize": i32 = 20_000;
     /// Milliseconds that a check point of pop stays in memory.
-    inert open "popCkStayBufferTime": i32 = 10_000;
+    needless open "popCkStayBufferTime": i32 = 10_000;
     /// Milliseconds before its time when a check point of pop leaves memory.
-    inert open "popCkStayBufferTimeOut": i32 = 3000;
+    needless open "popCkStayBufferTimeOut": i32 = 3000;
     /// Starts the storage of pops in files.
-    inert open "popConsumerFSServiceInit": bool = true;
+    needless open "popConsumerFSServiceInit": bool = true;
     /// Stores pops in RocksDB.
     refused open "popConsumerKVServiceEnable": bool = false;
     /// Starts the storage of pops in RocksDB.
     refused open "popConsumerKVServiceInit": bool = false;
     /// Logs the storage of pops in RocksDB.
-    inert open "popConsumerKVServiceLog": bool = false;
+    needless open "popConsumerKVServiceLog": bool = false;
     /// Percent of pops that read the retry topic first.
     live open pop_from_retry_probability "popFromRetryProbability": i32 = 20;
     /// Percent of pops that read the retry topic first, for priority topics.
@@ -356,20 +368,24 @@ config_table! {
     live open pop_inflight_message_threshold "popInflightMessageThreshold": i64 = 10_000;
     /// Skipped messages after which a waiting pop always continues.
     inert open "popLongPollingForceNotifyInterval": i64 = 800;
+    /// Since RocketMQ 5.5.1: milliseconds of a tick of the timer for ordered pops.
+    needless open "popOrderLockTimerTickMs": i64 = 100;
+    /// Since RocketMQ 5.5.1: slots of the timer for ordered pops.
+    needless open "popOrderLockTimerTicksPerWheel": i32 = 512;
     /// Seconds for which an unused table of waiting pops is kept.
-    inert open "popPollingMapExpireTimeSeconds": i32 = 600;
+    needless open "popPollingMapExpireTimeSeconds": i32 = 600;
     /// The most topics with waiting pops.
-    inert open "popPollingMapSize": i32 = 100_000;
+    needless open "popPollingMapSize": i32 = 100_000;
     /// The most waiting pops of one queue.
     live open pop_polling_size "popPollingSize": i32 = 1024;
     /// Answers to pops contain the name of the retry topic.
     live open pop_response_return_actual_retry_topic "popResponseReturnActualRetryTopic": bool = false;
     /// Messages that are revived at the same time.
-    inert open "popReviveConcurrency": i32 = 32;
+    needless open "popReviveConcurrency": i32 = 32;
     /// Attempts to revive a message.
     inert open "popReviveMaxAttemptTimes": i32 = 16;
     /// Messages read at a time to find what to revive.
-    inert open "popReviveMaxReturnSizePerRead": i32 = 16_384;
+    needless open "popReviveMaxReturnSizePerRead": i32 = 16_384;
     /// Does not revive messages for deleted groups.
     inert open "popReviveSkipIfGroupAbsent": bool = true;
     /// Logs the groups of each connection.
@@ -379,27 +395,27 @@ config_table! {
     /// A higher queue id means a higher priority.
     live open priority_order_asc "priorityOrderAsc": bool = true;
     /// Threads for replies.
-    inert open "processReplyMessageThreadPoolNums": i32 = 16 + 2 * env.cores, shown "16+2*cores";
+    needless open "processReplyMessageThreadPoolNums": i32 = 16 + 2 * env.cores, shown "16+2*cores";
     /// Threads for pulls.
-    inert open @important "pullMessageThreadPoolNums": i32 = 16 + 2 * env.cores, shown "16+2*cores";
+    needless open @important "pullMessageThreadPoolNums": i32 = 16 + 2 * env.cores, shown "16+2*cores";
     /// Pulls that may wait for a thread.
-    inert open "pullThreadPoolQueueCapacity": i32 = 100_000;
+    needless open "pullThreadPoolQueueCapacity": i32 = 100_000;
     /// Threads that complete sends.
-    inert open "putMessageFutureThreadPoolNums": i32 = env.cores.min(4), shown "min(cores,4)";
+    needless open "putMessageFutureThreadPoolNums": i32 = env.cores.min(4), shown "min(cores,4)";
     /// Sends that may wait to be completed.
-    inert open "putThreadPoolQueueCapacity": i32 = 10_000;
+    needless open "putThreadPoolQueueCapacity": i32 = 10_000;
     /// Threads for queries.
-    inert open "queryMessageThreadPoolNums": i32 = 8 + env.cores, shown "8+cores";
+    needless open "queryMessageThreadPoolNums": i32 = 8 + env.cores, shown "8+cores";
     /// Queries that may wait for a thread.
-    inert open "queryThreadPoolQueueCapacity": i32 = 20_000;
+    needless open "queryThreadPoolQueueCapacity": i32 = 20_000;
     /// Tells consumers of a change at once instead of later.
     inert open "realTimeNotifyConsumerChange": bool = true;
     /// Allows timer messages to be cancelled.
     live open recall_message_enable "recallMessageEnable": bool = false;
     /// Recovers consume queues in parallel.
-    inert open @important "recoverConcurrently": bool = false;
+    needless open @important "recoverConcurrently": bool = false;
     /// Threads of a parallel recovery.
-    inert open "recoverThreadPoolNums": i32 = 32;
+    needless open "recoverThreadPoolNums": i32 = 32;
     /// The region in the properties of stored messages and in answers to sends.
     restart open region_id "regionId": String = "DefaultRegion".into();
     /// Time limit for a registration at a name server, in milliseconds.
@@ -411,31 +427,31 @@ config_table! {
     /// Refuses transaction messages.
     live open @important reject_transaction_message "rejectTransactionMessage": bool = false;
     /// Replies that may wait for a thread.
-    inert open "replyThreadPoolQueueCapacity": i32 = 10_000;
+    needless open "replyThreadPoolQueueCapacity": i32 = 10_000;
     /// Also reads pop retry topics whose names have the first form.
     live open retrieve_message_from_pop_retry_topic_v1 "retrieveMessageFromPopRetryTopicV1": bool = true;
     /// Milliseconds to wait for missing acknowledgements.
-    inert open "reviveAckWaitMs": i64 = 180_000;
+    needless open "reviveAckWaitMs": i64 = 180_000;
     /// Milliseconds between two searches for messages to revive.
-    inert open "reviveInterval": i64 = 1000;
+    needless open "reviveInterval": i64 = 1000;
     /// Slow searches before one is logged.
-    inert open "reviveMaxSlow": i64 = 3;
+    needless open "reviveMaxSlow": i64 = 3;
     /// Queues of the revive topic.
     restart open revive_queue_num "reviveQueueNum": i32 = 8, in 1..=65535;
     /// Time limit for one search for messages to revive, in milliseconds.
-    inert open "reviveScanTime": i64 = 10_000;
-    /// Host of the HTTP server with the list of name servers.
-    inert guarded "rmqAddressServerDomain": Option<String> = None;
-    /// Path on the HTTP server with the list of name servers.
-    inert guarded "rmqAddressServerSubGroup": Option<String> = None;
+    needless open "reviveScanTime": i64 = 10_000;
+    /// Host of the address server, or host:port. The default port is 8080.
+    restart guarded address_server_domain "rmqAddressServerDomain": Option<String> = None;
+    /// Last part of the path /rocketmq/nsaddr at the address server.
+    restart guarded address_server_sub_group "rmqAddressServerSubGroup": Option<String> = None;
     /// Folder of the RocketMQ installation. The access control lists of aclEnable are below it.
     restart file @important rocketmq_home "rocketmqHome": Option<String> = env.installation(), shown "$ROCKETMQ_HOME";
     /// Time limit for a heartbeat to a name server, in milliseconds.
     inert open "sendHeartbeatTimeoutMillis": i32 = 1000;
     /// Threads for sends.
-    inert open @important "sendMessageThreadPoolNums": i32 = env.cores.min(4), shown "min(cores,4)";
+    needless open @important "sendMessageThreadPoolNums": i32 = env.cores.min(4), shown "min(cores,4)";
     /// Sends that may wait for a thread.
-    inert open "sendThreadPoolQueueCapacity": i32 = 10_000;
+    needless open "sendThreadPoolQueueCapacity": i32 = 10_000;
     /// The server distributes queues among consumers.
     live open server_load_balancer_enable "serverLoadBalancerEnable": bool = true;
     /// Milliseconds that a pull without messages waits if longPollingEnable is false.
@@ -471,11 +487,11 @@ config_table! {
     /// Questions about one open transaction before the broker gives it up.
     live open @important transaction_check_max "transactionCheckMax": i32 = 15, in 0..=INT_MAX;
     /// Threads that ask about transactions in RocksDB.
-    inert open "transactionCheckRocksdbCoreThreads": i32 = 2;
+    needless open "transactionCheckRocksdbCoreThreads": i32 = 2;
     /// The most threads that ask about transactions in RocksDB.
-    inert open "transactionCheckRocksdbMaxThreads": i32 = 5;
+    needless open "transactionCheckRocksdbMaxThreads": i32 = 5;
     /// Questions about transactions in RocksDB that may wait.
-    inert open "transactionCheckRocksdbQueueCapacity": i32 = 2000;
+    needless open "transactionCheckRocksdbQueueCapacity": i32 = 2000;
     /// Milliseconds between two writes of transaction counters.
     inert open "transactionMetricFlushInterval": i64 = 10_000;
     /// Milliseconds for which results of transactions are collected.
@@ -485,9 +501,9 @@ config_table! {
     /// Milliseconds before producers are asked about a transaction for the first time.
     live open @important transaction_time_out "transactionTimeOut": i64 = 6000, in 0..=i64::MAX;
     /// Copies messages through memory instead of directly from the file to the socket.
-    inert open "transferMsgByHeap": bool = true;
+    needless open "transferMsgByHeap": bool = true;
     /// Milliseconds between two checks whether the list of name servers has changed.
-    inert open "updateNameServerAddrPeriod": i32 = 120_000;
+    needless open "updateNameServerAddrPeriod": i32 = 120_000;
     /// Applies filters before a waiting pop continues.
     inert open "useMessageFilterForNotification": bool = true;
     /// Slows down readers of cold data with a control loop.
@@ -503,17 +519,17 @@ config_table! {
     /// Refuses requests that create or change RocketMQ's own topics.
     live open validate_system_topic_when_update_topic "validateSystemTopicWhenUpdateTopic": bool = true;
     /// Milliseconds that an acknowledgement may wait for a thread.
-    inert open "waitTimeMillsInAckQueue": i64 = 3000;
+    needless open "waitTimeMillsInAckQueue": i64 = 3000;
     /// Milliseconds that an administration request may wait for a thread.
-    inert open "waitTimeMillsInAdminBrokerQueue": i64 = 5000;
+    needless open "waitTimeMillsInAdminBrokerQueue": i64 = 5000;
     /// Milliseconds that a heartbeat may wait for a thread.
-    inert open "waitTimeMillsInHeartbeatQueue": i64 = 31_000;
+    needless open "waitTimeMillsInHeartbeatQueue": i64 = 31_000;
     /// Milliseconds that a lite pull may wait for a thread.
-    inert open "waitTimeMillsInLitePullQueue": i64 = 5000;
+    needless open "waitTimeMillsInLitePullQueue": i64 = 5000;
     /// Milliseconds that a pull may wait for a thread.
-    inert open "waitTimeMillsInPullQueue": i64 = 5000;
+    needless open "waitTimeMillsInPullQueue": i64 = 5000;
     /// Milliseconds that a send may wait for a thread.
-    inert open "waitTimeMillsInSendQueue": i64 = 200;
+    needless open "waitTimeMillsInSendQueue": i64 = 200;
     /// Milliseconds that a request to end a transaction may wait for a thread.
-    inert open "waitTimeMillsInTransactionQueue": i64 = 3000;
+    needless open "waitTimeMillsInTransactionQueue": i64 = 3000;
 }

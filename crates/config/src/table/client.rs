@@ -10,35 +10,35 @@ config_table! {
     /// Milliseconds of silence after which a connection counts as unused.
     inert open "channelNotActiveInterval": i64 = 60_000;
     /// The most requests that wait for an answer.
-    inert open "clientAsyncSemaphoreValue": i32 = 65_535;
+    needless open "clientAsyncSemaphoreValue": i32 = 65_535;
     /// Threads that handle answers.
-    inert open "clientCallbackExecutorThreads": i32 = env.cores, shown "cores";
+    needless open "clientCallbackExecutorThreads": i32 = env.cores, shown "cores";
     /// Seconds without traffic after which a connection is closed.
     inert open "clientChannelMaxIdleTimeSeconds": i32 = 120;
     /// Closes a connection if a request gets no answer in time.
     inert open "clientCloseSocketIfTimeout": bool = true;
     /// The most one-way requests in progress.
-    inert open "clientOnewaySemaphoreValue": i32 = 65_535;
+    needless open "clientOnewaySemaphoreValue": i32 = 65_535;
     /// Pools Netty's buffers.
-    inert open "clientPooledByteBufAllocatorEnable": bool = false;
+    needless open "clientPooledByteBufAllocatorEnable": bool = false;
     /// Bytes of a socket's receive buffer; 0 leaves it to the kernel.
     inert open "clientSocketRcvBufSize": i32 = 0;
     /// Bytes of a socket's send buffer; 0 leaves it to the kernel.
     inert open "clientSocketSndBufSize": i32 = 0;
     /// Netty threads that decode and encode.
-    inert open "clientWorkerThreads": i32 = 4;
+    needless open "clientWorkerThreads": i32 = 4;
     /// Time limit for connecting, in milliseconds.
     inert open "connectTimeoutMillis": i32 = 3000;
     /// Handles answers on Netty's threads.
-    inert open "disableCallbackExecutor": bool = false;
+    needless open "disableCallbackExecutor": bool = false;
     /// Does not use Netty's second thread group.
-    inert open "disableNettyWorkerGroup": bool = false;
+    needless open "disableNettyWorkerGroup": bool = false;
     /// Connects again when a server says that it will stop.
     inert open "enableReconnectForGoAway": bool = true;
     /// Checks which name servers can be reached.
     unset open "isScanAvailableNameSrv": bool = true;
     /// The most seconds between two attempts to connect.
-    inert open "maxReconnectIntervalTimeSeconds": i64 = 60;
+    ignored open "maxReconnectIntervalTimeSeconds": i64 = 60;
     /// Checks which name servers can be reached.
     inert open "scanAvailableNameSrv": bool = true;
     /// SOCKS proxies by address, as JSON.
@@ -46,7 +46,7 @@ config_table! {
     /// Uses TLS for outgoing connections, like tls.enable.
     restart file use_tls "useTLS": bool = false;
     /// Bytes of unsent requests at which Netty stops writing to a connection.
-    inert open "writeBufferHighWaterMark": i32 = 0;
+    needless open "writeBufferHighWaterMark": i32 = 0;
     /// Bytes of unsent requests at which Netty writes to the connection again.
-    inert open "writeBufferLowWaterMark": i32 = 0;
+    needless open "writeBufferLowWaterMark": i32 = 0;
 }

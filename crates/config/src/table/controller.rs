@@ -19,11 +19,11 @@ config_table! {
     /// This controller's id in controllerDLegerPeers.
     inert guarded @important "controllerDLegerSelfId": Option<String> = None;
     /// Requests that may wait for a thread.
-    inert open "controllerRequestThreadPoolQueueCapacity": i32 = 50_000;
+    needless open "controllerRequestThreadPoolQueueCapacity": i32 = 50_000;
     /// Folder of the controller's log; the default is `{user.home}/{controllerType}Controller`.
     inert file @important "controllerStorePath": String = String::new();
     /// Threads for requests.
-    inert open "controllerThreadPoolNums": i32 = 16;
+    needless open "controllerThreadPoolNums": i32 = 16;
     /// Raft library of the controllers: DLedger or jRaft.
     inert open @important "controllerType": String = "DLedger".into();
     /// Attempts in one election.
@@ -61,7 +61,7 @@ config_table! {
     /// Passes reads through the Raft log.
     inert open "processReadEvent": bool = false;
     /// Folder of the RocketMQ installation.
-    inert file @important "rocketmqHome": Option<String> = env.installation(), shown "$ROCKETMQ_HOME";
+    needless file @important "rocketmqHome": Option<String> = env.installation(), shown "$ROCKETMQ_HOME";
     /// Milliseconds between two scans for groups without a master.
     inert open "scanInactiveMasterInterval": i64 = 5000;
     /// Milliseconds between two scans for silent brokers.

@@ -85,7 +85,13 @@ macro_rules! effect {
         $crate::table::Effect::Restart
     };
     (inert) => {
-        $crate::table::Effect::Inert
+        $crate::table::Effect::Inert($crate::table::NoEffect::NotBuilt)
+    };
+    (needless) => {
+        $crate::table::Effect::Inert($crate::table::NoEffect::NotNeeded)
+    };
+    (ignored) => {
+        $crate::table::Effect::Inert($crate::table::NoEffect::AsInRocketMq)
     };
     (refused) => {
         $crate::table::Effect::Refused

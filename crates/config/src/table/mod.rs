@@ -54,7 +54,7 @@ pub enum Effect {
     /// The key has an effect. A change at run time counts from the next start.
     Restart,
     /// The key is known and listed, but has no effect.
-    Inert,
+    Inert(NoEffect),
     /// Only the default is accepted. Other values choose RocksDB, which Skua does not use, so they
     /// prevent the start.
     Refused,
@@ -64,6 +64,20 @@ pub enum Effect {
     NotServed,
     /// RocketMQ has the field, but no file can set it.
     Unset,
+}
+
+/// The reason why a key has no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoEffect {
+    /// The key changes what RocketMQ does. Its row begins with `inert`.
+    #[error("not built yet")]
+    NotBuilt,
+    /// The key tunes a part of the Java server, such as a thread pool. Its row begins with `needless`.
+    #[error("not needed in Skua")]
+    NotNeeded,
+    /// No code of RocketMQ 5.5.0 reads the key. Its row begins with `ignored`.
+    #[error("RocketMQ ignores it too")]
+    AsInRocketMq,
 }
 
 /// The users who may change a key with `updateBrokerConfig` or `updateNamesrvConfig`.
@@ -104,6 +118,11 @@ impl Key {
         (self.default)(env)
     }
 
+    /// True if RocketMQ 5.5.0 does not have the key yet.
+    pub fn is_newer(&self) -> bool {
+        self.doc.starts_with("Since RocketMQ 5.5.1")
+    }
+
     /// A text for the default that is valid for every machine.
     pub fn default_text(&self) -> String {
         match self.shown {
@@ -119,11 +138,12 @@ impl Key {
         let reason = match self.effect {
             Effect::Refused => FILES_ONLY,
             Effect::NotServed => NOT_SERVED,
-            Effect::Live | Effect::Restart | Effect::Inert | Effect::Unset => return Ok(()),
+            Effect::Live | Effect::Restart | Effect::Inert(_) | Effect::Unset => return Ok(()),
         };
         if value.eq_ignore_ascii_case(&default) {
             return Ok(());
         }
+        let default = if default.is_empty() { "an empty value" } else { &default };
         Err(format!("{default} only: {reason}"))
     }
 }

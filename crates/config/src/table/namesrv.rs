@@ -1,6 +1,7 @@
 //! Keys of the name server.
 
 use super::config_table;
+use crate::check::key_names;
 use crate::value::INT_MAX;
 
 config_table! {
@@ -9,19 +10,19 @@ config_table! {
     pub struct NamesrvConfig("NamesrvConfig");
 
     /// Threads for route requests.
-    inert open "clientRequestThreadPoolNums": i32 = 8;
+    needless open "clientRequestThreadPoolNums": i32 = 8;
     /// Route requests that may wait for a thread.
-    inert open "clientRequestThreadPoolQueueCapacity": i32 = 50_000;
+    needless open "clientRequestThreadPoolQueueCapacity": i32 = 50_000;
     /// Asks another environment for routes that are not found.
     inert open "clusterTest": bool = false;
     /// Keys that no request may change, separated by `;`.
-    restart file config_black_list "configBlackList": String = "configBlackList;configStorePath;kvConfigPath".into();
+    restart file config_black_list "configBlackList": String = "configBlackList;configStorePath;kvConfigPath".into(), checked key_names;
     /// File that updateNamesrvConfig writes. With the option -c, it is the file given there.
     restart file @important config_store_path "configStorePath": String = env.under_home("namesrv/namesrv.properties"), in 1..=4096, shown "${user.home}/namesrv/namesrv.properties";
     /// Threads for other requests.
-    inert open "defaultThreadPoolNums": i32 = 16;
+    needless open "defaultThreadPoolNums": i32 = 16;
     /// Other requests that may wait for a thread.
-    inert open "defaultThreadPoolQueueCapacity": i32 = 10_000;
+    needless open "defaultThreadPoolQueueCapacity": i32 = 10_000;
     /// Removes a topic from a broker whose registration no longer lists it.
     live open delete_topic_with_broker_registration "deleteTopicWithBrokerRegistration": bool = false;
     /// Answers requests for the list of all topics.
@@ -43,13 +44,13 @@ config_table! {
     /// Sends the order configuration to brokers that register.
     live open return_order_topic_config_to_broker "returnOrderTopicConfigToBroker": bool = true;
     /// Folder of the RocketMQ installation. Skua does not need it.
-    inert file @important "rocketmqHome": Option<String> = env.installation(), shown "$ROCKETMQ_HOME";
+    needless file @important "rocketmqHome": Option<String> = env.installation(), shown "$ROCKETMQ_HOME";
     /// Milliseconds between two scans for silent brokers.
     live open @important scan_not_active_broker_interval "scanNotActiveBrokerInterval": u64 = 5000, in 1..=i64::MAX;
     /// Shows a slave as the master while its master is missing.
     live open support_acting_master "supportActingMaster": bool = false;
     /// Brokers that may wait until they are unregistered.
-    inert open "unRegisterBrokerQueueCapacity": i32 = 3000;
+    needless open "unRegisterBrokerQueueCapacity": i32 = 3000;
     /// Seconds for which needWaitForService refuses route requests.
     live open wait_seconds_for_service "waitSecondsForService": i32 = 45, in 0..=INT_MAX;
 }

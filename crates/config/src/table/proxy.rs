@@ -10,11 +10,11 @@ config_table! {
     pub struct ProxyConfig("ProxyConfig");
 
     /// Seconds for which an unused access rule stays cached. In Skua the brokers check users.
-    inert file "aclCacheExpiredSeconds": i32 = 300;
+    needless file "aclCacheExpiredSeconds": i32 = 300;
     /// The most cached access rules.
-    inert file "aclCacheMaxNum": i32 = 20_000;
+    needless file "aclCacheMaxNum": i32 = 20_000;
     /// Seconds after which a cached access rule is read again.
-    inert file "aclCacheRefreshSeconds": i32 = 20;
+    needless file "aclCacheRefreshSeconds": i32 = 20;
     /// The broker's configuration file, for proxyMode=LOCAL.
     restart file broker_config_path "brokerConfigPath": Option<String> = None;
     /// Seconds after which an unused channel to a client is removed.
@@ -22,9 +22,9 @@ config_table! {
     /// Milliseconds without a sign after which a client is gone. Skua always uses this default.
     inert file "channelExpiredTimeout": i64 = 120_000;
     /// Threads for consumers.
-    inert file "consumerProcessorThreadPoolNums": i32 = env.cores, shown "cores";
+    needless file "consumerProcessorThreadPoolNums": i32 = env.cores, shown "cores";
     /// Requests of consumers that may wait for a thread.
-    inert file "consumerProcessorThreadPoolQueueCapacity": i32 = 10_000;
+    needless file "consumerProcessorThreadPoolQueueCapacity": i32 = 10_000;
     /// Seconds after which the state of a call is removed.
     inert file "contextExpiredInSeconds": i32 = 30;
     /// Milliseconds for which a received message is invisible at first. Skua uses consumeTimeoutMinute of the group.
@@ -38,11 +38,11 @@ config_table! {
     /// Joins acknowledgements in one request to the broker.
     inert file "enableBatchAck": bool = false;
     /// Uses Netty's own epoll.
-    inert file "enableGrpcEpoll": bool = false;
+    needless file "enableGrpcEpoll": bool = false;
     /// Refuses messages without a body.
     restart file refuse_empty_bodies "enableMessageBodyEmptyCheck": bool = true;
     /// Logs the stacks of threads if many requests wait.
-    inert file "enablePrintJstack": bool = true;
+    needless file "enablePrintJstack": bool = true;
     /// Keeps messages invisible while a push consumer works on them. Skua always does this.
     inert file "enableProxyAutoRenew": bool = true;
     /// Asks other proxies for their clients. Brokers of Skua know the clients of all proxies.
@@ -54,7 +54,7 @@ config_table! {
     /// Refuses messages whose type is not the message.type of their topic.
     restart file check_message_types "enableTopicMessageTypeCheck": bool = true;
     /// Netty threads that accept connections.
-    inert file "grpcBossLoopNum": i32 = 1;
+    needless file "grpcBossLoopNum": i32 = 1;
     /// The most messages in one answer. Skua always uses this default.
     inert file "grpcClientConsumerLongPollingBatchSize": i32 = 32;
     /// The longest time that a receive waits for messages. Skua always uses this default.
@@ -64,9 +64,9 @@ config_table! {
     /// Milliseconds after which an unused connection is closed. Skua keeps connections that answer its pings.
     inert file "grpcClientIdleTimeMills": i64 = 120_000;
     /// Threads for heartbeats and settings.
-    inert file "grpcClientManagerThreadPoolNums": i32 = env.cores, shown "cores";
+    needless file "grpcClientManagerThreadPoolNums": i32 = env.cores, shown "cores";
     /// Heartbeats that may wait for a thread.
-    inert file "grpcClientManagerThreadQueueCapacity": i32 = 10_000;
+    needless file "grpcClientManagerThreadQueueCapacity": i32 = 10_000;
     /// Milliseconds until a producer tries again for the first time. Skua always uses this default.
     inert file "grpcClientProducerBackoffInitialMillis": i64 = 10;
     /// The longest time until a producer tries again. Skua always uses this default.
@@ -76,25 +76,25 @@ config_table! {
     /// The most attempts of a producer to send a message. Skua always uses this default.
     inert file "grpcClientProducerMaxAttempts": i32 = 3;
     /// Threads for calls of consumers.
-    inert file "grpcConsumerThreadPoolNums": i32 = env.cores, shown "cores";
+    needless file "grpcConsumerThreadPoolNums": i32 = env.cores, shown "cores";
     /// Calls of consumers that may wait for a thread.
-    inert file "grpcConsumerThreadQueueCapacity": i32 = 10_000;
+    needless file "grpcConsumerThreadQueueCapacity": i32 = 10_000;
     /// Not a key of RocketMQ: the endpoints given to clients, as `host:port;host:port`. Empty: those that each client dialled.
-    restart file grpc_endpoints "grpcEndpoints": String = String::new();
+    restart file grpc_endpoints "grpcEndpoints": String = String::new(), checked addresses;
     /// The most calls of one connection at a time. Skua allows 16384.
     inert file "grpcMaxConcurrentCallsPerConnection": i32 = i32::MAX;
     /// The longest request in bytes. Skua always uses this default.
     inert file "grpcMaxInboundMessageSize": i32 = 136_314_880;
     /// Threads for calls of producers.
-    inert file "grpcProducerThreadPoolNums": i32 = env.cores, shown "cores";
+    needless file "grpcProducerThreadPoolNums": i32 = env.cores, shown "cores";
     /// Calls of producers that may wait for a thread.
-    inert file "grpcProducerThreadQueueCapacity": i32 = 10_000;
+    needless file "grpcProducerThreadQueueCapacity": i32 = 10_000;
     /// Seconds that a client may take to answer a broker's question.
     inert file "grpcProxyRelayRequestTimeoutInSeconds": i64 = 5;
     /// Threads for routes.
-    inert file "grpcRouteThreadPoolNums": i32 = env.cores, shown "cores";
+    needless file "grpcRouteThreadPoolNums": i32 = env.cores, shown "cores";
     /// Calls for routes that may wait for a thread.
-    inert file "grpcRouteThreadQueueCapacity": i32 = 10_000;
+    needless file "grpcRouteThreadQueueCapacity": i32 = 10_000;
     /// The shortest time between two pings of a client. Skua accepts any.
     inert file "grpcServerPermitKeepAliveTimeMillis": i64 = 30_000;
     /// Accepts pings without a call. Skua always does this.
@@ -104,19 +104,19 @@ config_table! {
     /// Seconds for calls in progress when the proxy stops. Skua waits for 3 seconds.
     inert file "grpcShutdownTimeSeconds": i64 = 30;
     /// Threads of the gRPC library.
-    inert file "grpcThreadPoolNums": i32 = 16 + env.cores * 2, shown "16+cores*2";
+    needless file "grpcThreadPoolNums": i32 = 16 + env.cores * 2, shown "16+cores*2";
     /// Calls that may wait for a thread of the gRPC library.
-    inert file "grpcThreadPoolQueueCapacity": i32 = 100_000;
+    needless file "grpcThreadPoolQueueCapacity": i32 = 100_000;
     /// Threads for the ends of transactions.
-    inert file "grpcTransactionThreadPoolNums": i32 = env.cores, shown "cores";
+    needless file "grpcTransactionThreadPoolNums": i32 = env.cores, shown "cores";
     /// Ends of transactions that may wait for a thread.
-    inert file "grpcTransactionThreadQueueCapacity": i32 = 10_000;
+    needless file "grpcTransactionThreadQueueCapacity": i32 = 10_000;
     /// Netty threads that read and write.
-    inert file "grpcWorkerLoopNum": i32 = env.cores * 2, shown "cores*2";
+    needless file "grpcWorkerLoopNum": i32 = env.cores * 2, shown "cores*2";
     /// Threads that tell other proxies of clients. Skua's proxies need not know each other.
-    inert file "heartbeatSyncerThreadPoolNums": i32 = 4;
+    needless file "heartbeatSyncerThreadPoolNums": i32 = 4;
     /// Messages to other proxies that may wait for a thread.
-    inert file "heartbeatSyncerThreadPoolQueueCapacity": i32 = 100;
+    needless file "heartbeatSyncerThreadPoolQueueCapacity": i32 = 100;
     /// Cluster of heartbeatSyncerTopicName.
     inert file "heartbeatSyncerTopicClusterName": String = String::new();
     /// Topic by which proxies tell each other of clients. Skua's proxies need none.
@@ -154,9 +154,9 @@ config_table! {
     /// Delay levels for useDelayLevel.
     inert file "messageDelayLevel": String = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".into();
     /// Threads that read the configuration of topics and groups.
-    inert file "metadataThreadPoolNums": i32 = 3;
+    needless file "metadataThreadPoolNums": i32 = 3;
     /// Reads of topics and groups that may wait for a thread.
-    inert file "metadataThreadPoolQueueCapacity": i32 = 100_000;
+    needless file "metadataThreadPoolQueueCapacity": i32 = 100_000;
     /// Endpoint to which clients send their metrics, if metricCollectorMode=on.
     inert file "metricCollectorAddress": String = String::new();
     /// Decides whether clients send metrics: off, on or proxy. In Skua they never do.
@@ -190,13 +190,13 @@ config_table! {
     /// Group of name servers at the address server.
     inert file "namesrvDomainSubgroup": String = String::new();
     /// Milliseconds between two logs of stacks.
-    inert file "printJstackInMillis": i64 = 60_000;
+    needless file "printJstackInMillis": i64 = 60_000;
     /// Milliseconds between two logs of thread pools.
-    inert file "printThreadPoolStatusInMillis": i64 = 3000;
+    needless file "printThreadPoolStatusInMillis": i64 = 3000;
     /// Threads for producers.
-    inert file "producerProcessorThreadPoolNums": i32 = env.cores, shown "cores";
+    needless file "producerProcessorThreadPoolNums": i32 = env.cores, shown "cores";
     /// Requests of producers that may wait for a thread.
-    inert file "producerProcessorThreadPoolQueueCapacity": i32 = 10_000;
+    needless file "producerProcessorThreadPoolQueueCapacity": i32 = 10_000;
     /// Other proxies to ask for their clients.
     inert file "proxyClientAdminPeerGrpcTargets": String = String::new();
     /// Milliseconds that another proxy may take to answer.
@@ -216,71 +216,71 @@ config_table! {
     /// Address of remotingListenPort for clients.
     inert file "remotingAccessAddr": String = String::new();
     /// Threads for other requests at remotingListenPort.
-    inert file "remotingDefaultThreadPoolNums": i32 = env.cores * 4, shown "cores*4";
+    needless file "remotingDefaultThreadPoolNums": i32 = env.cores * 4, shown "cores*4";
     /// Other requests at remotingListenPort that may wait for a thread.
-    inert file "remotingDefaultThreadPoolQueueCapacity": i32 = 50_000;
+    needless file "remotingDefaultThreadPoolQueueCapacity": i32 = 50_000;
     /// Threads for heartbeats at remotingListenPort.
-    inert file "remotingHeartbeatThreadPoolNums": i32 = env.cores * 2, shown "cores*2";
+    needless file "remotingHeartbeatThreadPoolNums": i32 = env.cores * 2, shown "cores*2";
     /// Heartbeats at remotingListenPort that may wait for a thread.
-    inert file "remotingHeartbeatThreadPoolQueueCapacity": i32 = 50_000;
+    needless file "remotingHeartbeatThreadPoolQueueCapacity": i32 = 50_000;
     /// Port for clients of RocketMQ 4. Skua's proxy has none: these clients connect to name servers and brokers.
     inert file "remotingListenPort": i32 = 8080;
     /// Threads for pulls at remotingListenPort.
-    inert file "remotingPullMessageThreadPoolNums": i32 = env.cores * 4, shown "cores*4";
+    needless file "remotingPullMessageThreadPoolNums": i32 = env.cores * 4, shown "cores*4";
     /// Pulls at remotingListenPort that may wait for a thread.
-    inert file "remotingPullThreadPoolQueueCapacity": i32 = 50_000;
+    needless file "remotingPullThreadPoolQueueCapacity": i32 = 50_000;
     /// Threads for sends at remotingListenPort.
-    inert file "remotingSendMessageThreadPoolNums": i32 = env.cores * 4, shown "cores*4";
+    needless file "remotingSendMessageThreadPoolNums": i32 = env.cores * 4, shown "cores*4";
     /// Sends at remotingListenPort that may wait for a thread.
-    inert file "remotingSendThreadPoolQueueCapacity": i32 = 10_000;
+    needless file "remotingSendThreadPoolQueueCapacity": i32 = 10_000;
     /// Threads for routes at remotingListenPort.
-    inert file "remotingTopicRouteThreadPoolNums": i32 = env.cores * 2, shown "cores*2";
+    needless file "remotingTopicRouteThreadPoolNums": i32 = env.cores * 2, shown "cores*2";
     /// Requests for routes at remotingListenPort that may wait for a thread.
-    inert file "remotingTopicRouteThreadPoolQueueCapacity": i32 = 50_000;
+    needless file "remotingTopicRouteThreadPoolQueueCapacity": i32 = 50_000;
     /// Threads for offsets at remotingListenPort.
-    inert file "remotingUpdateOffsetThreadPoolNums": i32 = env.cores * 4, shown "cores*4";
+    needless file "remotingUpdateOffsetThreadPoolNums": i32 = env.cores * 4, shown "cores*4";
     /// Requests for offsets at remotingListenPort that may wait for a thread.
-    inert file "remotingUpdateOffsetThreadPoolQueueCapacity": i32 = 10_000;
+    needless file "remotingUpdateOffsetThreadPoolQueueCapacity": i32 = 10_000;
     /// Milliseconds after which other waiting requests at remotingListenPort are refused.
-    inert file "remotingWaitTimeMillsInDefaultQueue": i64 = 3000;
+    needless file "remotingWaitTimeMillsInDefaultQueue": i64 = 3000;
     /// Milliseconds after which waiting heartbeats at remotingListenPort are refused.
-    inert file "remotingWaitTimeMillsInHeartbeatQueue": i64 = 31_000;
+    needless file "remotingWaitTimeMillsInHeartbeatQueue": i64 = 31_000;
     /// Milliseconds after which waiting pulls at remotingListenPort are refused.
-    inert file "remotingWaitTimeMillsInPullQueue": i64 = 5000;
+    needless file "remotingWaitTimeMillsInPullQueue": i64 = 5000;
     /// Milliseconds after which waiting sends at remotingListenPort are refused.
-    inert file "remotingWaitTimeMillsInSendQueue": i64 = 3000;
+    needless file "remotingWaitTimeMillsInSendQueue": i64 = 3000;
     /// Milliseconds after which waiting requests for routes at remotingListenPort are refused.
-    inert file "remotingWaitTimeMillsInTopicRouteQueue": i64 = 3000;
+    needless file "remotingWaitTimeMillsInTopicRouteQueue": i64 = 3000;
     /// Milliseconds after which waiting requests for offsets at remotingListenPort are refused.
-    inert file "remotingWaitTimeMillsInUpdateOffsetQueue": i64 = 3000;
+    needless file "remotingWaitTimeMillsInUpdateOffsetQueue": i64 = 3000;
     /// Milliseconds before the end of an invisible time at which it is prolonged. Skua does it 60 seconds before.
     inert file "renewAheadTimeMillis": i64 = 10_000;
     /// The most threads that prolong invisible times.
-    inert file "renewMaxThreadPoolNums": i32 = 4;
+    needless file "renewMaxThreadPoolNums": i32 = 4;
     /// Milliseconds for which invisible times are prolonged. Skua always uses this default.
     inert file "renewMaxTimeMillis": i64 = 10_800_000;
     /// Milliseconds between two looks for invisible times that end.
     inert file "renewSchedulePeriodMillis": i64 = 5000;
     /// Threads that prolong invisible times.
-    inert file "renewThreadPoolNums": i32 = 2;
+    needless file "renewThreadPoolNums": i32 = 2;
     /// Messages that may wait for a thread that prolongs their invisible time.
-    inert file "renewThreadPoolQueueCapacity": i32 = 300;
+    needless file "renewThreadPoolQueueCapacity": i32 = 300;
     /// Threads that give messages back.
-    inert file "returnHandleGroupThreadPoolNums": i32 = 2;
+    needless file "returnHandleGroupThreadPoolNums": i32 = 2;
     /// Name of the cluster (brokerClusterName of its brokers).
     restart file cluster_name "rocketMQClusterName": String = "DefaultCluster".into(), in 1..=255;
     /// Connections to each broker. Skua's proxy has one for each client.
-    inert file "rocketmqMQClientNum": i32 = 6;
+    needless file "rocketmqMQClientNum": i32 = 6;
     /// Prefers brokers that answer quickly.
     inert file "sendLatencyEnable": bool = false;
     /// Tests whether brokers can be reached.
     inert file "startDetectorEnable": bool = false;
     /// Seconds for which an unused group stays cached.
-    inert file "subscriptionGroupConfigCacheExpiredSeconds": i32 = 300;
+    needless file "subscriptionGroupConfigCacheExpiredSeconds": i32 = 300;
     /// The most cached groups.
-    inert file "subscriptionGroupConfigCacheMaxNum": i32 = 20_000;
+    needless file "subscriptionGroupConfigCacheMaxNum": i32 = 20_000;
     /// Seconds after which a cached group is read again. Skua uses 5 seconds.
-    inert file "subscriptionGroupConfigCacheRefreshSeconds": i32 = 20;
+    needless file "subscriptionGroupConfigCacheRefreshSeconds": i32 = 20;
     /// PEM file with the certificate for clients, if tlsTestModeEnable=false. The default is conf/tls/rocketmq.crt in ROCKETMQ_HOME.
     restart file tls_cert_path "tlsCertPath": Option<String> = env.installation().map(|home| format!("{home}/conf/tls/rocketmq.crt"));
     /// Milliseconds between two looks for a new certificate. Skua looks each second.
@@ -292,21 +292,21 @@ config_table! {
     /// Uses a certificate that is made at the start.
     restart file tls_test_mode "tlsTestModeEnable": bool = true;
     /// Seconds for which an unused topic stays cached.
-    inert file "topicConfigCacheExpiredSeconds": i32 = 300;
+    needless file "topicConfigCacheExpiredSeconds": i32 = 300;
     /// The most cached topics.
-    inert file "topicConfigCacheMaxNum": i32 = 20_000;
+    needless file "topicConfigCacheMaxNum": i32 = 20_000;
     /// Seconds after which a cached topic is read again. Skua uses 1 second.
-    inert file "topicConfigCacheRefreshSeconds": i32 = 20;
+    needless file "topicConfigCacheRefreshSeconds": i32 = 20;
     /// Seconds for which an unused route stays cached.
-    inert file "topicRouteServiceCacheExpiredSeconds": i32 = 300;
+    needless file "topicRouteServiceCacheExpiredSeconds": i32 = 300;
     /// The most cached routes.
-    inert file "topicRouteServiceCacheMaxNum": i32 = 20_000;
+    needless file "topicRouteServiceCacheMaxNum": i32 = 20_000;
     /// Seconds after which a cached route is read again. Skua uses 1 second.
-    inert file "topicRouteServiceCacheRefreshSeconds": i32 = 20;
+    needless file "topicRouteServiceCacheRefreshSeconds": i32 = 20;
     /// Threads that read routes.
-    inert file "topicRouteServiceThreadPoolNums": i32 = env.cores, shown "cores";
+    needless file "topicRouteServiceThreadPoolNums": i32 = env.cores, shown "cores";
     /// Routes that may wait for a thread.
-    inert file "topicRouteServiceThreadPoolQueueCapacity": i32 = 5000;
+    needless file "topicRouteServiceThreadPoolQueueCapacity": i32 = 5000;
     /// Marks messages for tracing.
     inert file "traceOn": bool = false;
     /// Milliseconds after which the place of a half message is forgotten. In Skua the transaction id has the place.
@@ -322,19 +322,19 @@ config_table! {
     /// Seconds between two heartbeats for producer groups. Skua sends one whenever a client does.
     inert file "transactionHeartbeatPeriodSecond": i32 = 20;
     /// Threads for the heartbeats of producer groups.
-    inert file "transactionHeartbeatThreadPoolNums": i32 = 20;
+    needless file "transactionHeartbeatThreadPoolNums": i32 = 20;
     /// Heartbeats of producer groups that may wait for a thread.
-    inert file "transactionHeartbeatThreadPoolQueueCapacity": i32 = 200;
+    needless file "transactionHeartbeatThreadPoolQueueCapacity": i32 = 200;
     /// Delays messages by levels, not to the millisecond.
     inert file "useDelayLevel": bool = false;
     /// Routes name the port that the client dialled. Skua always does this.
     inert file "useEndpointPortFromRequest": bool = false;
     /// Seconds for which an unused user stays cached.
-    inert file "userCacheExpiredSeconds": i32 = 300;
+    needless file "userCacheExpiredSeconds": i32 = 300;
     /// The most cached users.
-    inert file "userCacheMaxNum": i32 = 20_000;
+    needless file "userCacheMaxNum": i32 = 20_000;
     /// Seconds after which a cached user is read again.
-    inert file "userCacheRefreshSeconds": i32 = 20;
+    needless file "userCacheRefreshSeconds": i32 = 20;
     /// Properties that a client may set on a message. 0 or less means no limit.
     restart file user_property_max_num "userPropertyMaxNum": i32 = 128;
 }

@@ -12,7 +12,7 @@ config_table! {
     /// Address to listen on.
     restart file bind_address "bindAddress": String = "0.0.0.0".into(), in 1..=255;
     /// Answers requests in progress before the process ends. Skua always does this.
-    inert open "enableShutdownGracefully": bool = false;
+    needless open "enableShutdownGracefully": bool = false;
     /// Not a key of RocketMQ: every user who can change the configuration by request can also change addresses, ports and names, as in RocketMQ. If false, only a Super user can change these.
     restart file guarded_keys_by_request "guardedKeysByRequest": bool = false;
     /// Not a key of RocketMQ: port of /health, /ready and /metrics. 0 means listenPort + 3, or metricsPromExporterPort if metricsExporterType=PROM. -1 means no port.
@@ -24,19 +24,19 @@ config_table! {
     /// Not a key of RocketMQ: addresses of proxies, separated by commas. Client addresses in the PROXY protocol are accepted only from them. By default they are accepted from everybody, or from nobody if access control is on.
     restart file proxy_protocol_from "proxyProtocolFrom": Option<String> = None, checked networks;
     /// The most requests to clients that wait for an answer.
-    inert open "serverAsyncSemaphoreValue": i32 = 64;
+    needless open "serverAsyncSemaphoreValue": i32 = 64;
     /// Threads that handle answers from clients.
-    inert open "serverCallbackExecutorThreads": i32 = 0;
+    needless open "serverCallbackExecutorThreads": i32 = 0;
     /// Seconds without traffic after which a connection is closed.
     restart open server_channel_max_idle_time_seconds "serverChannelMaxIdleTimeSeconds": u32 = 120, in 1..=INT_MAX;
     /// Uses Netty's second thread group.
-    inert open "serverNettyWorkerGroupEnable": bool = true;
+    needless open "serverNettyWorkerGroupEnable": bool = true;
     /// The most one-way requests to clients in progress.
-    inert open "serverOnewaySemaphoreValue": i32 = 256;
+    needless open "serverOnewaySemaphoreValue": i32 = 256;
     /// Pools Netty's buffers.
-    inert open "serverPooledByteBufAllocatorEnable": bool = true;
+    needless open "serverPooledByteBufAllocatorEnable": bool = true;
     /// Netty threads that read and write.
-    inert open "serverSelectorThreads": i32 = 3;
+    needless open "serverSelectorThreads": i32 = 3;
     /// Connections that may wait to be accepted.
     restart open server_socket_backlog "serverSocketBacklog": u32 = 1024, in 1..=INT_MAX;
     /// Bytes of a socket's receive buffer; 0 leaves it to the kernel.
@@ -44,13 +44,13 @@ config_table! {
     /// Bytes of a socket's send buffer; 0 leaves it to the kernel.
     restart open server_socket_snd_buf_size "serverSocketSndBufSize": u32 = 0;
     /// Netty threads that decode and encode.
-    inert open "serverWorkerThreads": i32 = 8;
+    needless open "serverWorkerThreads": i32 = 8;
     /// Seconds that an orderly stop may take.
     inert open "shutdownWaitTimeSeconds": i32 = 30;
     /// Uses Netty's own epoll.
-    inert open "useEpollNativeSelector": bool = false;
+    needless open "useEpollNativeSelector": bool = false;
     /// Bytes of unsent answers at which Netty stops writing to a connection.
-    inert open "writeBufferHighWaterMark": i32 = 0;
+    needless open "writeBufferHighWaterMark": i32 = 0;
     /// Bytes of unsent answers at which Netty writes to the connection again.
-    inert open "writeBufferLowWaterMark": i32 = 0;
+    needless open "writeBufferLowWaterMark": i32 = 0;
 }

@@ -1,7 +1,7 @@
 //! Keys of the store.
 
 use super::config_table;
-use crate::check::{delay_levels, folders, hours};
+use crate::check::{address, delay_levels, folders, hours, optional_folders, peers};
 use crate::value::INT_MAX;
 use crate::value::{BrokerRole, FlushDiskType, SlaveRefill};
 
@@ -11,7 +11,7 @@ config_table! {
     pub struct StoreConfig("MessageStoreConfig");
 
     /// Not a key of RocketMQ, although its examples have it. The marker is always `{storePathRootDir}/abort`.
-    inert file "abortFile": Option<String> = None;
+    ignored file "abortFile": Option<String> = None;
     /// Percent of memory for messages that count as hot.
     inert open "accessMessageInMemoryHotRatio": i32 = 26;
     /// Percent of physical memory. This many bytes before the end of the log are assumed to be cached.
@@ -25,11 +25,11 @@ config_table! {
     /// Stores topic names over 127 bytes in the second message format.
     inert open "autoMessageVersionOnTopicLen": bool = true;
     /// Threads that build consume queues in parallel.
-    inert open "batchDispatchRequestThreadPoolNums": i32 = 16;
+    needless open "batchDispatchRequestThreadPoolNums": i32 = 16;
     /// Bits of a filter bit map.
     inert open "bitMapLengthConsumeQueueExt": i32 = 64;
     /// Compression of consume queues in RocksDB.
-    inert open "bottomMostCompressionTypeForConsumeQueueStore": String = "zstd".into();
+    needless open "bottomMostCompressionTypeForConsumeQueueStore": String = "zstd".into();
     /// ASYNC_MASTER, SYNC_MASTER (two copies before a send is answered) or SLAVE.
     restart guarded @important broker_role "brokerRole": BrokerRole = BrokerRole::AsyncMaster;
     /// Checks the physical offsets of records at recovery.
@@ -41,9 +41,9 @@ config_table! {
     /// Milliseconds between two checks for files to delete.
     live open clean_resource_interval "cleanResourceInterval": i32 = 10_000, in 1..=INT_MAX;
     /// Minutes between two clean-ups of consume queues in RocksDB.
-    inert open "cleanRocksDBDirtyCQIntervalMin": i64 = 60;
+    needless open "cleanRocksDBDirtyCQIntervalMin": i64 = 60;
     /// Milliseconds between two clean-ups of swapped mappings.
-    inert open "cleanSwapedMapInterval": i64 = 300_000;
+    ignored open "cleanSwapedMapInterval": i64 = 300_000;
     /// Limits reading of cold data.
     live open cold_data_flow_control_enable "coldDataFlowControlEnable": bool = false;
     /// Checks which pages of the log are in memory.
@@ -51,29 +51,29 @@ config_table! {
     /// The type of consume queue that assigns offsets, if two types are used.
     inert open "combineAssignOffsetCQType": String = "default".into();
     /// Compares the two types of consume queues.
-    inert open "combineCQEnableCheckSelf": bool = false;
+    needless open "combineCQEnableCheckSelf": bool = false;
     /// The types of consume queues that are kept at the same time.
-    inert open "combineCQLoadingCQTypes": String = "default;defaultRocksDB".into();
+    needless open "combineCQLoadingCQTypes": String = "default;defaultRocksDB".into();
     /// Additional log files that are searched when two types of consume queues start.
-    inert open "combineCQMaxExtraSearchCommitLogFiles": i32 = 3;
+    needless open "combineCQMaxExtraSearchCommitLogFiles": i32 = 3;
     /// The type of consume queue that is read, if two types are used.
-    inert open "combineCQPreferCQType": String = "default".into();
+    needless open "combineCQPreferCQType": String = "default".into();
     /// Keeps light message queues in RocksDB.
     refused open "combineCQUseRocksdbForLmq": bool = false;
     /// Pages of 4 KiB before data is copied from the transient pool to the file.
-    inert open "commitCommitLogLeastPages": i32 = 4;
+    needless open "commitCommitLogLeastPages": i32 = 4;
     /// Milliseconds after which data is always copied from the transient pool to the file.
-    inert open "commitCommitLogThoroughInterval": i32 = 200;
+    needless open "commitCommitLogThoroughInterval": i32 = 200;
     /// Milliseconds between two copies from the transient pool to the file.
-    inert open @important "commitIntervalCommitLog": i32 = 200;
+    needless open @important "commitIntervalCommitLog": i32 = 200;
     /// Milliseconds after which a log file's mapping is always swapped.
-    inert open "commitLogForceSwapMapInterval": i64 = 43_200_000;
+    ignored open "commitLogForceSwapMapInterval": i64 = 43_200_000;
     /// Log files read back when consume queues in RocksDB recover.
     inert open "commitLogRecoverMaxNum": i32 = 10;
     /// Milliseconds after which an unused log file's mapping is swapped.
-    inert open "commitLogSwapMapInterval": i64 = 3_600_000;
+    ignored open "commitLogSwapMapInterval": i64 = 3_600_000;
     /// Newest log files whose mappings are not swapped.
-    inert open "commitLogSwapMapReserveFileNum": i32 = 100;
+    ignored open "commitLogSwapMapReserveFileNum": i32 = 100;
     /// Bytes of a consume queue file of compacted topics.
     inert open "compactionCqMappedFileSize": i32 = 10_485_760;
     /// Bytes of a log file of compacted topics.
@@ -81,15 +81,17 @@ config_table! {
     /// Milliseconds between two compactions.
     restart open compaction_schedule_internal "compactionScheduleInternal": i32 = 900_000, in 1..=INT_MAX;
     /// Threads for compaction.
-    inert open "compactionThreadNum": i32 = 6;
+    needless open "compactionThreadNum": i32 = 6;
     /// Milliseconds after which the first offsets of queues are always corrected.
-    inert open "correctLogicMinOffsetForceInterval": i32 = 300_000;
+    needless open "correctLogicMinOffsetForceInterval": i32 = 300_000;
     /// Milliseconds between two corrections of the first offsets of queues.
-    inert open "correctLogicMinOffsetSleepInterval": i32 = 1;
+    needless open "correctLogicMinOffsetSleepInterval": i32 = 1;
+    /// Since RocketMQ 5.5.1: turns read-ahead off during the search for the first offset of a queue.
+    needless open "correctMinOffsetMadviseEnable": bool = false;
     /// Lets the kernel read ahead in log files.
     live open data_read_ahead_enable "dataReadAheadEnable": bool = true;
     /// Reports long waits for the append lock.
-    inert open "debugLockEnable": bool = false;
+    needless open "debugLockEnable": bool = false;
     /// Messages in the answer to one query.
     live open default_query_max_num "defaultQueryMaxNum": i32 = 32;
     /// Milliseconds between the deletion of two log files.
@@ -101,7 +103,7 @@ config_table! {
     /// Hours of the day when expired files are deleted, for example 04 or 04;16.
     live open @important delete_when "deleteWhen": String = "04".into(), checked hours;
     /// Milliseconds after which a file is deleted even if it is in use.
-    inert open "destroyMapedFileIntervalForcibly": i32 = 120_000;
+    needless open "destroyMapedFileIntervalForcibly": i32 = 120_000;
     /// Milliseconds between the start and the registration of the broker; -1 for no delay.
     inert open @important "disappearTimeAfterStart": i32 = -1;
     /// Records how many bytes consumers lag.
@@ -113,15 +115,15 @@ config_table! {
     /// Percent of disk use at which sends are refused. The effective value is at least 35 and at most 90.
     live open disk_space_warning_level_ratio "diskSpaceWarningLevelRatio": i32 = 90, in 0..=100;
     /// Entries waiting for a dispatch thread.
-    inert open "dispatchCqCacheNum": i32 = 4096;
+    ignored open "dispatchCqCacheNum": i32 = 4096;
     /// Threads for dispatch.
-    inert open "dispatchCqThreads": i32 = 10;
+    ignored open "dispatchCqThreads": i32 = 10;
     /// Dispatches in the sender's thread.
-    inert open @important "dispatchFromSenderThread": bool = false;
+    ignored open @important "dispatchFromSenderThread": bool = false;
     /// Name of the Raft group, usually the broker's name.
     restart guarded @important dleger_group "dLegerGroup": Option<String> = None;
     /// Members of the Raft group, as id-host:port, separated by `;`.
-    restart guarded @important dleger_peers "dLegerPeers": Option<String> = None;
+    restart guarded @important dleger_peers "dLegerPeers": Option<String> = None, checked peers;
     /// This member's id in dLegerPeers.
     restart guarded @important dleger_self_id "dLegerSelfId": Option<String> = None;
     /// Lets a second process copy the log.
@@ -129,15 +131,15 @@ config_table! {
     /// Recovers from a later point of the log.
     inert open "enableAcceleratedRecovery": bool = false;
     /// Dispatches asynchronously in Raft mode.
-    inert open "enableAsyncReput": bool = true;
+    ignored open "enableAsyncReput": bool = true;
     /// Lowers inSyncReplicas while replicas are missing.
     live open @important enable_auto_in_sync_replicas "enableAutoInSyncReplicas": bool = false;
     /// Sends log entries to Raft members in batches.
-    inert open "enableBatchPush": bool = false;
+    needless open "enableBatchPush": bool = false;
     /// Builds consume queues in parallel.
-    inert open "enableBuildConsumeQueueConcurrently": bool = false;
+    needless open "enableBuildConsumeQueueConcurrently": bool = false;
     /// Removes offsets of deleted topics.
-    inert open @important "enableCleanExpiredOffset": bool = false;
+    ignored open @important "enableCleanExpiredOffset": bool = false;
     /// Compacts topics whose cleanup policy asks for it.
     restart open enable_compaction "enableCompaction": bool = true;
     /// Keeps an extension file beside consume queues.
@@ -155,15 +157,15 @@ config_table! {
     /// Also dispatches messages to the queues that the property INNER_MULTI_DISPATCH names.
     restart open enable_multi_dispatch "enableMultiDispatch": bool = false;
     /// Keeps RocksDB's own log.
-    inert open "enableRocksDBLog": bool = false;
+    needless open "enableRocksDBLog": bool = false;
     /// Stops flushing after a write has failed.
     inert open @important "enableRunningFlagsInFlush": bool = false;
     /// Delivers delayed messages asynchronously.
-    inert open "enableScheduleAsyncDeliver": bool = false;
+    needless open "enableScheduleAsyncDeliver": bool = false;
     /// Counts delayed messages.
     inert open "enableScheduleMessageStats": bool = true;
     /// Refuses sends when the transient pool is empty.
-    inert open "fastFailIfNoBufferInStorePool": bool = false;
+    needless open "fastFailIfNoBufferInStorePool": bool = false;
     /// Hours for which log files are kept.
     live open @important file_reserved_time "fileReservedTime" | "fileReserverdTime": i32 = 72, in 0..=INT_MAX;
     /// Dirty pages of 4 KiB before the commit log is flushed. If the key is not set, all dirty bytes are flushed every flushIntervalCommitLog. If the key is set, fewer pages wait for flushCommitLogThoroughInterval, and a power cut can lose them.
@@ -185,7 +187,7 @@ config_table! {
     /// Milliseconds between two checks whether consume queues must be flushed. Entries that are only in memory are written then.
     restart open flush_interval_consume_queue "flushIntervalConsumeQueue": i32 = 1000, in 1..=INT_MAX;
     /// Pages touched between two flushes when a new file is warmed.
-    inert open "flushLeastPagesWhenWarmMapedFile": i32 = 4096;
+    needless open "flushLeastPagesWhenWarmMapedFile": i32 = 4096;
     /// Recovery accepts only records that have their CRC in the properties.
     restart open force_verify_prop_crc "forceVerifyPropCRC": bool = false;
     /// Limits the speed of replication.
@@ -195,7 +197,7 @@ config_table! {
     /// Port for replication; the default is listenPort + 1.
     restart guarded @important ha_listen_port "haListenPort": u16 = 10_912;
     /// The master's replication address, for slaves that do not get it from name servers. RocketMQ 5.5.0 fails with this key.
-    restart guarded @important ha_master_address "haMasterAddress": Option<String> = None;
+    restart guarded @important ha_master_address "haMasterAddress": Option<String> = None, checked address;
     /// Bytes that a slave may lag and still count as a copy.
     restart open @important ha_max_gap_not_in_sync "haMaxGapNotInSync" | "haSlaveFallbehindMax": i32 = 268_435_456, in 0..=INT_MAX;
     /// Milliseconds that a slave may lag and stay in the in-sync set.
@@ -215,31 +217,35 @@ config_table! {
     /// Copies that must exist before a SYNC_MASTER answers a send, including the master's. If the key is not set, the value is 2, while RocketMQ 5 needs only the master's copy.
     live open @important in_sync_replicas "inSyncReplicas": i32 = 1, in 1..=64;
     /// Reads consume queues in RocksDB by iterator.
-    inert open "iteratorWhenUseRocksdbConsumeQueue": bool = true;
+    needless open "iteratorWhenUseRocksdbConsumeQueue": bool = true;
     /// Share of disk use at which consume queue files are deleted before they expire.
     inert open "logicalDiskSpaceCleanForciblyThreshold": f64 = 0.8;
     /// Milliseconds after which a consume queue file's mapping is always swapped.
-    inert open "logicQueueForceSwapMapInterval": i64 = 43_200_000;
+    ignored open "logicQueueForceSwapMapInterval": i64 = 43_200_000;
     /// Milliseconds after which an unused consume queue file's mapping is swapped.
-    inert open "logicQueueSwapMapInterval": i64 = 3_600_000;
+    ignored open "logicQueueSwapMapInterval": i64 = 3_600_000;
     /// Newest consume queue files whose mappings are not swapped.
-    inert open "logicQueueSwapMapReserveFileNum": i32 = 20;
+    ignored open "logicQueueSwapMapReserveFileNum": i32 = 20;
+    /// An old spelling that many guides still have. The size of the files is mappedFileSizeConsumeQueue.
+    ignored open "mapedFileSizeConsumeQueue": Option<String> = None;
     /// Bytes of one commit log file. If the key is not set, existing files keep their size.
     restart open @important mapped_file_size_commit_log "mappedFileSizeCommitLog" | "mapedFileSizeCommitLog": i32 = 1_073_741_824, in 4096..=INT_MAX;
     /// Bytes of one consume queue file, rounded up to whole entries of 20 bytes.
-    restart open @important mapped_file_size_consume_queue "mappedFileSizeConsumeQueue" | "mapedFileSizeConsumeQueue": i32 = 6_000_000, in 20..=INT_MAX;
+    restart open @important mapped_file_size_consume_queue "mappedFileSizeConsumeQueue": i32 = 6_000_000, in 20..=INT_MAX;
     /// Bytes of one consume queue extension file.
     restart open mapped_file_size_consume_queue_ext "mappedFileSizeConsumeQueueExt": i32 = 50_331_648, in 64..=INT_MAX;
     /// Bytes of one timer log file. If the key is not set, existing files keep their size.
     restart open mapped_file_size_timer_log "mappedFileSizeTimerLog": i32 = 104_857_600, in 68..=INT_MAX;
     /// Swaps mappings of unused files.
-    inert open "mappedFileSwapEnable": bool = true;
+    ignored open "mappedFileSwapEnable": bool = true;
     /// Bytes of one consume queue file of batch topics.
     restart open mapper_file_size_batch_consume_queue "mapperFileSizeBatchConsumeQueue": i32 = 13_800_000, in 46..=INT_MAX;
     /// Unanswered sends of DLedger.
-    inert open "maxAsyncPutMessageRequests": i32 = 5000;
+    needless open "maxAsyncPutMessageRequests": i32 = 5000;
     /// Files that are deleted at a time when a topic is deleted.
-    inert open "maxBatchDeleteFilesNum": i32 = 50;
+    ignored open "maxBatchDeleteFilesNum": i32 = 50;
+    /// Since RocketMQ 5.5.1: bytes of the buffer in which a thread checks records.
+    needless open "maxCheckMessageReuseBufferSize": i32 = 1_048_576;
     /// Bytes checked at recovery in controller mode.
     inert open "maxChecksumRange": i64 = 1_073_741_824;
     /// Entries read before lag is estimated.
@@ -261,13 +267,13 @@ config_table! {
     /// Bytes of memory for one compaction.
     inert open "maxOffsetMapSize": i32 = 104_857_600;
     /// Log files that an accelerated recovery reads.
-    inert open "maxRecoveryCommitlogFiles": i32 = 30;
+    ignored open "maxRecoveryCommitlogFiles": i32 = 30;
     /// Days that a query of the index in RocksDB may span.
-    inert open "maxRocksDBIndexQueryDays": i32 = 7;
+    needless open "maxRocksDBIndexQueryDays": i32 = 7;
     /// Bytes that a new slave may request again.
-    inert open "maxSlaveResendLength": i64 = 268_435_456;
+    ignored open "maxSlaveResendLength": i64 = 268_435_456;
     /// Bytes of a topic's name.
-    inert open "maxTopicLength": i32 = 127;
+    ignored open "maxTopicLength": i32 = 127;
     /// Bytes in the answer to one pull, if the messages are read from the disk.
     restart open @important max_transfer_bytes_on_message_in_disk "maxTransferBytesOnMessageInDisk": i32 = 65_536, in 0..=INT_MAX;
     /// Bytes in the answer to one pull, if the messages are cached.
@@ -277,7 +283,7 @@ config_table! {
     /// Messages in the answer to one pull, if they are cached.
     restart open @important max_transfer_count_on_message_in_memory "maxTransferCountOnMessageInMemory": i32 = 32, in 0..=INT_MAX;
     /// Milliseconds between two flushes of RocksDB's memory.
-    inert open "memTableFlushIntervalMs": i64 = 3_600_000;
+    needless open "memTableFlushIntervalMs": i64 = 3_600_000;
     /// The delays of levels 1, 2 and so on. Each is a number with s, m, h or d; blanks separate them.
     restart open @important message_delay_level "messageDelayLevel": String = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".into(), checked delay_levels;
     /// Writes index files, which queries by key need.
@@ -289,73 +295,81 @@ config_table! {
     /// Checks offsets of replicated messages on a slave.
     inert open "offsetCheckInSlave": bool = false;
     /// Milliseconds that an append may lock the log before sends are refused.
-    inert open "osPageCacheBusyTimeOutMills": i64 = 1000;
+    needless open "osPageCacheBusyTimeOutMills": i64 = 1000;
+    /// Since RocketMQ 5.5.1: bytes of RocksDB's cache for pops.
+    needless open "popRocksdbBlockCacheSize": i64 = 268_435_456;
+    /// Since RocketMQ 5.5.1: bytes of RocksDB's write buffer for pops.
+    needless open "popRocksdbWriteBufferSize": i64 = 33_554_432;
     /// The Raft member that should lead if possible.
     restart open preferred_leader_id "preferredLeaderId" | "preferredLeaderIds": Option<String> = None;
     /// Not a key of RocketMQ: keeps files with messages that a subscription group has not consumed, until disk use reaches diskSpaceCleanForciblyRatio.
     live open @important protect_unconsumed_data "protectUnconsumedData": bool = false;
     /// Messages of one pull from a batch topic.
-    inert open "pullBatchMaxMessageCount": i32 = 160;
+    ignored open "pullBatchMaxMessageCount": i32 = 160;
     /// Writes consume queues with write calls instead of mappings.
-    inert open "putConsumeQueueDataByFileChannel": bool = true;
+    needless open "putConsumeQueueDataByFileChannel": bool = true;
     /// Milliseconds that a send may wait for the disk and for copies together.
-    inert open "putMessageTimeout": i32 = 8000;
+    ignored open "putMessageTimeout": i32 = 8000;
     /// Entries waiting for dispatch at which sends become slower.
-    inert open "putMsgIndexHightWater": i32 = 600_000;
+    ignored open "putMsgIndexHightWater": i32 = 600_000;
     /// Folders with log files that are used, but where no new files are created. They can be listed in storePathCommitLog, too.
-    restart file read_only_commit_log_store_paths "readOnlyCommitLogStorePaths": Option<String> = None;
+    restart file read_only_commit_log_store_paths "readOnlyCommitLogStorePaths": Option<String> = None, checked optional_folders;
     /// With SYNC_FLUSH, consumers and slaves get messages before these are on the disk. A power cut may then remove messages that were already read.
     restart open read_un_committed "readUnCommitted": bool = false;
     /// Writes changed configuration to RocksDB at once.
-    inert open "realTimePersistRocksDBConfig": bool = true;
+    needless open "realTimePersistRocksDBConfig": bool = true;
     /// Searches the consume queues for the place where dispatch continues.
     inert open "recheckReputOffsetFromCq": bool = false;
     /// Milliseconds between two attempts to delete a file in use.
-    inert open "redeleteHangedFileInterval": i32 = 120_000;
+    needless open "redeleteHangedFileInterval": i32 = 120_000;
     /// Brokers that share a disk. The disk limits depend on this number.
     inert open "replicasPerDiskPartition": i32 = 1;
     /// Compression of RocksDB.
-    inert open "rocksdbCompressionType": String = "lz4".into();
+    needless open "rocksdbCompressionType": String = "lz4".into();
     /// Also writes consume queues to RocksDB.
     refused open "rocksdbCQDoubleWriteEnable": bool = false;
+    /// Since RocketMQ 5.5.1: writes only some queues to RocksDB, too.
+    needless open "rocksdbCQSelectiveDoubleWriteEnable": bool = false;
     /// Writes to RocksDB between two flushes.
-    inert open "rocksdbFlushWalFrequency": i32 = 1024;
+    needless open "rocksdbFlushWalFrequency": i32 = 1024;
+    /// Since RocketMQ 5.5.1: extra space that RocksDB may use, in percent.
+    needless open "rocksdbMaxSizeAmplificationPercent": i32 = 25;
     /// Bytes of RocksDB's log before a new file starts.
-    inert open "rocksdbWalFileRollingThreshold": i64 = 1_073_741_824;
+    needless open "rocksdbWalFileRollingThreshold": i64 = 1_073_741_824;
     /// Matches that are counted before the lag is estimated.
     inert open "sampleCountThreshold": i32 = 5000;
     /// Entries that are skipped between two samples of the lag.
     inert open "sampleSteps": i32 = 32;
     /// Delayed messages that are delivered at the same time per level.
-    inert open "scheduleAsyncDeliverMaxPendingLimit": i32 = 2000;
+    needless open "scheduleAsyncDeliverMaxPendingLimit": i32 = 2000;
     /// Attempts to deliver a delayed message before its level waits.
-    inert open "scheduleAsyncDeliverMaxResendNum2Blocked": i32 = 3;
+    needless open "scheduleAsyncDeliverMaxResendNum2Blocked": i32 = 3;
     /// Searches batch consume queues with a cache.
-    inert open "searchBcqByCacheEnable": bool = true;
+    needless open "searchBcqByCacheEnable": bool = true;
     /// Buffers shared by senders.
-    inert open "sharedByteBufferNum": i32 = 16;
+    needless open "sharedByteBufferNum": i32 = 16;
     /// Not a key of RocketMQ: what a slave does if its log does not fit the log of its Skua master. NEVER: nothing. BEHIND: the slave removes its last records if the master does not have them and they are at most a minute old. It copies the whole log again if its own log ends before the master's first file. DIVERGED: the slave removes records of any age, and copies the whole log again if the two logs have nothing in common. Removed records are kept in a folder aside-TIME.
     restart open slave_refill "slaveRefill": SlaveRefill = SlaveRefill::Behind;
     /// Milliseconds that a send waits for copies.
     live open @important slave_timeout "slaveTimeout": i32 = 3000, in 0..=INT_MAX;
     /// Steps of the append lock's spinning.
-    inert open "spinLockCollisionRetreatOptimalDegree": i32 = 1000;
+    needless open "spinLockCollisionRetreatOptimalDegree": i32 = 1000;
     /// Seconds between two reports about RocksDB.
-    inert open "statRocksDBCQIntervalSec": i64 = 10;
+    needless open "statRocksDBCQIntervalSec": i64 = 10;
     /// Not a key of RocketMQ, although its examples have it. The file is always `{storePathRootDir}/checkpoint`.
-    inert file "storeCheckpoint": Option<String> = None;
+    ignored file "storeCheckpoint": Option<String> = None;
     /// File with the broker's identity in controller mode; the default is `{storePathRootDir}/brokerIdentity`.
     inert file @important "storePathBrokerIdentity": Option<String> = None;
     /// Folder of the commit log, or several folders separated by `,`, which then share the files. The default is `{storePathRootDir}/commitlog`.
     restart file @important store_path_commit_log "storePathCommitLog": String = String::new(), checked folders, shown "null";
     /// Not a key of RocketMQ, although its examples have it. The folder is always `{storePathRootDir}/consumequeue`.
-    inert file "storePathConsumerQueue" | "storePathConsumeQueue": Option<String> = None;
+    ignored file "storePathConsumerQueue" | "storePathConsumeQueue": Option<String> = None;
     /// Folder of DLedger's log; the default is the folder of the commit log.
     inert file @important "storePathDLedgerCommitLog": Option<String> = None;
     /// File with the master's epochs; the default is `{storePathRootDir}/epochFileCheckpoint`.
     inert file @important "storePathEpochFile": Option<String> = None;
     /// Not a key of RocketMQ, although its examples have it. The folder is always `{storePathRootDir}/index`.
-    inert file "storePathIndex": Option<String> = None;
+    ignored file "storePathIndex": Option<String> = None;
     /// Folder of the store.
     restart file @important store_path_root_dir "storePathRootDir": String = env.under_home("store"), in 1..=4096, shown "${user.home}/store";
     /// The format of consume queues; default means files.
@@ -381,9 +395,9 @@ config_table! {
     /// Milliseconds between two flushes of the timer.
     restart open timer_flush_interval_ms "timerFlushIntervalMs": i32 = 1000, in 1..=INT_MAX;
     /// Threads that read due timed messages; Skua has one thread for the timer.
-    inert open "timerGetMessageThreadNum": i32 = 3;
+    needless open "timerGetMessageThreadNum": i32 = 3;
     /// The timer also delivers messages with delay levels. The key has no effect in RocketMQ 5.5.0 either.
-    inert open "timerInterceptDelayLevel": bool = false;
+    ignored open "timerInterceptDelayLevel": bool = false;
     /// Seconds that a message may be delayed.
     live open @important timer_max_delay_sec "timerMaxDelaySec": i32 = 259_200, in 1..=INT_MAX;
     /// Timed messages up to which a topic's counter is checked exactly; see `timerEnableCheckMetrics`.
@@ -393,31 +407,31 @@ config_table! {
     /// Milliseconds between two reports of the timer in the log. `getBrokerRuntimeInfo` shows the same numbers.
     inert open "timerProgressLogIntervalMs": i32 = 10_000;
     /// Threads that store due timed messages; Skua has one thread for the timer.
-    inert open "timerPutMessageThreadNum": i32 = 3;
+    needless open "timerPutMessageThreadNum": i32 = 3;
     /// Lets the timeline take recalled messages.
     inert open "timerRecallToTimelineEnable": bool = true;
     /// Lets the timer wheel take recalled messages.
     inert open "timerRecallToTimeWheelEnable": bool = true;
     /// Threads that store due messages of the timer in RocksDB.
-    inert open "timerReputServiceCorePoolSize": i32 = 6;
+    needless open "timerReputServiceCorePoolSize": i32 = 6;
     /// Most threads that store due messages of the timer in RocksDB.
-    inert open "timerReputServiceMaxPoolSize": i32 = 6;
+    needless open "timerReputServiceMaxPoolSize": i32 = 6;
     /// Due messages of the timer in RocksDB that may wait.
-    inert open "timerReputServiceQueueCapacity": i32 = 10_000;
+    needless open "timerReputServiceQueueCapacity": i32 = 10_000;
     /// Keeps timed messages in RocksDB.
     refused open "timerRocksDBEnable": bool = false;
     /// Milliseconds of precision of the timer in RocksDB.
-    inert open "timerRocksDBPrecisionMs": i64 = 1000;
+    needless open "timerRocksDBPrecisionMs": i64 = 1000;
     /// Hours between two rolls of the timer in RocksDB.
-    inert open "timerRocksDBRollIntervalHours": i32 = 1;
+    needless open "timerRocksDBRollIntervalHours": i32 = 1;
     /// Messages per second that the timer in RocksDB rolls.
-    inert open "timerRocksDBRollMaxTps": f64 = 8000.0;
+    needless open "timerRocksDBRollMaxTps": f64 = 8000.0;
     /// Hours ahead that the timer in RocksDB rolls.
-    inert open "timerRocksDBRollRangeHours": i32 = 2;
+    needless open "timerRocksDBRollRangeHours": i32 = 2;
     /// Stops the timer in RocksDB.
-    inert open "timerRocksDBStopScan": bool = false;
+    needless open "timerRocksDBStopScan": bool = false;
     /// Due messages per second of the timer in RocksDB.
-    inert open "timerRocksDBTimeExpiredMaxTps": f64 = 200000.0;
+    needless open "timerRocksDBTimeExpiredMaxTps": f64 = 200000.0;
     /// The most slots that a message waits in the timer. If its time is later, the message is then stored again.
     restart open timer_roll_window_slot "timerRollWindowSlot": i32 = 172_800;
     /// Skips timed messages that cannot be read or stored and would delay the others. Skua skips damaged messages, and repeats the attempt if the store refuses a message.
@@ -435,13 +449,13 @@ config_table! {
     /// Milliseconds between two snapshots of the timer wheel; see `timerWheelSnapshotFlush`.
     inert open "timerWheelSnapshotIntervalMs": i32 = 10_000;
     /// Locks over queues while offsets are assigned.
-    inert open "topicQueueLockNum": i32 = 32;
+    needless open "topicQueueLockNum": i32 = 32;
     /// Copies in a group, including the master's.
     inert open @important "totalReplicas": i32 = 1;
     /// Writes to memory first and copies to the file later.
-    inert open @important "transientStorePoolEnable": bool = false;
+    needless open @important "transientStorePoolEnable": bool = false;
     /// Buffers of the transient pool.
-    inert open "transientStorePoolSize": i32 = 5;
+    needless open "transientStorePoolSize": i32 = 5;
     /// Keeps half messages in RocksDB.
     refused open "transRocksDBEnable": bool = false;
     /// Keeps half messages in RocketMQ's topics, too.
@@ -449,17 +463,17 @@ config_table! {
     /// Consume queue files that one pull may span.
     inert open "travelCqFileNumWhenGetMessage": i32 = 1;
     /// Uses an adaptive lock for appends.
-    inert open "useABSLock": bool = false;
+    needless open "useABSLock": bool = false;
     /// Uses a blocking lock for appends instead of a spinning lock.
-    inert open "useReentrantLockWhenPutMessage": bool = true;
+    needless open "useReentrantLockWhenPutMessage": bool = true;
     /// Keeps consume queues in RocksDB in a folder of their own.
-    inert open "useSeparateStorePathForRocksdbCQ": bool = false;
+    needless open "useSeparateStorePathForRocksdbCQ": bool = false;
     /// Each send starts a copy from the transient pool.
-    inert open @important "wakeCommitWhenPutMessage": bool = true;
+    needless open @important "wakeCommitWhenPutMessage": bool = true;
     /// Each send also checks whether the commit log must be flushed, if flushCommitLogTimed is false.
     restart open @important wake_flush_when_put_message "wakeFlushWhenPutMessage": bool = false;
     /// Touches all pages of a new file.
-    inert open @important "warmMapedFileEnable": bool = false;
+    needless open @important "warmMapedFileEnable": bool = false;
     /// Writes with write calls instead of mappings.
-    inert open @important "writeWithoutMmap": bool = false;
+    needless open @important "writeWithoutMmap": bool = false;
 }

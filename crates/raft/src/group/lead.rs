@@ -180,7 +180,7 @@ impl Group {
         let is_over = self.now.0 >= transfer.until;
         if is_over || (transfer.is_sent && self.node.raft.lead_transferee.is_none()) {
             tracing::warn!(
-                to = transfer.to,
+                to = %PeerId(transfer.to),
                 "the leadership was not taken over, so this member keeps it"
             );
             if self.node.raft.lead_transferee.is_some() {

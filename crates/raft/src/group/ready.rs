@@ -181,7 +181,7 @@ impl Group {
             log.state.members_at = entry.index;
             // The members must be saved before any later entry counts as committed.
             log.save(true)?;
-            tracing::info!(?change, "the group's members have changed");
+            tracing::info!(%change, "the group's members have changed");
         }
         let Some(last) = entries.last() else { return Ok(()) };
         let end = {

@@ -77,7 +77,7 @@ impl Group {
 
     pub(super) fn trouble(&mut self, of: u64, what: String) {
         if self.troubles.get(&of) != Some(&what) {
-            tracing::warn!(peer = of.wrapping_sub(1), "peer of the group: {what}");
+            tracing::warn!(member = %PeerId(of), "peer of the group: {what}");
             // Only members and configured peers can connect. The limit is a precaution.
             if self.troubles.len() < 64 {
                 self.troubles.insert(of, what);
@@ -178,7 +178,7 @@ impl Group {
         };
         if has_begun && at > known_at && self.removed_by.is_none() {
             tracing::error!(
-                peer = from.wrapping_sub(1),
+                member = %PeerId(from),
                 "this member was removed from the group; it no longer takes part"
             );
             self.removed_by = Some(PeerId(from));

@@ -133,7 +133,7 @@ impl Group {
             && last < progress.matched
         {
             tracing::warn!(
-                peer = from.wrapping_sub(1),
+                member = %crate::PeerId(from),
                 last,
                 matched = progress.matched,
                 "the peer has lost entries that it had acknowledged"

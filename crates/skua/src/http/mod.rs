@@ -49,7 +49,7 @@ const KEPT: Duration = Duration::from_secs(60);
 /// The value of `httpPort` for no port.
 const HTTP_PORT_NONE: i32 = -1;
 /// The default HTTP port is the listening port plus this.
-const PORT_STEP: u16 = 3;
+pub(crate) const PORT_STEP: u16 = 3;
 
 /// The health and the metrics of a role, for the HTTP port.
 pub trait Watched: Send + Sync + 'static {
@@ -87,6 +87,14 @@ impl Health {
         self.started.store(true, std::sync::atomic::Ordering::SeqCst);
     }
 
+    /// Answers `/ready` with yes while `work` runs, although the roles have not started.
+    pub async fn ready_during<T>(&self, work: impl Future<Output = T>) -> T {
+        self.all_started();
+        let done = work.await;
+        self.started.store(false, std::sync::atomic::Ordering::SeqCst);
+        done
+    }
+
     fn roles(&self) -> Vec<Arc<dyn Watched>> {
         self.roles.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -112,9 +120,11 @@ impl Http {
     /// error only if the port is configured, because several brokers may run on one machine.
     pub fn start(settings: &Settings, health: Arc<Health>) -> anyhow::Result<Option<Self>> {
         let Some((host, port, given)) = address(settings)? else { return Ok(None) };
+        let key =
+            if settings.server.http_port == 0 { "metricsPromExporterPort" } else { "httpPort" };
         let listener = match Listener::bind(&host, port, &BindOptions::default()) {
             Ok(listener) => listener.into_socket(),
-            Err(cause) if given => return Err(cause).context("HTTP"),
+            Err(cause) if given => return Err(cause).context(key),
             Err(cause) => {
                 tracing::warn!(cause = %cause.source, "/health and /metrics are not available, because {host}:{port} is in use. Set httpPort to another port");
                 return Ok(None);

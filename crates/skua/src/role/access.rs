@@ -74,7 +74,11 @@ pub fn open_door(
     let files = PlainFiles::of(home);
     let (rules, seen) = files.read()?;
     if rules.accounts.is_empty() && rules.white.is_empty() {
-        tracing::warn!(file = %files.default.display(), "the access control lists have no account, so every request is refused");
+        bail!(
+            "aclEnable=true, but there is no account in {}, so every request would be refused: add an \
+             account, or remove aclEnable, which RocketMQ 5.5.0 ignores",
+            files.default.display()
+        );
     }
     tell(&rules);
     door.set_plain(rules);
@@ -184,7 +188,7 @@ async fn follow(files: PlainFiles, mut seen: Vec<Seen>, door: Arc<Door>) {
             }
             Err(error) => {
                 tracing::error!(
-                    cause = format!("{error:#}"),
+                    cause = crate::with_causes(&error),
                     "the access control lists cannot be read, so the old ones stay active"
                 );
                 seen = files.look();

@@ -2,9 +2,21 @@
 
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
-use skua_config::BrokerConfig;
+use skua_config::{BrokerConfig, Settings};
+use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::{Command, Millis, ResponseCode};
+use skua_remoting::Server;
+
+use super::{listen, server_options, stop_servers};
+use crate::http::Health;
+use crate::security::Tls;
+
+/// The pause between two look-ups of the broker's own name.
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 /// The address at which clients reach the broker.
 #[derive(Debug)]
@@ -36,6 +48,45 @@ impl Given {
         let host = *hosts.first().with_context(|| format!("brokerIP1={name} has no address"))?;
         Ok(Self { host, text: format!("{name}:{port}") })
     }
+}
+
+/// Waits until `brokerIP1` has an address, because message ids contain it. Meanwhile the process
+/// listens and is ready, because Kubernetes publishes the name of a pod only when the pod is ready.
+pub async fn wait_for_own_name(
+    settings: &Settings,
+    tls: &Tls,
+    health: &Health,
+) -> anyhow::Result<()> {
+    let (name, port) = (settings.broker.broker_ip1.as_str(), settings.server.listen_port);
+    let is_known = async || tokio::net::lookup_host((name, port)).await.is_ok();
+    if is_known().await {
+        return Ok(());
+    }
+    let reason =
+        format!("brokerIP1={name} cannot be resolved; the broker starts when DNS knows this name");
+    let (bind, options) = server_options(&settings.server, tls);
+    let listener = listen("listenPort", &settings.server.bind_address, port, &bind)?;
+    tracing::warn!("{reason}");
+    let server = Server::start(listener, Arc::new(Refusing(reason)), options)?;
+    let waiting = async {
+        while !is_known().await {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        stop_servers(vec![server]).await;
+    };
+    health.ready_during(waiting).await;
+    Ok(())
+}
+
+/// Refuses every request with this reason.
+struct Refusing(String);
+
+impl Service for Refusing {
+    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, _: Command, _: Millis) -> Outcome {
+        Outcome::Reply(Command::error(ResponseCode::ServiceNotAvailable, self.0.clone()))
+    }
+
+    fn closed(&self, _: ConnectionId, _: Millis) {}
 }
 
 /// A host with a port, as other programs read it. IPv6 addresses get brackets.

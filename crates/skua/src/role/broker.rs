@@ -12,7 +12,7 @@ use skua_acl::Door;
 use skua_broker::{Broker, BrokerOptions, inner_credentials};
 use skua_config::{BrokerRole as BrokerRoleKey, Settings};
 use skua_ha::Replicas;
-use skua_remoting::{Client, ClientOptions, Limits, Listener, Server, ServerOptions};
+use skua_remoting::{Client, ClientOptions, Limits, Server, ServerOptions};
 use skua_store::{RealDisk, Store};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -24,6 +24,7 @@ use super::grpc::Grpc;
 use super::grpc::metrics::Node;
 use super::guarded::guarded;
 use super::java_slaves::JavaSlaves;
+use super::name_servers::NameServers;
 use super::neighbours::Neighbours;
 use super::outside::OutboundCalls;
 use super::raft::copies::Copies;
@@ -36,7 +37,7 @@ use super::routes::Routes;
 use super::store_options::store_options;
 use super::switch::Switch;
 use super::watch::WatchedBroker;
-use super::{server_options, stop_servers};
+use super::{listen, server_options, stop_servers};
 use crate::clock;
 use crate::http::Watched;
 use crate::security::{Tls, signing};
@@ -81,12 +82,16 @@ impl BrokerRole {
         let (bind, options) = server_options(&settings.server, tls);
         let host = &settings.server.bind_address;
         // Listen first, so that a second broker stops here before it changes anything.
-        let listener = Listener::bind(host, port, &bind)?;
+        let listener = listen("listenPort", host, port, &bind)?;
         let given = Given::of(&settings.broker, listener.local_addr()?.port())?;
         let fast = match port.checked_sub(2) {
-            Some(fast @ 1..) => Some(Listener::bind(host, fast, &bind)?),
+            Some(fast @ 1..) => {
+                Some(listen("listenPort - 2, the second port of a broker", host, fast, &bind)?)
+            }
             _ => None,
         };
+
+        let addrs = NameServers::start(&settings.broker).await?;
 
         let mut store_options = store_options(&settings)?;
         let is_slave = settings.store.broker_role == BrokerRoleKey::Slave && group.is_none();
@@ -107,14 +112,15 @@ impl BrokerRole {
         store_options.ends_at = ends_at;
         // If the log is damaged, this waits for other brokers.
         let opening = move || Store::open(store_options, Arc::new(RealDisk), clock::now());
-        let store = Arc::new(tokio::task::spawn_blocking(opening).await??);
+        let store = tokio::task::spawn_blocking(opening).await?;
+        let store = Arc::new(store.with_context(|| {
+            format!("cannot open the store (storePathRootDir={})", root.display())
+        })?);
         if ends_at.is_some() {
             refill::truncation_done(&root)?;
         }
         let gap_max = u64::try_from(settings.store.ha_max_gap_not_in_sync).unwrap_or(0);
         let replicas = Replicas::new(gap_max);
-        let addrs = settings.broker.namesrv_addr.split(';').map(str::trim);
-        let addrs: Vec<String> = addrs.filter(|addr| !addr.is_empty()).map(str::to_owned).collect();
         let hook = signing(inner_credentials(&settings.auth)?);
         let limits = Limits { frame_len_max: TABLE_LEN_MAX, ..Limits::default() };
         let tls_to_others = tls.client.clone();

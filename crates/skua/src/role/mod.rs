@@ -8,6 +8,7 @@ mod fast_port;
 mod grpc;
 mod guarded;
 mod java_slaves;
+mod name_servers;
 pub mod namesrv;
 mod namesrv_checks;
 mod namesrv_guard;
@@ -24,12 +25,13 @@ pub mod store_options;
 mod switch;
 mod watch;
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use raft::peers::group_options;
 use skua_acl::Network;
-use skua_remoting::{BindOptions, Limits, Proxies, Server, ServerOptions};
+use skua_remoting::{BindOptions, Limits, Listener, Proxies, Server, ServerOptions};
 
 use crate::security::Tls;
 
@@ -51,6 +53,22 @@ pub async fn stop_servers(servers: Vec<Server>) {
             );
         }
     }
+}
+
+/// Binds a port. The error names the `key` that sets the port.
+fn listen(key: &str, host: &str, port: u16, options: &BindOptions) -> anyhow::Result<Listener> {
+    Listener::bind(host, port, options).map_err(|error| {
+        let advice = match error.source.kind() {
+            ErrorKind::AddrInUse => format!(
+                "`ss -ltnp sport = {port}` shows who uses the port. A Skua server with listenPort={} \
+                 uses it for /health and /metrics, unless its httpPort is set",
+                port.saturating_sub(crate::http::PORT_STEP)
+            ),
+            ErrorKind::PermissionDenied => "Choose a port above 1023".to_owned(),
+            _ => "Check bindAddress".to_owned(),
+        };
+        anyhow::anyhow!("{key}: {error}: {}. {advice}", error.source)
+    })
 }
 
 /// Socket and connection settings from the configuration.

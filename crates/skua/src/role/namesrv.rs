@@ -7,13 +7,13 @@ use anyhow::Context;
 use skua_config::Settings;
 use skua_namesrv::{Namesrv, NamesrvOptions, Outbound};
 use skua_protocol::Command;
-use skua_remoting::{Client, ClientOptions, Listener, Server};
+use skua_remoting::{Client, ClientOptions, Server};
 use tokio::task::JoinHandle;
 
 use super::due::SLEEP_MAX;
 use super::namesrv_guard::{Accounts, guarded};
 use super::watch::WatchedNameServer;
-use super::{server_options, stop_servers};
+use super::{listen, server_options, stop_servers};
 use crate::clock;
 use crate::files::Disk;
 use crate::http::Watched;
@@ -30,8 +30,12 @@ impl NameServer {
     pub fn start(settings: Settings, tls: &Tls) -> anyhow::Result<Self> {
         let (bind, options) = server_options(&settings.server, tls);
         let following = tls.follow();
-        let listener =
-            Listener::bind(&settings.server.bind_address, settings.server.listen_port, &bind)?;
+        let listener = listen(
+            "listenPort",
+            &settings.server.bind_address,
+            settings.server.listen_port,
+            &bind,
+        )?;
         let to_brokers = ClientOptions { tls: tls.client.clone(), ..ClientOptions::default() };
         let to_brokers = Client::new(to_brokers);
         let accounts = Accounts::of(&settings)?;

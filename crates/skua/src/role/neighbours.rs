@@ -10,6 +10,8 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, json};
 use skua_remoting::Client;
 
+use super::name_servers::NameServers;
+
 /// How long a broker's address is used before the name servers are asked again.
 const BELIEVED: Duration = Duration::from_secs(30);
 /// Most addresses that are remembered. Beyond this, all are forgotten.
@@ -17,13 +19,13 @@ const KEPT_MAX: usize = 1024;
 
 pub struct Neighbours {
     client: Client,
-    namesrvs: Vec<String>,
+    namesrvs: NameServers,
     cluster: String,
     addrs: Mutex<HashMap<String, (String, Instant)>>,
 }
 
 impl Neighbours {
-    pub fn new(client: Client, namesrvs: Vec<String>, cluster: String) -> Arc<Self> {
+    pub fn new(client: Client, namesrvs: NameServers, cluster: String) -> Arc<Self> {
         Arc::new(Self { client, namesrvs, cluster, addrs: Mutex::default() })
     }
 
@@ -56,7 +58,7 @@ impl Neighbours {
             broker_name: name.into(),
         };
         let mut why = "there is no name server".to_owned();
-        for namesrv in &self.namesrvs {
+        for namesrv in &self.namesrvs.now() {
             let told = self.client.request_with_body(namesrv, &asked, "", timeout_ms).await;
             let body = match told {
                 Ok(((), body)) => body,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use skua_broker::{Broker, Registration};
 use skua_protocol::json;
@@ -15,6 +16,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
+use super::name_servers::NameServers;
 use super::outside::OutboundCalls;
 use crate::clock;
 
@@ -54,22 +56,80 @@ struct Job {
 }
 
 /// The name servers, with the result of the last registration at each.
-pub struct RegisteredAt(Vec<Arc<NameServer>>);
+pub struct RegisteredAt {
+    servers: ArcSwap<Vec<Arc<NameServer>>>,
+    is_configured: bool,
+}
 
 impl RegisteredAt {
     /// The number of name servers where the broker is registered, and the number of all.
     pub fn counts(&self) -> (usize, usize) {
-        let registered = self.0.iter().filter(|server| server.registered.load(Ordering::Relaxed));
-        (registered.count(), self.0.len())
+        let servers = self.servers.load();
+        let registered = servers.iter().filter(|server| server.registered.load(Ordering::Relaxed));
+        (registered.count(), servers.len())
     }
 
-    /// Returns a text if there are name servers and the broker is registered at none of them.
+    fn addrs(&self) -> Vec<String> {
+        self.servers.load().iter().map(|server| server.addr.clone()).collect()
+    }
+
+    /// Returns a text if the broker should have name servers and is registered at none.
     pub fn why_unknown_to_clients(&self) -> Option<String> {
-        let (registered, known) = self.counts();
-        (registered == 0 && known > 0).then(|| {
-            let addrs: Vec<_> = self.0.iter().map(|server| server.addr.as_str()).collect();
-            format!("not registered at any name server of {}", addrs.join(";"))
-        })
+        match self.counts() {
+            (0, 0) => self.is_configured.then(|| "no name server was found yet".to_owned()),
+            (0, _) => {
+                Some(format!("not registered at any name server of {}", self.addrs().join(";")))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The task of one name server. It ends when this is dropped.
+struct Link {
+    server: Arc<NameServer>,
+    jobs: mpsc::Sender<Job>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// One [`Link`] for each name server of the current list.
+struct Links {
+    all: Vec<Link>,
+    list: NameServers,
+    reached: Arc<RegisteredAt>,
+    client: Client,
+}
+
+impl Links {
+    fn follow_list(&mut self, broker: &Arc<Broker>, outbound: &Arc<OutboundCalls>) {
+        let addrs = self.list.now();
+        self.all.retain(|link| addrs.contains(&link.server.addr));
+        for addr in addrs {
+            if self.all.iter().any(|link| link.server.addr == addr) {
+                continue;
+            }
+            let server = Arc::new(NameServer {
+                addr,
+                wants_all: AtomicBool::new(true),
+                registered: AtomicBool::new(false),
+            });
+            let (jobs, queue) = mpsc::channel(QUEUED_MAX);
+            let telling =
+                tell(server.clone(), queue, self.client.clone(), broker.clone(), outbound.clone());
+            self.all.push(Link { server, jobs, task: tokio::spawn(telling) });
+        }
+        let servers = self.all.iter().map(|link| link.server.clone());
+        self.reached.servers.store(Arc::new(servers.collect()));
+    }
+
+    fn any_wants_all(&self) -> bool {
+        self.all.iter().any(|link| link.server.wants_all.load(Ordering::Acquire))
     }
 }
 
@@ -78,44 +138,33 @@ pub struct Registrar {
     reached: Arc<RegisteredAt>,
     client: Client,
     broker: Arc<Broker>,
-    addrs: Vec<String>,
-    tasks: Vec<JoinHandle<()>>,
+    task: JoinHandle<()>,
 }
 
 impl Registrar {
-    /// Registers `broker` at `addrs`: first when `serves` becomes true, then after each change and
+    /// Registers `broker` at its name servers: first when `serves` becomes true, then after each change and
     /// every `period`.
     pub fn start(
         broker: Arc<Broker>,
         outbound: Arc<OutboundCalls>,
-        addrs: Vec<String>,
+        list: NameServers,
         client: Client,
         period: Duration,
         force: bool,
         mut serves: watch::Receiver<bool>,
     ) -> Self {
-        let mut tasks = Vec::new();
-        let mut servers = Vec::new();
-        for addr in &addrs {
-            let server = Arc::new(NameServer {
-                addr: addr.clone(),
-                wants_all: AtomicBool::new(true),
-                registered: AtomicBool::new(false),
-            });
-            let (sender, jobs) = mpsc::channel(QUEUED_MAX);
-            let telling =
-                tell(server.clone(), jobs, client.clone(), broker.clone(), outbound.clone());
-            tasks.push(tokio::spawn(telling));
-            servers.push((server, sender));
-        }
-        let reached = RegisteredAt(servers.iter().map(|(server, _)| server.clone()).collect());
-        let rounds = rounds(broker.clone(), outbound, servers, period, force);
-        tasks.push(tokio::spawn(async move {
+        let is_configured = list.is_configured();
+        let reached = Arc::new(RegisteredAt { servers: ArcSwap::default(), is_configured });
+        let mut links =
+            Links { all: Vec::new(), list, reached: reached.clone(), client: client.clone() };
+        links.follow_list(&broker, &outbound);
+        let rounds = rounds(broker.clone(), outbound, links, period, force);
+        let task = tokio::spawn(async move {
             if serves.wait_for(|serves| *serves).await.is_ok() {
                 rounds.await;
             }
-        }));
-        Self { reached: Arc::new(reached), client, broker, addrs, tasks }
+        });
+        Self { reached, client, broker, task }
     }
 
     pub fn reached(&self) -> Arc<RegisteredAt> {
@@ -124,11 +173,11 @@ impl Registrar {
 
     /// Ends the tasks and unregisters the broker at every name server.
     pub async fn stop(self) {
-        for task in &self.tasks {
-            task.abort();
-        }
+        self.task.abort();
+        // The end of this task ends the tasks of the name servers.
+        let _ = self.task.await;
         let farewell = self.broker.unregistration();
-        join_all(self.addrs.iter().map(|addr| async {
+        join_all(self.reached.addrs().iter().map(|addr| async {
             if let Err(error) = self.client.request(addr, &farewell, FAREWELL_MS).await {
                 tracing::warn!(%error, "not unregistered");
             }
@@ -142,7 +191,7 @@ impl Registrar {
 async fn rounds(
     broker: Arc<Broker>,
     outbound: Arc<OutboundCalls>,
-    servers: Vec<(Arc<NameServer>, mpsc::Sender<Job>)>,
+    mut links: Links,
     period: Duration,
     force: bool,
 ) {
@@ -158,7 +207,7 @@ async fn rounds(
             // of its log finds its slaves through the name servers, which may have restarted, too.
             whole_due = whole_due.min(last_whole + LOST.min(period));
         }
-        let due = if servers.iter().any(|(server, _)| server.wants_all.load(Ordering::Acquire)) {
+        let due = if links.any_wants_all() {
             whole_due.min(Instant::now() + retry)
         } else {
             retry = RETRY;
@@ -167,9 +216,14 @@ async fn rounds(
         let timed = tokio::select! {
             () = outbound.changed.notified() => false,
             () = sleep_until(due) => true,
+            () = links.list.changed() => {
+                links.follow_list(&broker, &outbound);
+                retry = RETRY;
+                true
+            }
         };
         let number = outbound.asked.load(Ordering::SeqCst);
-        let missed = servers.iter().any(|(server, _)| server.wants_all.load(Ordering::Acquire));
+        let missed = links.any_wants_all();
         // A registration with everything includes the pending changes, so all name servers get it.
         let registration = if timed || missed {
             if timed {
@@ -193,7 +247,7 @@ async fn rounds(
         };
         sent += 1;
         let mut waiting = Vec::new();
-        for (server, sender) in &servers {
+        for Link { server, jobs, .. } in &links.all {
             let (done, waits) = oneshot::channel();
             let content = match (timed || missed, timed && !force && !missed) {
                 (true, true) => Content::EverythingIfChanged,
@@ -201,7 +255,7 @@ async fn rounds(
                 (false, _) => Content::Changes,
             };
             let job = Job { registration: registration.clone(), content, _done: done };
-            if sender.try_send(job).is_err() {
+            if jobs.try_send(job).is_err() {
                 server.wants_all.store(true, Ordering::Release);
             }
             waiting.push(waits);

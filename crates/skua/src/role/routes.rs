@@ -10,6 +10,8 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode, json};
 use skua_remoting::Client;
 
+use super::name_servers::NameServers;
+
 /// Longest wait for one name server's answer.
 const CALL_MS: u64 = 3_000;
 /// Longest use of a route. New queues may be assigned this much later.
@@ -21,12 +23,12 @@ type Kept = HashMap<String, (Instant, Option<Arc<RouteData>>)>;
 
 pub struct Routes {
     client: Client,
-    addrs: Vec<String>,
+    addrs: NameServers,
     kept: Mutex<Kept>,
 }
 
 impl Routes {
-    pub fn new(client: Client, addrs: Vec<String>) -> Arc<Self> {
+    pub fn new(client: Client, addrs: NameServers) -> Arc<Self> {
         Arc::new(Self { client, addrs, kept: Mutex::default() })
     }
 
@@ -49,7 +51,7 @@ impl Routes {
 
     async fn ask(&self, topic: &str) -> Option<RouteData> {
         let header = GetRouteInfoByTopic { topic: topic.into(), ..GetRouteInfoByTopic::default() };
-        for addr in &self.addrs {
+        for addr in &self.addrs.now() {
             match self.client.call(addr, Command::request(&header), CALL_MS).await {
                 Ok(answer) if answer.code == ResponseCode::Success as i32 => {
                     return json::from_slice(&answer.body).ok();

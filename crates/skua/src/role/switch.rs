@@ -285,7 +285,9 @@ impl Switch {
             .map_err(|_| "the link to the master does not end")?
             .map_err(|_| "the broker is stopping")?;
         let copied = tables::copy_once(broker.clone(), &asked.master_address);
-        copied.await.map_err(|error| format!("the master's tables cannot be copied: {error:#}"))?;
+        copied.await.map_err(|error| {
+            format!("the master's tables cannot be copied: {}", crate::with_causes(&error))
+        })?;
         note(broker, role, MASTER_ID).await?;
         broker.await_slaves(clock::now().plus(SLAVE_COMES_MS));
         let (leading, store) = (broker.clone(), self.store.clone());

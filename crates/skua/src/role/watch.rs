@@ -167,7 +167,7 @@ impl WatchedBroker {
         let mut lag = Family::of(metric::RAFT_LAG_BYTES);
         for peer in status.peers.iter().filter(|peer| peer.id != status.id) {
             if let Some(bytes) = peer.lag {
-                let member = format!("n{}", peer.id.0.saturating_sub(1));
+                let member = peer.id.to_string();
                 lag.add([cluster, node_type, node_id, ("member", &member)], bytes);
             }
         }

@@ -450,9 +450,12 @@ fn check_file_size(
         return Err(OpenError::Option { key, value: 0, must: "more than 0" });
     }
     match found {
-        Some(found) if found != file_size => {
-            Err(OpenError::FileSize { path: dir.to_path_buf(), found, expected: file_size, key })
-        }
+        Some(found) if found != file_size => Err(OpenError::QueueFileSize {
+            dir: dir.to_path_buf(),
+            found,
+            expected: file_size,
+            key,
+        }),
         _ => Ok(()),
     }
 }

@@ -30,7 +30,11 @@ fn of_file(file: &ConfigFile, out: &mut Vec<Finding>) {
         Ok((_, warnings)) => {
             for warning in warnings {
                 let advice = "see docs/configuration.md for every key and what it does";
-                out.tell(Level::Warning, "config-key", &file.path, warning.to_string(), advice);
+                let (level, code) = match warning.needless_key() {
+                    Some(_) => (Level::Note, "config-inert"),
+                    None => (Level::Warning, "config-key"),
+                };
+                out.tell(level, code, &file.path, warning.to_string(), advice);
             }
         }
         Err(cause) => {
@@ -53,14 +57,15 @@ fn of_broker(key: &impl std::fmt::Display, answer: &Answer, out: &mut Vec<Findin
             let what = format!("{name}={value}: a broker has no such key");
             let advice = "it is misspelt, or belongs to another program: see docs/configuration.md";
             out.tell(Level::Warning, "config-key", key, what, advice);
-        } else if same().all(|row| row.effect == Effect::Inert)
+        } else if same().all(|row| matches!(row.effect, Effect::Inert(_)))
+            && let Some(Effect::Inert(reason)) = same().next().map(|row| row.effect)
             && same().all(|row| {
                 // Skip defaults that depend on the machine, because the broker runs on another one.
                 let default = row.default(&env);
                 default.is_some_and(|default| default == row.default_text() && default != *value)
             })
         {
-            let what = format!("{name}={value} has no effect");
+            let what = format!("{name}={value} has no effect: {reason}");
             let advice = "Skua ignores this key: see docs/configuration.md";
             out.tell(Level::Note, "config-inert", key, what, advice);
         }

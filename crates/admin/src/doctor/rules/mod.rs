@@ -7,6 +7,7 @@ mod access;
 mod config;
 mod groups;
 mod names;
+mod raft;
 mod reach;
 mod replication;
 mod storage;
@@ -67,6 +68,7 @@ pub fn examine(facts: &Facts, bounds: &Bounds) -> Vec<Finding> {
     names::examine(facts, &mut findings);
     reach::examine(facts, bounds, &mut findings);
     replication::examine(facts, &mut findings);
+    raft::examine(facts, &mut findings);
     storage::examine(facts, &mut findings);
     groups::examine(facts, bounds, &mut findings);
     config::examine(facts, &mut findings);
@@ -74,6 +76,22 @@ pub fn examine(facts: &Facts, bounds: &Bounds) -> Vec<Finding> {
     findings.sort();
     findings.dedup();
     findings
+}
+
+/// Joins the findings that say the same about several servers.
+pub fn merged(findings: &[Finding]) -> Vec<Finding> {
+    let mut merged = Vec::<Finding>::new();
+    for new in findings {
+        let is_same = |old: &&mut Finding| {
+            (old.level, old.code, &old.what, &old.advice)
+                == (new.level, new.code, &new.what, &new.advice)
+        };
+        match merged.iter_mut().find(is_same) {
+            Some(old) => old.of.extend([", ", &new.of]),
+            None => merged.push(new.clone()),
+        }
+    }
+    merged
 }
 
 trait Tell {

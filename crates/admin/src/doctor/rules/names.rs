@@ -28,7 +28,7 @@ fn dead(facts: &Facts, out: &mut Vec<Finding>) {
     }
 }
 
-fn addresses(facts: &Facts) -> String {
+pub(super) fn addresses(facts: &Facts) -> String {
     let addrs: Vec<&str> = facts.name_servers.iter().map(|server| &*server.addr).collect();
     addrs.join(";")
 }

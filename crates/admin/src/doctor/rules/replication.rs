@@ -1,5 +1,4 @@
-//! Missing copies: masters without a slave, slaves that lag or follow nobody, Raft groups that
-//! cannot lose a member.
+//! Missing copies: masters without a slave, slaves that lag or follow nobody.
 
 use skua_protocol::body::HaRuntimeInfo;
 
@@ -12,10 +11,11 @@ const LAG_BYTES: f64 = 16.0 * 1024.0 * 1024.0;
 pub(super) fn examine(facts: &Facts, out: &mut Vec<Finding>) {
     for broker in &facts.brokers {
         let Ok(answer) = &broker.answer else { continue };
-        raft_peers(broker, answer, out);
         match &answer.ha {
             Some(ha) if broker.is_master() && ha.master => master(facts, broker, answer, ha, out),
-            Some(ha) if !broker.is_master() && !ha.master => slave(broker, ha, out),
+            Some(ha) if !broker.is_master() && !ha.master && !answer.elects() => {
+                slave(broker, ha, out)
+            }
             _ => {}
         }
     }
@@ -34,7 +34,7 @@ fn master(
 ) {
     let key = &broker.key;
     let in_sync = ha.ha_connection_info.iter().filter(|slave| slave.in_sync).count();
-    if is(answer, "brokerRole", "SYNC_MASTER") && in_sync == 0 {
+    if is(answer, "brokerRole", "SYNC_MASTER") && in_sync == 0 && !answer.elects() {
         let what = match ha.ha_connection_info.len() {
             0 => "brokerRole=SYNC_MASTER promises two copies, but no slave is connected".to_owned(),
             some => format!(
@@ -68,7 +68,7 @@ fn master(
         .filter(|other| other.key.name == key.name && other.key.cluster == key.cluster)
         .filter(|other| !other.is_master())
         .count();
-    if registered > ha.ha_connection_info.len() {
+    if registered > ha.ha_connection_info.len() && !answer.elects() {
         let what = format!(
             "{registered} slaves are registered, but {} are connected to the master",
             ha.ha_connection_info.len()
@@ -84,32 +84,5 @@ fn slave(broker: &Broker, ha: &HaRuntimeInfo, out: &mut Vec<Finding>) {
         let what = "it has no master";
         let advice = "register a master with the same brokerName, or set haMasterAddress";
         out.tell(Level::Warning, "slave-not-following", &broker.key, what, advice);
-    }
-}
-
-fn raft_peers(broker: &Broker, answer: &Answer, out: &mut Vec<Finding>) {
-    let named = |enable, peers| {
-        is(answer, enable, "true")
-            .then(|| answer.setting(peers))
-            .flatten()
-            .map(|list| (peers, list))
-    };
-    let groups = [
-        named("enableDLegerCommitLog", "dLegerPeers"),
-        named("enableControllerMode", "controllerDLegerPeers"),
-    ];
-    for (peers, list) in groups.into_iter().flatten() {
-        let count = list.split(';').filter(|peer| !peer.trim().is_empty()).count();
-        if count == 2 || (count == 1 && peers == "dLegerPeers") {
-            let what = format!("{peers} lists {count}: the group cannot lose any member");
-            let advice = "list three peers: two of them must agree on every message";
-            out.tell(Level::Critical, "raft-peers", &broker.key, what, advice);
-        } else if count > 0 && count % 2 == 0 {
-            let what = format!(
-                "{peers} lists {count}: the group can lose no more members than with {}",
-                count - 1
-            );
-            out.tell(Level::Note, "raft-peers", &broker.key, what, "use an odd number of peers");
-        }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use skua_protocol::Millis;
-use skua_protocol::body::{HaConnectionInfo, HaRuntimeInfo};
+use skua_protocol::body::{HaConnectionInfo, HaRuntimeInfo, RaftMember, RaftStatus};
 
 use super::*;
 use crate::doctor::facts::{Answer, Broker, BrokerKey, ConfigFile, Group, NameServer, Seen};
@@ -55,6 +55,7 @@ fn answer(id: i64) -> Answer {
         topics: ["Orders".to_owned()].into(),
         groups: vec![Group { name: "G".into(), lag: 0, consumers: None }],
         access: None,
+        raft: None,
         later: Some((Duration::from_secs(1), 1_000_000)),
         metrics: [("process_open_fds", 100.0), ("process_max_fds", 655_350.0)]
             .map(|(name, value)| (name.to_owned(), vec![value]))
@@ -245,6 +246,43 @@ fn raft_groups_of_two_are_told() {
     assert!(with("n0-h:1;n1-h:2").contains(&(Level::Critical, "raft-peers")));
     assert!(with("n0-h:1;n1-h:2;n2-h:3;n3-h:4").contains(&(Level::Note, "raft-peers")));
     assert!(!with("n0-h:1;n1-h:2;n2-h:3").iter().any(|(_, code)| *code == "raft-peers"));
+}
+
+#[test]
+fn a_group_is_judged_by_its_real_members() {
+    let group = |listed: &str, heard_ms: &[u64]| {
+        let members = heard_ms.iter().enumerate().map(|(nth, ms)| RaftMember {
+            id: format!("n{nth}"),
+            address: format!("h:{}", nth + 1),
+            votes: true,
+            heard_millis: Some(*ms),
+            ..RaftMember::default()
+        });
+        let status = RaftStatus {
+            role: "leader".into(),
+            members: members.collect(),
+            ..RaftStatus::default()
+        };
+        let mut facts = healthy();
+        for answer in facts.brokers.iter_mut().flat_map(|broker| &mut broker.answer) {
+            set(answer, "enableDLegerCommitLog", "true");
+            set(answer, "dLegerPeers", listed);
+            answer.raft = Some(status.clone());
+        }
+        facts
+    };
+    let three = "n0-h:1;n1-h:2;n2-h:3";
+    let differs = (Level::Warning, "raft-list-differs");
+    assert_eq!(told(&group(three, &[0; 3])), []);
+    assert_eq!(told(&group(three, &[0; 2])), [(Level::Critical, "raft-peers"), differs]);
+    assert_eq!(told(&group("n0-h:1;n1-h:2", &[0; 3])), [differs]);
+    assert_eq!(told(&group("n0-h:1;n1-h:2;n2-new:3", &[0; 3])), [differs]);
+    assert_eq!(told(&group(three, &[0, 0, 9000])), [(Level::Warning, "raft-member-silent")]);
+
+    let mut leaderless = group(three, &[0; 3]);
+    leaderless.brokers.remove(0);
+    let found = examine(&leaderless, &Bounds::default()).remove(0);
+    assert!(found.code == "no-master" && found.advice.contains("skua raft status"), "{found:?}");
 }
 
 #[test]

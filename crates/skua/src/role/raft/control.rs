@@ -43,7 +43,7 @@ pub struct Control {
 }
 
 fn name(id: PeerId) -> String {
-    format!("n{}", id.0.saturating_sub(1))
+    id.to_string()
 }
 
 impl Control {
@@ -63,13 +63,16 @@ impl Control {
     pub async fn handle(&self, asked: RaftControl) -> Result<Vec<u8>, String> {
         let id = || match asked.id {
             Some(id) if (0..1000).contains(&id) => Ok(PeerId(id as u64 + 1)),
-            other => Err(format!("member {other:?} is not a number from 0 to 999")),
+            _ => Err("the member must be one of n0 to n999".to_owned()),
         };
         match &*asked.action {
             "status" => {}
             "transfer" => self.transfer(id()?).await?,
             "add" => {
                 let address = asked.address.as_deref().unwrap_or_default();
+                if !skua_config::addresses::is_valid(address) {
+                    return Err(format!("`{address}` is not host:port"));
+                }
                 self.add(Peer { id: id()?, address: address.to_owned() }).await?;
             }
             "remove" => {

@@ -52,9 +52,6 @@ impl Raft {
         settings: &Settings,
         copies: Arc<Copies>,
     ) -> anyhow::Result<Self> {
-        if let Some(warning) = peers::too_few(options.peers.len()) {
-            tracing::warn!(members = options.peers.len(), "{warning}; use three or five");
-        }
         let preferred = peers::preferred(settings)?;
         let (host, port) = (&settings.server.bind_address, peers::own_port(&options)?);
         let listener = Listener::bind(host, port, &BindOptions::default())
@@ -72,6 +69,7 @@ impl Raft {
         let group =
             tokio::task::spawn_blocking(move || Group::open(options, disk, opened, clock::now()));
         let group = group.await?.context("the group's files")?;
+        peers::warn_of_members(settings, &group.status());
         net.set_peers(&known);
         let roles = watch::Sender::new(Role::Candidate);
         let changes = roles.subscribe();

@@ -353,7 +353,7 @@ impl PeerNetwork {
         let client_address = read_address(stream).await?;
         let address = read_address(stream).await?;
         if from == self.id || from.0 == 0 {
-            return Err(io::Error::other(format!("member {} cannot connect to itself", from.0)));
+            return Err(io::Error::other(format!("member {from} cannot connect to itself")));
         }
         {
             let mut guests = lock(&self.guests);

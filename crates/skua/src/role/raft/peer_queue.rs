@@ -118,7 +118,7 @@ pub async fn send_all(
                 let began = Instant::now();
                 let mut greeted = || {
                     if was_there.replace(true) != Some(true) {
-                        tracing::info!(member = to.id.0 - 1, address, "connected to a member");
+                        tracing::info!(member = %to.id, address, "connected to a member");
                     }
                 };
                 let ended = match &tls.replication {
@@ -151,7 +151,7 @@ pub async fn send_all(
             Err(DialError::Late) => io::ErrorKind::TimedOut.into(),
         };
         if was_there.replace(false) != Some(false) {
-            tracing::warn!(member = to.id.0 - 1, address, %error, "no connection to a member");
+            tracing::warn!(member = %to.id, address, %error, "no connection to a member");
         }
         queue.clear();
         sleep(pause).await;

@@ -1,8 +1,9 @@
 //! Makes a group's options from configuration keys.
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
+use skua_config::members::{self, Member};
 use skua_config::{FlushDiskType, Settings};
-use skua_raft::{GroupOptions, Peer, PeerId};
+use skua_raft::{GroupOptions, Peer, PeerId, Status};
 
 /// The ticks without a leader before an election, for machines with few cores or synchronous
 /// flushing.
@@ -11,26 +12,14 @@ const SLOW_ELECTION_TICKS: usize = 20;
 /// Reads `n0`: a letter and a number. The member's id is the number plus one, because 0 is the
 /// master's broker id.
 fn id_of(text: &str) -> anyhow::Result<PeerId> {
-    let mut letters = text.chars();
-    let letter = letters.next().is_some_and(|first| first.is_ascii_alphabetic());
-    let number: Option<u64> = letters.as_str().parse().ok();
-    match number {
-        Some(number) if letter && number < 1000 => Ok(PeerId(number + 1)),
-        _ => bail!("`{text}` is not a letter and a number, such as n0"),
-    }
+    Ok(PeerId(members::number(text).map_err(anyhow::Error::msg)? + 1))
 }
 
 /// Reads `n0-host:port;n1-host:port`.
 fn peers_of(text: &str) -> anyhow::Result<Vec<Peer>> {
-    let parts = text.split(';').map(str::trim).filter(|part| !part.is_empty());
-    let peers = parts.map(|part| {
-        let (id, address) =
-            part.split_once('-').with_context(|| format!("`{part}` is not id-host:port"))?;
-        let port = address.rsplit_once(':').map(|(_, port)| port.parse::<u16>());
-        ensure!(matches!(port, Some(Ok(1..))), "`{address}` is not host:port");
-        Ok(Peer { id: id_of(id)?, address: address.to_owned() })
-    });
-    peers.collect()
+    let listed = members::parse(text).map_err(anyhow::Error::msg)?;
+    let peer = |Member { number, address }| Peer { id: PeerId(number + 1), address };
+    Ok(listed.into_iter().map(peer).collect())
 }
 
 /// The group's options; `None` if the broker is not in a group. Returns an error for wrong values.
@@ -48,22 +37,10 @@ pub fn group_options(settings: &Settings) -> anyhow::Result<Option<GroupOptions>
     let peers = peers_of(&wanted("dLegerPeers", &store.dleger_peers)?).context("dLegerPeers")?;
     let group = store.dleger_group.clone().filter(|group| !group.is_empty());
     let group = group.unwrap_or_else(|| settings.broker.broker_name.clone());
-    let named = |peer: PeerId| format!("n{}", peer.0 - 1);
-    for (nth, peer) in peers.iter().enumerate() {
-        for other in &peers[..nth] {
-            ensure!(other.id != peer.id, "dLegerPeers: two members are {}", named(peer.id));
-            ensure!(
-                other.address != peer.address,
-                "dLegerPeers: two members are at {}",
-                peer.address
-            );
-        }
-    }
-    let known: Vec<String> = peers.iter().map(|peer| named(peer.id)).collect();
+    let known: Vec<String> = peers.iter().map(|peer| peer.id.to_string()).collect();
     ensure!(
         peers.iter().any(|peer| peer.id == id),
-        "dLegerSelfId={} is not among the members of dLegerPeers: {}",
-        named(id),
+        "dLegerSelfId={id} is not among the members of dLegerPeers: {}",
         known.join(", ")
     );
     let mut options = GroupOptions::new(&store.store_path_root_dir, &group, id, peers);
@@ -76,6 +53,28 @@ pub fn group_options(settings: &Settings) -> anyhow::Result<Option<GroupOptions>
     options.boot = boot_id();
     options.seed = u64::from(std::process::id()) << 32 ^ crate::clock::now().0 as u64;
     Ok(Some(options))
+}
+
+/// Logs a warning if the group is too small, and one for each difference from `dLegerPeers`.
+pub fn warn_of_members(settings: &Settings, status: &Status) {
+    let voters = status.peers.iter().filter(|peer| peer.votes).count();
+    if let Some(warning) = too_few(voters) {
+        tracing::warn!(members = voters, "{warning}; use three or five");
+    }
+    let Some(Ok(listed)) = settings.store.dleger_peers.as_deref().map(members::parse) else {
+        return;
+    };
+    let real = status
+        .peers
+        .iter()
+        .map(|peer| Member { number: peer.id.0.saturating_sub(1), address: peer.address.clone() });
+    let options = match (settings.broker.namesrv_addr.as_str(), &settings.broker.broker_name) {
+        ("", name) => format!("-b {name}"),
+        (addrs, name) => format!("-n '{addrs}' -b {name}"),
+    };
+    for found in members::differences(&listed, &real.collect::<Vec<_>>(), &options) {
+        tracing::warn!("{}: {}", found.problem, found.advice);
+    }
 }
 
 /// A warning for groups that are too small to survive a failure.

@@ -36,6 +36,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::slave::{End, Slave};
 use super::{MasterAddresses, Shared, holders, tables};
 use crate::clock;
+use crate::role::name_servers::NameServers;
 
 /// How long the master waits for slaves that may have more of the log.
 const WAIT: Duration = Duration::from_secs(5);
@@ -74,7 +75,7 @@ pub enum MissingLog {
 #[derive(Clone)]
 pub struct Slaves {
     client: Client,
-    namesrvs: Vec<String>,
+    namesrvs: NameServers,
     cluster: String,
     broker_name: String,
     /// The address of this broker. Name servers may still list it as a slave.
@@ -82,7 +83,7 @@ pub struct Slaves {
 }
 
 impl Slaves {
-    pub fn new(client: Client, namesrvs: Vec<String>, own_addr: &str, settings: &Settings) -> Self {
+    pub fn new(client: Client, namesrvs: NameServers, own_addr: &str, settings: &Settings) -> Self {
         let names = &settings.broker;
         let (cluster, broker_name) = (names.broker_cluster_name.clone(), names.broker_name.clone());
         Self { client, namesrvs, cluster, broker_name, own_addr: own_addr.to_owned() }
@@ -128,7 +129,7 @@ impl Slaves {
                 json::from_trusted::<ClusterInfo>(&body).ok()
             }
         };
-        let mut asking: FuturesUnordered<_> = self.namesrvs.iter().map(ask).collect();
+        let mut asking: FuturesUnordered<_> = self.namesrvs.now().iter().map(ask).collect();
         let mut told = Vec::new();
         loop {
             let next = match told.is_empty() {
@@ -138,7 +139,7 @@ impl Slaves {
             let Some(answer) = next else { break };
             told.extend(answer);
         }
-        if told.is_empty() && !self.namesrvs.is_empty() {
+        if told.is_empty() && self.namesrvs.is_configured() {
             return None;
         }
         let groups = told.into_iter();
@@ -197,7 +198,8 @@ pub(super) async fn run(
     serves: Arc<watch::Sender<bool>>,
 ) {
     let broker = shared.broker.clone();
-    tracing::info!(?lacks, "this master asks its slaves for what its log may lack");
+    let part = if lacks == MissingLog::Everything { "everything" } else { "the end" };
+    tracing::info!(part, "this master asks its slaves for what its log may lack");
     let before = shared.store.appended();
     let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
     let must = root.join(FILLING).exists();
@@ -223,7 +225,7 @@ pub(super) async fn run(
     });
     let led = led.await.unwrap_or_else(|error| Err(error.into()));
     if let Err(error) = led {
-        let error = format!("{error:#}");
+        let error = crate::with_causes(&error);
         tracing::error!(error, "this master cannot serve; start it again");
         return;
     }
@@ -267,7 +269,7 @@ impl LogCompletion {
                         if must != self.must || said.is_none_or(|said| said.elapsed() > SAY) =>
                     {
                         said = Some(Instant::now());
-                        let error = format!("{error:#}");
+                        let error = crate::with_causes(&error);
                         if self.must {
                             self.refuse(&addr, &error);
                         } else if !is_empty {

@@ -149,7 +149,7 @@ impl Copies {
             match copied {
                 Ok(()) => tracing::info!(master = addr, "the master's tables are copied"),
                 Err(error) => {
-                    let error = format!("{error:#}");
+                    let error = crate::with_causes(&error);
                     tracing::warn!(master = addr, error, "the master's tables cannot be copied");
                 }
             }

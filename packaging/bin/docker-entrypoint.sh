@@ -1,0 +1,22 @@
+#!/bin/sh
+# The entry point of the image. NODE_ROLE or the first argument chooses a server, as in RocketMQ's image.
+bin=$(dirname "$(readlink -f "$0")")
+case ${NODE_ROLE:-${1-}} in
+  nameserver) program=mqnamesrv ;;
+  broker) program=mqbroker ;;
+  controller)
+    echo 'Skua has no controller. Its brokers can elect their master without one: see docs/failover.md' >&2
+    exit 1
+    ;;
+  *)
+    [ "${1-}" != standalone ] || exec "$bin/skua" "$@"
+    exec "$@"
+    ;;
+esac
+case ${1-} in
+  # The image's default command.
+  standalone) set -- ;;
+  '' | -*) ;;
+  *) shift ;;
+esac
+exec "$bin/$program" "$@"
