@@ -13,9 +13,9 @@ use std::collections::HashSet;
 
 use serde::de::DeserializeOwned;
 use skua_protocol::body::{
-    BatchAckBody, HeartbeatData, LiteSubscription, LiteSubscriptions, LockBatch,
+    BatchAckBody, GroupsToDelete, HeartbeatData, LiteSubscription, LiteSubscriptions, LockBatch,
     MessageRequestModeConfig, QueryAssignmentBody, SubscriptionGroupConfig,
-    SubscriptionGroupConfigList, TopicConfigList,
+    SubscriptionGroupConfigList, TopicConfigList, TopicList,
 };
 use skua_protocol::names::{
     CHECK_MAX_TIME_TOPIC, CHECKPOINT_TOPIC, DLQ_PREFIX, LITE_PREFIX, OFFSET_MOVED_TOPIC,
@@ -28,7 +28,7 @@ use skua_protocol::right::{Body, Named, Right};
 use skua_protocol::{Command, RequestCode, json};
 
 use crate::resource::{Action, ResourceType};
-use Action::{Create, Get, Pub, Sub, Update};
+use Action::{Create, Delete, Get, Pub, Sub, Update};
 
 /// The attribute in which a group that consumes lite topics names their parent topic.
 const LITE_BIND_TOPIC: &str = "lite.bind.topic";
@@ -236,6 +236,14 @@ fn in_body(body: Body, bytes: &[u8]) -> Result<Vec<Access>, Unreadable> {
         Body::Topics => topics(&read(bytes)?),
         Body::OneGroup => group(&read(bytes)?).collect(),
         Body::Groups => groups(&read(bytes)?),
+        Body::DeletedTopics => {
+            let names = read::<TopicList>(bytes)?.topic_list;
+            names.iter().map(|name| Access::topic_or_group(name, &[Delete])).collect()
+        }
+        Body::DeletedGroups => {
+            let names = read::<GroupsToDelete>(bytes)?.group_name_list;
+            names.iter().map(|name| Access::own_group(name, &[Delete])).collect()
+        }
         Body::RequestMode => mode(&read(bytes)?),
     })
 }

@@ -191,7 +191,7 @@ impl GroupTable {
         {
             let mut version = lock(&self.version);
             for config in configs.into_iter().filter(|config| !self.is_light(&config.group_name)) {
-                tracing::info!(group = %config.group_name, ?config, "subscription group changed");
+                tracing::info!(group = %config.group_name, config = %String::from_utf8_lossy(&skua_protocol::json::to_vec(&config)), "subscription group changed");
                 let name = config.group_name.clone();
                 self.groups.insert(&name, Arc::new(config));
                 version.bump(now);

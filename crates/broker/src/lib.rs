@@ -68,5 +68,6 @@ pub use registration::Registration;
 pub use request::{NOT_TAKEN, is_consuming};
 pub use role::{Changed, LeadError, Role};
 pub use slave_tables::{CopiedProgress, CopyError, SlaveTables};
+pub use stats::Distribution;
 pub use store_options::{Machine, store_options};
 pub use users::{ChangeError, UsersError, brokers_administer, configured_users, inner_credentials};

@@ -487,6 +487,11 @@ requests! {
     AuthListAcl = 3010, "AUTH_LIST_ACL", Broker, Reads, Users(&[Get]);
     /// Choose the engine for timed messages.
     SwitchTimerEngine = 5001, "SWITCH_TIMER_ENGINE", Broker, Changes, Cluster(&[Update]);
+    /// Delete several topics on a broker. Since RocketMQ 5.5.1.
+    DeleteTopicInBrokerList = 5002, "DELETE_TOPIC_IN_BROKER_LIST", Broker, Changes, Body(DeletedTopics);
+    /// Delete several subscription groups. Since RocketMQ 5.5.1.
+    DeleteSubscriptionGroupList = 5003, "DELETE_SUBSCRIPTION_GROUP_LIST", Broker, Changes,
+        Body(DeletedGroups);
     /// Take messages for a limited time (pop).
     PopMessage = 200050, "POP_MESSAGE", Broker, Changes,
         On(&[Sub], &[Group("consumerGroup"), Topic("topic")]);

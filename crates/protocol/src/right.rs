@@ -76,6 +76,10 @@ pub enum Body {
     OneGroup,
     /// `Create` or `Update` on all groups.
     Groups,
+    /// `Delete` on all topics.
+    DeletedTopics,
+    /// `Delete` on all groups.
+    DeletedGroups,
     /// `Update` on the group that gets another request mode.
     RequestMode,
 }

@@ -66,6 +66,10 @@ fn a_broker_reports_health_readiness_and_metrics() {
     assert_eq!(status, 200);
     let node = "cluster=\"DefaultCluster\",node_type=\"broker\",node_id=\"a\"";
     for line in [
+        format!(
+            "rocketmq_storage_size_bytes{{{node},storage_type=\"local\",storage_medium=\"disk\"}} 0.0"
+        ),
+        format!("rocketmq_pop_revive_lag{{{node},queue_id=\"0\"}} 0.0"),
         format!("rocketmq_broker_permission{{{node}}} 6.0"),
         format!(
             "rocketmq_storage_size{{{node},storage_type=\"local\",storage_medium=\"disk\"}} 0.0"

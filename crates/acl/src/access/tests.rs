@@ -134,3 +134,24 @@ fn bodies_with_thousands_of_names_are_read_at_once() {
     let acks = format!(r#"{{"acks":[{}]}}"#, acks.join(","));
     assert_eq!(wants(RequestCode::BatchAckMessage, &[], &acks).len(), 40_000);
 }
+
+#[test]
+fn deleting_a_list_needs_the_right_for_every_name() {
+    for (code, body, resources) in [
+        (
+            RequestCode::DeleteTopicInBrokerList,
+            r#"{"topicList":["%RETRY%g","T"]}"#,
+            ["Group:g", "Topic:T"],
+        ),
+        (
+            RequestCode::DeleteSubscriptionGroupList,
+            r#"{"groupNameList":["g","h"]}"#,
+            ["Group:g", "Group:h"],
+        ),
+    ] {
+        let request = Command::raw_request(code, Default::default()).with_body(body);
+        let wanted = accesses(&request, "C").expect("readable");
+        assert_eq!(wanted.iter().map(Access::resource).collect::<Vec<_>>(), resources);
+        assert!(wanted.iter().all(|access| access.actions == [Action::Delete]));
+    }
+}

@@ -129,9 +129,12 @@ fn needs(right: Right) -> Needs {
             | Body::QueueLocks
             | Body::Acknowledgements
             | Body::LiteSubscriptions => Needs::Permission,
-            Body::Topics | Body::OneGroup | Body::Groups | Body::RequestMode => {
-                Needs::Administrator
-            }
+            Body::Topics
+            | Body::OneGroup
+            | Body::Groups
+            | Body::DeletedTopics
+            | Body::DeletedGroups
+            | Body::RequestMode => Needs::Administrator,
         },
     }
 }

@@ -5,11 +5,14 @@ use std::sync::atomic::Ordering;
 
 use skua_protocol::body::BrokerStats;
 use skua_protocol::names::SCHEDULE_TOPIC;
-use skua_protocol::{Millis, QueueId};
+use skua_protocol::record::Record;
+use skua_protocol::{Millis, QueueId, properties};
 
 use super::Broker;
 use crate::clock::NO_TICK;
-use crate::stats::{Counters, GroupStats, Item, TICK_MS, Traffic};
+use crate::stats::{
+    Counters, GroupStats, Item, MESSAGE_BYTES, TICK_MS, TRANSACTION_SECONDS, Traffic,
+};
 use crate::topic_table::Topic;
 
 /// Java: `MixAll.SCHEDULE_CONSUMER_GROUP`.
@@ -25,6 +28,7 @@ impl Broker {
         let stats = &topic.stats;
         stats.put_nums.add(messages, 1);
         stats.put_size.add(bytes, 1);
+        stats.sizes.add(&MESSAGE_BYTES, bytes / messages.max(1));
         let of_queue = stats.queue(queue);
         let took = self.clock.now().since(now).max(0) as u64;
         of_queue.latency.add(took, 1);
@@ -85,6 +89,7 @@ impl Broker {
     pub fn count_timer_delivery(&self, topic: &str, queue: QueueId, bytes: u32) {
         if let Some(topic) = self.tables.topics.get(topic) {
             let put = Traffic { queue: queue.0 as i32, messages: 1, bytes: u64::from(bytes) };
+            topic.stats.timer_deliveries.fetch_add(1, Ordering::Relaxed);
             self.count_put(&topic, put, self.clock.now());
         }
     }
@@ -93,6 +98,32 @@ impl Broker {
     pub(crate) fn count_send_back(&self, topic: &str, group: &str) {
         if let Some(topic) = self.tables.topics.get(topic) {
             topic.stats.group(group).send_back.add(1, 1);
+        }
+    }
+
+    /// Counts a message from `topic` that went to the dead letter topic of `group`.
+    pub(crate) fn count_dead_letter(&self, topic: &str, group: &str) {
+        if let Some(topic) = self.tables.topics.get(topic) {
+            topic.stats.group(group).dead_letters.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Counts a popped message that was not acknowledged in time.
+    pub(super) fn count_revived(&self, topic: &str, group: &str) {
+        if let Some(topic) = self.tables.topics.get(topic) {
+            topic.stats.group(group).revived.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Counts the end of a transaction under the real topic of its half message.
+    pub(super) fn count_transaction(&self, half: &Record<'_>, is_commit: bool, now: Millis) {
+        let topic = half.properties().get(properties::REAL_TOPIC);
+        let Some(topic) = topic.and_then(|topic| self.tables.topics.get(topic)) else { return };
+        if is_commit {
+            let seconds = now.0.saturating_sub(half.born_timestamp().0).max(0) / 1000;
+            topic.stats.commits.add(&TRANSACTION_SECONDS, seconds as u64);
+        } else {
+            topic.stats.rollbacks.fetch_add(1, Ordering::Relaxed);
         }
     }
 

@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use skua_protocol::names::{self, RETRY_PREFIX};
+use skua_protocol::record::Record;
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId, QueueOffset};
 
 use super::Broker;
+use crate::stats::{Distribution, MESSAGE_BYTES, TRANSACTION_SECONDS};
 
 /// Most lags whose age is looked up, the largest first. Each look-up reads the log.
 const AGES_MAX: usize = 100;
@@ -31,10 +34,34 @@ pub struct Figures {
     pub sends_failed: u64,
     /// The time in which 99 of 100 sends were served.
     pub send_latency_ms: f64,
+    pub transactions: Vec<TopicTransactions>,
+    /// By the id of the revive queue.
+    pub revivals: Vec<ReviveQueue>,
+    /// The age of the oldest message of the log, in milliseconds.
+    pub reserved_ms: Option<i64>,
+}
+
+/// The transactions of a topic: those that are open, and those that ended since the start.
+#[derive(Clone, Debug)]
+pub struct TopicTransactions {
+    pub topic: String,
+    pub open: u64,
+    /// Seconds from send to commit.
+    pub commits: Distribution,
+    pub rollbacks: u64,
+}
+
+/// A queue with the check points of pops.
+#[derive(Clone, Debug)]
+pub struct ReviveQueue {
+    pub pending: usize,
+    pub unread: u64,
+    /// Milliseconds since the first pending check point became due.
+    pub late_ms: i64,
 }
 
 /// The messages that a topic got since the start.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Sent {
     pub topic: String,
     /// The name in RocketMQ's metrics: `normal`, `fifo`, `delay`, …
@@ -42,6 +69,8 @@ pub struct Sent {
     pub is_system: bool,
     pub messages: u64,
     pub bytes: u64,
+    pub sizes: Distribution,
+    pub from_timer: u64,
 }
 
 /// The messages of a topic that a group got since the start.
@@ -53,6 +82,9 @@ pub struct HandedOut {
     pub is_system: bool,
     pub messages: u64,
     pub bytes: u64,
+    pub dead_letters: u64,
+    /// Popped messages that went to the retry topic.
+    pub revived: u64,
 }
 
 /// How far a group is behind in a topic.
@@ -68,6 +100,11 @@ pub struct Lag {
     pub age_ms: Option<i64>,
     /// The id of the queue that is furthest behind, and the group's next offset in it.
     oldest: Option<(u32, u64)>,
+    /// The part of `messages` that no consumer has got yet.
+    pub ready: u64,
+    /// Like `age_ms` and `oldest`, for the messages that are ready.
+    pub ready_age_ms: Option<i64>,
+    oldest_ready: Option<(u32, u64)>,
 }
 
 impl Broker {
@@ -83,10 +120,12 @@ impl Broker {
                 .then_with(|| (&a.group, &a.topic).cmp(&(&b.group, &b.topic)))
         });
         for lag in lags.iter_mut().take(AGES_MAX) {
-            let stored = lag.oldest.and_then(|(queue, offset)| {
-                self.store.store_time(&lag.topic, QueueId(queue), QueueOffset(offset))
+            [lag.age_ms, lag.ready_age_ms] = [lag.oldest, lag.oldest_ready].map(|place| {
+                let (queue, offset) = place?;
+                let stored =
+                    self.store.store_time(&lag.topic, QueueId(queue), QueueOffset(offset))?;
+                Some(now.since(stored).max(0))
             });
-            lag.age_ms = stored.map(|stored| now.since(stored).max(0));
         }
         let producers = self.producers.all();
         let (sent, handed_out) = self.traffic();
@@ -105,7 +144,50 @@ impl Broker {
             handed_out,
             sends_failed: self.counters.put_failed.load(Ordering::Relaxed),
             send_latency_ms: self.counters.put_latency.within(0.99),
+            transactions: self.transaction_figures(),
+            revivals: self.revive_figures(now),
+            reserved_ms: self.first_store_time().map(|first| now.since(first).max(0)),
         }
+    }
+
+    fn first_store_time(&self) -> Option<Millis> {
+        let first =
+            self.store.record_at(self.store.min_physical_offset(), None).ok()??.for_broker();
+        Some(Record::parse(&first).ok()?.store_timestamp())
+    }
+
+    fn transaction_figures(&self) -> Vec<TopicTransactions> {
+        let mut open = self.transactions.open_by_topic(self);
+        let mut all = Vec::new();
+        for topic in self.tables.topics.all() {
+            let open = open.remove(&topic.config.topic_name).unwrap_or(0);
+            let commits = topic.stats.commits.read(&TRANSACTION_SECONDS);
+            let rollbacks = topic.stats.rollbacks.load(Ordering::Relaxed);
+            if open + commits.count() + rollbacks > 0 {
+                let topic = topic.config.topic_name.clone();
+                all.push(TopicTransactions { topic, open, commits, rollbacks });
+            }
+        }
+        for (topic, open) in open {
+            let commits = Distribution { ranges: Vec::new(), sum: 0.0 };
+            all.push(TopicTransactions { topic, open, commits, rollbacks: 0 });
+        }
+        all
+    }
+
+    /// Only a master reads the revive queues.
+    fn revive_figures(&self, now: Millis) -> Vec<ReviveQueue> {
+        let queues = (0..).zip(self.pop.revivals.iter()).filter(|_| self.is_master());
+        let figures = queues.map(|(id, revival)| {
+            let end = self.store.max_offset(&self.pop.revive_topic, QueueId(id));
+            let revival = lock(revival);
+            ReviveQueue {
+                pending: revival.pending(),
+                unread: end.map_or(0, |end| end.0).saturating_sub(revival.next().max(0) as u64),
+                late_ms: revival.next_deadline().map_or(0, |due| now.since(due).max(0)),
+            }
+        });
+        figures.collect()
     }
 
     /// The messages that each topic got, and the messages that groups got from it.
@@ -122,6 +204,8 @@ impl Broker {
                     is_system: self.system_topics.contains(name),
                     messages: of.put_nums.value(),
                     bytes: of.put_size.value(),
+                    sizes: of.sizes.read(&MESSAGE_BYTES),
+                    from_timer: of.timer_deliveries.load(Ordering::Relaxed),
                 });
             }
             for (group, of) in of.groups() {
@@ -131,6 +215,8 @@ impl Broker {
                     is_system: names::is_system_group(&group) || self.system_topics.contains(name),
                     messages: of.get_nums.value(),
                     bytes: of.get_size.value(),
+                    dead_letters: of.dead_letters.load(Ordering::Relaxed),
+                    revived: of.revived.load(Ordering::Relaxed),
                     group: group.into(),
                 });
             }
@@ -149,15 +235,30 @@ impl Broker {
             messages: 0,
             age_ms: None,
             oldest: None,
+            ready: 0,
+            ready_age_ms: None,
+            oldest_ready: None,
         };
-        let mut furthest = 0;
+        let (mut furthest, mut most_ready) = (0, 0);
         for (queue, committed) in self.tables.offsets.committed_queues(group, topic) {
+            let pulled = self.tables.offsets.pulled(group, topic, queue).unwrap_or(0);
+            if self.pop.pending() > 0 {
+                // A pop moves the offset at once, before the messages are acknowledged.
+                lag.messages += self.pop.in_flight(topic, group, queue) as u64;
+            }
             let Ok(queue) = u32::try_from(queue) else { continue };
             let max = self.store.max_offset(topic, QueueId(queue)).map_or(0, |max| max.0);
             let min = self.store.min_offset(topic, QueueId(queue)).map_or(0, |min| min.0);
             let wanted = u64::try_from(committed).unwrap_or(0).max(min);
             let behind = max.saturating_sub(wanted);
             lag.messages += behind;
+            let next = wanted.max(u64::try_from(pulled).unwrap_or(0));
+            let ready = max.saturating_sub(next);
+            lag.ready += ready;
+            if ready > most_ready {
+                most_ready = ready;
+                lag.oldest_ready = Some((queue, next));
+            }
             if behind > furthest {
                 furthest = behind;
                 lag.oldest = Some((queue, wanted));
@@ -189,6 +290,8 @@ mod tests {
         commit(3, 0);
         test.broker.tables.offsets.commit("g", "Gone", 0, 1, test.now);
         test.broker.tables.offsets.commit("CID_RMQ_SYS_TRANS", "T", 0, 1, test.now);
+        let pulled = crate::consumer_offsets::Pulled { queue: 0, next: 2, by: None };
+        test.broker.tables.offsets.note_pull("g", "T", pulled);
         test.pass(5000);
         let figures = test.broker.figures(test.now);
         let lag = Lag {
@@ -198,6 +301,9 @@ mod tests {
             messages: 2,
             age_ms: Some(5000),
             oldest: Some((0, 1)),
+            ready: 1,
+            ready_age_ms: Some(5000),
+            oldest_ready: Some((0, 2)),
         };
         assert_eq!(figures.lags, [lag]);
         let sent = Sent {
@@ -205,11 +311,13 @@ mod tests {
             message_type: "normal".into(),
             is_system: false,
             messages: 4,
-            bytes: figures.sent[0].bytes,
+            ..figures.sent[0].clone()
         };
         assert_eq!(figures.sent, [sent]);
         assert!(figures.sent[0].bytes > 0);
         assert_eq!(figures.handed_out, []);
+        assert_eq!(figures.sent[0].sizes.ranges[0], (1024.0, 4));
+        assert_eq!(figures.reserved_ms, Some(5000));
         assert_eq!(figures.permission, 6);
     }
 }

@@ -358,6 +358,7 @@ impl Broker {
         ));
         match self.store.append_batch(&records, now) {
             Ok(receipts) => {
+                self.count_revived(&due.topic, &due.group);
                 let bytes = receipts.first().map_or(0, |receipt| u64::from(receipt.size));
                 if let Some(topic) = self.tables.topics.get(&retry_topic) {
                     self.count_put(&topic, Traffic { queue: 0, messages: 1, bytes }, now);

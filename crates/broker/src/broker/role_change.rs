@@ -183,7 +183,7 @@ impl Broker {
         self.yield_tables();
         drop(self.register_all());
         self.outside().wake(now);
-        tracing::info!(id, ?was, "this broker is a slave now");
+        tracing::info!(id, was_master = was == Role::Master, "this broker is a slave now");
     }
 
     /// Saves the role for the next start, if there is a configuration file.

@@ -347,3 +347,28 @@ fn a_client_that_leaves_is_forgotten_everywhere() {
     assert!(test.broker.consumers.get("CGJ").is_none());
     assert!(test.broker.producers.get("PG").is_none());
 }
+
+#[test]
+fn lists_of_topics_and_groups_are_deleted_unless_a_name_is_refused() {
+    let test = TestBroker::new();
+    let tables = &test.broker.tables;
+    let code = |code, body: &'static str| test.raw(code, Default::default(), body).code;
+    for name in ["A", "B", "C"] {
+        test.create_topic(skua_protocol::body::TopicConfig::new(name, 1, 6));
+        test.beat(&test.peer, name, Vec::new());
+        tables.offsets.commit(name, "C", 0, 1, test.now);
+    }
+    let invalid = skua_protocol::ResponseCode::InvalidParameter as i32;
+    assert_eq!(code(5002, r#"{"topicList":["C","TBW102"]}"#), invalid);
+    assert_eq!(code(5003, r#"{"groupNameList":["C"," "]}"#), invalid);
+    assert_eq!([code(5002, "{}"), code(5003, "{}")], [invalid; 2]);
+    assert_eq!(code(5002, r#"{"topicList":["A","B","A"]}"#), 0);
+    assert_eq!(code(5003, r#"{"groupNameList":["A","B"],"cleanOffset":true}"#), 0);
+    for name in ["A", "B", "C"] {
+        let has_offset = tables.offsets.committed(name, "C", 0).is_some();
+        assert_eq!(
+            [tables.topics.contains(name), tables.groups.contains(name), has_offset],
+            [name == "C"; 3]
+        );
+    }
+}

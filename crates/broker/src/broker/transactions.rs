@@ -3,6 +3,7 @@
 
 mod stored;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -34,6 +35,9 @@ const NEVER: i64 = i64::MAX;
 const HOUR_MS: i64 = 60 * 60 * 1000;
 /// A start may always have to read this many bytes of log for transactions.
 const LOG_KEPT: u64 = 256 << 20;
+
+/// Most half messages that are read for one page of metrics.
+const HALVES_READ_MAX: usize = 1000;
 
 /// How a transaction ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,6 +161,26 @@ impl Transactions {
         let shared = self.queue.load();
         let shared = shared.as_ref()?;
         Some(settle(broker, lock(shared), half, ending, Store::append_only, now))
+    }
+
+    /// The number of open transactions of each topic. Reads the disk. Messages that are not read
+    /// count for the empty name.
+    pub fn open_by_topic(&self, broker: &Broker) -> BTreeMap<String, u64> {
+        use work::Queues as _;
+        let mut counts = BTreeMap::new();
+        let Some(queue) = self.queue.load_full() else { return counts };
+        let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE).map_or(0, |end| end.0);
+        let (mut unread, first) = lock(&queue).open(end, HALVES_READ_MAX);
+        let queues = StoredQueues { broker };
+        for half in first.into_iter().filter_map(|at| queues.half_message(at).ok().flatten()) {
+            let topic = half.record().properties().get(properties::REAL_TOPIC).unwrap_or_default();
+            *counts.entry(topic.to_owned()).or_default() += 1;
+            unread -= 1;
+        }
+        if unread > 0 {
+            *counts.entry(String::new()).or_default() += unread;
+        }
+        counts
     }
 
     /// Takes back a message that was given up, and asks its producer again.
@@ -402,6 +426,7 @@ fn settle(
         deliver(broker, &half.record(), append, now)?;
     }
     queue.settle(live);
+    broker.count_transaction(&half.record(), decision == Decision::Commit, now);
     if decision == Decision::RollBack && is_awaited {
         // A commit leaves a message in the log. Only the op message says that a transaction was
         // rolled back.

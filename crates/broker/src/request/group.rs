@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use skua_protocol::body::{
-    GroupForbidden, GroupSubscription, SubscriptionGroupConfig, SubscriptionGroupConfigList,
-    SubscriptionGroupTable,
+    GroupForbidden, GroupSubscription, GroupsToDelete, SubscriptionGroupConfig,
+    SubscriptionGroupConfigList, SubscriptionGroupTable,
 };
 use skua_protocol::header::DecodeFieldsError;
 use skua_protocol::request::{
@@ -85,17 +85,34 @@ fn keep(table: &mut SubscriptionGroupTable, range: Range<usize>) {
 }
 
 pub fn delete(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
     let header: DeleteSubscriptionGroup = request.header()?;
-    let is_lite =
-        broker.tables.groups.get(&header.group_name).is_some_and(|g| bound_topic(&g).is_some());
-    broker.tables.groups.remove(&header.group_name, now)?;
-    if is_lite || header.clean_offset == Some(true) {
-        broker.tables.offsets.remove_group(&header.group_name);
-    }
-    broker.forget_group_counts(&header.group_name);
-    broker.limits.forget_group(&header.group_name);
+    delete_one(call, &header.group_name, header.clean_offset == Some(true))?;
     Ok(Command::success())
+}
+
+/// Deletes nothing if one name is blank.
+pub fn delete_list(call: &Call<'_>, request: Command) -> Answer {
+    let GroupsToDelete { group_name_list: groups, clean_offset } = json::from_slice(&request.body)?;
+    let name = "groupNameList";
+    super::topic::check_deletions(name, groups.len())?;
+    if groups.iter().any(|group| group.trim().is_empty()) {
+        let value = "a blank name".to_owned();
+        return Err(RequestError::Parameter { name, value, accepted: "names of groups" });
+    }
+    groups.iter().try_for_each(|group| delete_one(call, group, clean_offset))?;
+    Ok(Command::success())
+}
+
+fn delete_one(call: &Call<'_>, group: &str, clean_offset: bool) -> Result<(), RequestError> {
+    let Call { broker, now, .. } = *call;
+    let is_lite = broker.tables.groups.get(group).is_some_and(|g| bound_topic(&g).is_some());
+    broker.tables.groups.remove(group, now)?;
+    if is_lite || clean_offset {
+        broker.tables.offsets.remove_group(group);
+    }
+    broker.forget_group_counts(group);
+    broker.limits.forget_group(group);
+    Ok(())
 }
 
 /// Java answers with an empty remark.

@@ -367,6 +367,11 @@ impl Send<'_> {
         }
         let put = Traffic { queue: target.queue, messages: 1, bytes: u64::from(receipt.size) };
         self.count(topic, target.topic, put);
+        if dead.is_some()
+            && let Some(group) = target.topic.strip_prefix(names::DLQ_PREFIX)
+        {
+            self.broker.count_dead_letter(header.topic, group);
+        }
         let answer = SendAnswer {
             msg_id: &offset_id(self.broker.identity.store_host, receipt.physical_offset),
             queue_id: answered_queue,

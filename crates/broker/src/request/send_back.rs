@@ -101,11 +101,10 @@ pub fn send_back(call: &Call<'_>, request: Command) -> Answer {
     if let Some(topic) = broker.tables.topics.get(stored_topic) {
         broker.count_put(&topic, Traffic { queue: stored_queue, messages: 1, bytes }, now);
     }
-    broker.count_send_back(
-        record.properties().get(properties::RETRY_TOPIC).unwrap_or(record.topic()),
-        group,
-    );
+    let first_topic = record.properties().get(properties::RETRY_TOPIC).unwrap_or(record.topic());
+    broker.count_send_back(first_topic, group);
     if dead {
+        broker.count_dead_letter(first_topic, group);
         tracing::info!(
             group,
             topic = header.origin_topic.as_deref().unwrap_or_default(),

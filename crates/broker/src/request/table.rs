@@ -150,6 +150,7 @@ table! {
     UpdateAndCreateTopicList => topic::update_list, Blocking, Master, Tables, Counted [TopicList];
     UpdateAndCreateStaticTopic => static_topic::update, Blocking, Anyone, Nothing, Counted [Topic];
     DeleteTopicInBroker => topic::delete, Blocking, Master, Tables, Counted [Topic];
+    DeleteTopicInBrokerList => topic::delete_list, Blocking, Master, Tables, Counted [DeletedTopics];
     GetTopicConfig => topic::get, Here, Anyone, Nothing, Counted;
     GetAllTopicConfig => topic::get_all, Here, Anyone, CopiedTable, Counted;
     GetSystemTopicListFromBroker => topic::system_list, Here, Anyone, Nothing, Counted;
@@ -159,6 +160,7 @@ table! {
     UpdateAndCreateSubscriptionGroup => group::update, Blocking, Master, Tables, Counted [Group];
     UpdateAndCreateSubscriptionGroupList => group::update_list, Blocking, Master, Tables, Counted [GroupList];
     DeleteSubscriptionGroup => group::delete, Blocking, Master, Tables, Counted [NamedGroup];
+    DeleteSubscriptionGroupList => group::delete_list, Blocking, Master, Tables, Counted [DeletedGroups];
     GetSubscriptionGroupConfig => group::get, Blocking, Anyone, Nothing, Counted;
     GetAllSubscriptionGroupConfig => group::get_all, Here, Anyone, CopiedTable, Counted;
     UpdateAndGetGroupForbidden => group::forbidden, Blocking, Anyone, Tables, Counted [Readable];

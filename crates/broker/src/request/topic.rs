@@ -97,17 +97,40 @@ fn check_not_system(broker: &Broker, topic: &str) -> Result<(), RequestError> {
 /// Deletes a topic with its messages and offsets. Also deletes the retry topics of pop, if
 /// configured.
 pub fn delete(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
     let header: DeleteTopicInBroker = request.header()?;
-    let topic = &*header.topic;
-    if topic.trim().is_empty() {
-        return Err(RequestError::BlankTopic);
+    delete_all(call, &[&header.topic])
+}
+
+pub fn delete_list(call: &Call<'_>, request: Command) -> Answer {
+    let list: TopicList = json::from_slice(&request.body)?;
+    let topics: Vec<&str> = list.topic_list.iter().map(|topic| &**topic).collect();
+    check_deletions("topicList", topics.len())?;
+    delete_all(call, &topics)
+}
+
+/// Limits the names in a list, because each deletion waits for the disk.
+pub(super) fn check_deletions(name: &'static str, count: usize) -> Result<(), RequestError> {
+    if (1..=1000).contains(&count) {
+        return Ok(());
     }
-    if !skua_store::is_storable_topic(topic) {
-        let (value, accepted) = (topic.to_owned(), "the name of a topic");
-        return Err(RequestError::Parameter { name: "topic", value, accepted });
+    let value = format!("{count} names");
+    Err(RequestError::Parameter { name, value, accepted: "1 to 1000 names" })
+}
+
+/// Deletes nothing if one name is refused.
+fn delete_all(call: &Call<'_>, topics: &[&str]) -> Answer {
+    for topic in topics {
+        if topic.trim().is_empty() {
+            return Err(RequestError::BlankTopic);
+        }
+        check_not_system(call.broker, topic)?;
     }
-    check_not_system(broker, topic)?;
+    topics.iter().try_for_each(|topic| delete_one(call, topic))?;
+    Ok(Command::success())
+}
+
+fn delete_one(call: &Call<'_>, topic: &str) -> Result<(), RequestError> {
+    let Call { broker, now, .. } = *call;
     let mut topics = vec![topic.to_owned()];
     if broker.settings().broker.clear_retry_topic_when_delete_topic {
         for group in broker.tables.offsets.groups_of(topic) {
@@ -139,7 +162,7 @@ pub fn delete(call: &Call<'_>, request: Command) -> Answer {
         tracing::info!(topic, "topic deleted");
     }
     broker.wake_to_save_offsets(now);
-    Ok(Command::success())
+    Ok(())
 }
 
 /// Java: `TopicConfigAndQueueMapping`.

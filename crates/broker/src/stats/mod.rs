@@ -1,6 +1,7 @@
 //! Counters and rates for statistics requests. [`item`] has RocketMQ's windows for the counters in
 //! [`topic`]. The rest is for runtime information.
 
+mod histogram;
 mod item;
 mod latency;
 mod topic;
@@ -9,6 +10,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use skua_protocol::Millis;
 
+pub use histogram::{Distribution, MESSAGE_BYTES, TRANSACTION_SECONDS};
 pub use item::{Item, TICK_MS};
 pub use latency::Latencies;
 pub use topic::{GroupStats, TopicStats};

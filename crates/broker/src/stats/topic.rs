@@ -1,10 +1,12 @@
 //! The counters of a topic, of its queues, and of the groups that read it.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, RwLock};
 
 use skua_protocol::sync::{read_lock, write_lock};
 
+use super::histogram::Histogram;
 use super::item::Item;
 
 /// The counters of one topic. They stay when its configuration changes.
@@ -12,6 +14,11 @@ use super::item::Item;
 pub struct TopicStats {
     pub put_nums: Item,
     pub put_size: Item,
+    pub sizes: Histogram,
+    /// Seconds from the send of each committed message to its commit.
+    pub commits: Histogram,
+    pub rollbacks: AtomicU64,
+    pub timer_deliveries: AtomicU64,
     queues: RwLock<BTreeMap<i32, Arc<QueuePuts>>>,
     groups: RwLock<HashMap<Box<str>, Arc<GroupStats>>>,
 }
@@ -32,6 +39,9 @@ pub struct GroupStats {
     pub get_latency: Item,
     /// Messages that were sent back for a retry.
     pub send_back: Item,
+    pub dead_letters: AtomicU64,
+    /// Popped messages that went to the retry topic.
+    pub revived: AtomicU64,
     queues: RwLock<BTreeMap<i32, Arc<QueueGets>>>,
 }
 

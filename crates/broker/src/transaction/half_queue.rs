@@ -228,6 +228,19 @@ impl HalfQueue {
         if is_open { HalfState::Open(live) } else { HalfState::Settled }
     }
 
+    /// The number of open half messages before `end`, and the offsets of the first `most` of them.
+    pub fn open(&self, end: u64, most: usize) -> (u64, Vec<u64>) {
+        let mut first: Vec<u64> = self.immune.keys().copied().take(most).collect();
+        let (mut count, mut from) = (self.immune.len() as u64, self.next);
+        for (start, after) in self.settled.runs().chain([(end, end)]) {
+            let until = start.min(end);
+            count += until.saturating_sub(from);
+            first.extend((from..until).take(most - first.len()));
+            from = from.max(after);
+        }
+        (count, first)
+    }
+
     /// Notes that a half message was committed or rolled back.
     pub fn settle(&mut self, offset: u64) {
         if offset >= self.next {

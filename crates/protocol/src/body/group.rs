@@ -118,6 +118,14 @@ pub struct SubscriptionGroupConfigList {
     pub group_config_list: Vec<SubscriptionGroupConfig>,
 }
 
+/// Java: `DeleteSubscriptionGroupListRequestBody`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct GroupsToDelete {
+    pub group_name_list: Vec<String>,
+    pub clean_offset: bool,
+}
+
 /// Java: `SubscriptionGroupWrapper`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

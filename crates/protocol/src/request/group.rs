@@ -11,6 +11,9 @@ headers! {
     /// The body is [`crate::body::SubscriptionGroupConfigList`].
     request UpdateAndCreateSubscriptionGroupList => () {}
 
+    /// The body is [`crate::body::GroupsToDelete`].
+    request DeleteSubscriptionGroupList => () {}
+
     /// Java: `GetSubscriptionGroupConfigRequestHeader`; the answer's body is
     /// [`crate::body::SubscriptionGroupConfig`].
     request GetSubscriptionGroupConfig => () {

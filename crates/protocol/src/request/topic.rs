@@ -26,6 +26,9 @@ headers! {
     /// The body is [`crate::body::TopicConfigList`].
     request UpdateAndCreateTopicList => () {}
 
+    /// The body is [`crate::body::TopicList`].
+    request DeleteTopicInBrokerList => () {}
+
     /// The fields are those of [`UpdateAndCreateTopic`]. The body is a `TopicQueueMappingDetail`.
     request UpdateAndCreateStaticTopic => () {
         topic: ByteString,

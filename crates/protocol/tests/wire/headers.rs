@@ -42,6 +42,7 @@ fn all_headers() -> Vec<Headers> {
         ControllerGetMetadataInfo, ControllerGetNextBrokerId, ControllerGetReplicaInfo,
         ControllerGetSyncStateData, ControllerRegisterBroker, DeleteExpiredCommitLog,
         DeleteKvConfig, DeleteSubscriptionGroup, DeleteTopicInBroker, DeleteTopicInNamesrv,
+        DeleteSubscriptionGroupList, DeleteTopicInBrokerList,
         EndTransaction, ExchangeBrokerHaInfo, ExportRocksDbConfigToJson, GetAllConsumerOffset,
         GetAllDelayOffset, GetAllHeld, GetAllMessageRequestMode, GetAllProducerInfo,
         GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetAllTopicListFromNameServer,

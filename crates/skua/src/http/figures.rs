@@ -8,6 +8,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
+pub use skua_broker::Distribution;
 
 use super::metric::{self, Metric};
 
@@ -19,32 +20,19 @@ const SAMPLES_MAX: usize = 1000;
 type Labels = Vec<(&'static str, String)>;
 
 /// One metric with all its label sets.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Family {
     name: &'static str,
+    with_unit: Option<&'static str>,
     help: &'static str,
     kind: MetricType,
     samples: Vec<(Labels, Value)>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Value {
     Number(f64),
     Distribution(Distribution),
-}
-
-/// How many values were in each range: the value of a histogram.
-#[derive(Clone, Debug)]
-pub struct Distribution {
-    /// The upper bound of each range, and the number of values in it. The last bound is infinite.
-    pub ranges: Vec<(f64, u64)>,
-    pub sum: f64,
-}
-
-impl Distribution {
-    fn count(&self) -> u64 {
-        self.ranges.iter().map(|(_, count)| count).sum()
-    }
 }
 
 impl Value {
@@ -59,8 +47,8 @@ impl Value {
 
 impl Family {
     pub fn of(metric: Metric) -> Self {
-        let Metric { name, help, kind } = metric;
-        Self { name, help, kind, samples: Vec::new() }
+        let Metric { name, with_unit, help, kind } = metric;
+        Self { name, with_unit, help, kind, samples: Vec::new() }
     }
 
     /// Adds one value. If there are more than [`SAMPLES_MAX`], the page has only the largest.
@@ -159,6 +147,9 @@ pub fn page(families: Vec<Family>) -> String {
     together.push(left_out);
     let mut registry = Registry::default();
     for family in together.into_iter().filter(|family| !family.samples.is_empty()) {
+        if let Some(name) = family.with_unit {
+            registry.register_collector(Box::new(Family { name, ..family.clone() }));
+        }
         registry.register_collector(Box::new(family));
     }
     let mut page = String::new();
@@ -172,11 +163,11 @@ mod tests {
     use super::*;
 
     fn gauge(name: &'static str, help: &'static str) -> Family {
-        Family::of(Metric { name, help, kind: MetricType::Gauge })
+        Family::of(Metric { name, with_unit: None, help, kind: MetricType::Gauge })
     }
 
     fn counter(name: &'static str, help: &'static str) -> Family {
-        Family::of(Metric { name, help, kind: MetricType::Counter })
+        Family::of(Metric { name, with_unit: None, help, kind: MetricType::Counter })
     }
 
     #[test]
@@ -198,7 +189,7 @@ mod tests {
     #[test]
     fn a_histogram_has_its_ranges_one_above_the_other() {
         let kind = MetricType::Histogram;
-        let mut times = Family::of(Metric { name: "times", help: "Times", kind });
+        let mut times = Family::of(Metric { with_unit: None, name: "times", help: "Times", kind });
         let ranges = vec![(1.0, 2), (3.0, 0), (f64::INFINITY, 1)];
         times.add_distribution([("method", "Ack")], Distribution { ranges, sum: 9.5 });
         assert_eq!(

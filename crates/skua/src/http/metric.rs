@@ -8,6 +8,8 @@ use prometheus_client::metrics::MetricType;
 #[derive(Clone, Copy, Debug)]
 pub struct Metric {
     pub name: &'static str,
+    /// The second name on the page. RocketMQ 5.5 adds the unit to the name that its manual has.
+    pub with_unit: Option<&'static str>,
     pub help: &'static str,
     pub kind: MetricType,
 }
@@ -24,9 +26,23 @@ macro_rules! kind {
     };
 }
 
+macro_rules! with_unit {
+    ($name:literal) => {
+        None
+    };
+    ($name:literal $unit:ident) => {
+        Some(concat!($name, "_", stringify!($unit)))
+    };
+}
+
 macro_rules! metrics {
-    ($($constant:ident = $kind:ident $name:literal, $help:literal;)*) => {
-        $(pub const $constant: Metric = Metric { name: $name, help: $help, kind: kind!($kind) };)*
+    ($($constant:ident = $kind:ident $name:literal $(in $unit:ident)?, $help:literal;)*) => {
+        $(pub const $constant: Metric = Metric {
+            name: $name,
+            with_unit: with_unit!($name $($unit)?),
+            help: $help,
+            kind: kind!($kind),
+        };)*
 
         /// All metrics.
         #[cfg(test)]
@@ -37,7 +53,7 @@ macro_rules! metrics {
 metrics! {
     DENIED_REQUESTS = counter "skua_denied_requests", "Requests refused by access control, by check";
     PROXY_UP = gauge "rocketmq_proxy_up", "1 while the port for gRPC clients is open";
-    RPC_LATENCY = histogram "rocketmq_rpc_latency", "Milliseconds until gRPC calls were answered, by method and code of the answer";
+    RPC_LATENCY = histogram "rocketmq_rpc_latency" in milliseconds, "Milliseconds until gRPC calls were answered, by method and code of the answer";
     GRPC_CLIENTS = gauge "skua_grpc_clients", "gRPC clients by whether they have a telemetry stream";
     GRPC_CONNECTIONS = gauge "skua_grpc_connections", "Connections of gRPC clients";
     GRPC_CALLS_IN_FLIGHT = gauge "skua_grpc_calls_in_flight", "gRPC calls that have not ended, with telemetry streams and waiting receives";
@@ -45,7 +61,25 @@ metrics! {
     NAME_SERVERS = gauge "skua_name_servers", "Name servers by whether the broker is registered";
     CONSUMER_CONNECTIONS = gauge "rocketmq_consumer_connections", "Consumer connections";
     CONSUMER_LAG_MESSAGES = gauge "rocketmq_consumer_lag_messages", "Messages not consumed yet";
-    CONSUMER_LAG_LATENCY = gauge "rocketmq_consumer_lag_latency", "Milliseconds since the oldest message not consumed yet was stored";
+    CONSUMER_LAG_LATENCY = gauge "rocketmq_consumer_lag_latency" in milliseconds, "Milliseconds since the oldest message not consumed yet was stored";
+    CONSUMER_READY_MESSAGES = gauge "rocketmq_consumer_ready_messages", "Messages that no consumer of the group has got yet";
+    CONSUMER_INFLIGHT_MESSAGES = gauge "rocketmq_consumer_inflight_messages", "Messages that consumers have got, but not committed or acknowledged";
+    CONSUMER_QUEUEING_LATENCY = gauge "rocketmq_consumer_queueing_latency" in milliseconds, "Milliseconds since the oldest ready message was stored";
+    SEND_TO_DLQ_MESSAGES = counter "rocketmq_send_to_dlq_messages", "Messages that became dead letters";
+    MESSAGE_SIZE = histogram "rocketmq_message_size", "Bytes of stored messages; a batch counts once, with its average";
+    HALF_MESSAGES = gauge "rocketmq_half_messages", "Open transactions";
+    COMMIT_MESSAGES = counter "rocketmq_commit_messages", "Transactions that were committed";
+    ROLLBACK_MESSAGES = counter "rocketmq_rollback_messages", "Transactions that were rolled back";
+    FINISH_MESSAGE_LATENCY = histogram "rocketmq_finish_message_latency" in milliseconds, "Time from send to commit. As in RocketMQ, the values are seconds";
+    TIMING_MESSAGES = gauge "rocketmq_timing_messages", "Messages that wait for their delivery time";
+    TIMER_ENQUEUE_LAG = gauge "rocketmq_timer_enqueue_lag", "Messages with a delivery time that the timer has not read yet";
+    TIMER_DEQUEUE_LATENCY = gauge "rocketmq_timer_dequeue_latency" in milliseconds, "Milliseconds by which the timer is late";
+    TIMER_DEQUEUE = counter "rocketmq_timer_dequeue", "Messages that the timer has delivered";
+    POP_CHECKPOINT_BUFFER_SIZE = gauge "rocketmq_pop_checkpoint_buffer_size", "Check points of pops that wait for acknowledgements";
+    POP_REVIVE_LAG = gauge "rocketmq_pop_revive_lag" in milliseconds, "Unread entries of a revive queue. As in RocketMQ, the value is not a time";
+    POP_REVIVE_LATENCY = gauge "rocketmq_pop_revive_latency" in milliseconds, "Milliseconds by which popped messages come back late";
+    POP_REVIVE_RETRY_MESSAGES = counter "rocketmq_pop_revive_retry_messages", "Popped messages that were not acknowledged in time";
+    STORAGE_MESSAGE_RESERVE_TIME = gauge "rocketmq_storage_message_reserve_time" in milliseconds, "Milliseconds since the oldest message was stored";
     BROKER_PERMISSION = gauge "rocketmq_broker_permission", "brokerPermission: 2 write, 4 read";
     TOPIC_NUMBER = gauge "rocketmq_topic_number", "Topics";
     CONSUMER_GROUP_NUMBER = gauge "rocketmq_consumer_group_number", "Subscription groups";
@@ -63,7 +97,7 @@ metrics! {
     RAFT_HAS_LEADER = gauge "skua_raft_has_leader", "1 while this broker knows a leader of its group";
     RAFT_VOTERS = gauge "skua_raft_voters", "Members of the group that vote; fewer than three survive no failure";
     RAFT_LAG_BYTES = gauge "skua_raft_lag_bytes", "Bytes of log that a member lacks, as the leader knows";
-    STORAGE_SIZE = gauge "rocketmq_storage_size", "Bytes of the commit log";
+    STORAGE_SIZE = gauge "rocketmq_storage_size" in bytes, "Bytes of the commit log";
     STORAGE_FLUSH_BEHIND_BYTES = gauge "rocketmq_storage_flush_behind_bytes", "Bytes that are not durable yet";
     STORAGE_DISPATCH_BEHIND_BYTES = gauge "rocketmq_storage_dispatch_behind_bytes", "Bytes that are in no consume queue yet";
     STORAGE_APPENDED_BYTES = counter "skua_storage_appended_bytes", "End of the commit log";

@@ -247,7 +247,10 @@ impl Switch {
             return Ok(answer);
         }
         let Role::Slave(id) = broker.role() else {
-            return Err(format!("this broker is not a slave, but {:?}", broker.role()));
+            return Err(format!(
+                "this broker is not a slave; its brokerId is {}",
+                broker.role().id()
+            ));
         };
         let (held, end) = (self.store.appended().0, asked.offset as u64);
         if held != end {

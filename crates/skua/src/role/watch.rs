@@ -54,7 +54,11 @@ impl Watched for WatchedBroker {
     }
 
     fn figures(&self) -> Vec<Family> {
-        let mut families = self.of_tables(&self.broker.figures(clock::now()));
+        let figures = self.broker.figures(clock::now());
+        let mut families = self.of_tables(&figures);
+        families.extend(self.of_transactions(&figures));
+        families.extend(self.of_retries(&figures));
+        families.extend(self.of_times(&figures));
         families.extend(self.of_store());
         match &self.group {
             Some(group) => families.extend(self.of_group(&group.status())),
@@ -84,6 +88,12 @@ impl WatchedBroker {
         [("cluster", &self.cluster), ("node_type", "broker"), ("node_id", &self.name)]
     }
 
+    /// The labels of the store's metrics.
+    fn storage(&self) -> [(&'static str, &str); 5] {
+        let [cluster, node_type, node_id] = self.node();
+        [cluster, node_type, node_id, ("storage_type", "local"), ("storage_medium", "disk")]
+    }
+
     fn of_tables(&self, figures: &Figures) -> Vec<Family> {
         let node = self.node();
         let [cluster, node_type, node_id] = node;
@@ -93,6 +103,9 @@ impl WatchedBroker {
         }
         let mut lag = Family::of(metric::CONSUMER_LAG_MESSAGES);
         let mut age = Family::of(metric::CONSUMER_LAG_LATENCY);
+        let mut ready = Family::of(metric::CONSUMER_READY_MESSAGES);
+        let mut in_flight = Family::of(metric::CONSUMER_INFLIGHT_MESSAGES);
+        let mut ready_age = Family::of(metric::CONSUMER_QUEUEING_LATENCY);
         for of in &figures.lags {
             let is_retry = if of.is_retry { "true" } else { "false" };
             let labels = [
@@ -102,8 +115,15 @@ impl WatchedBroker {
                 ("consumer_group", of.group.as_str()),
                 ("topic", of.topic.as_str()),
                 ("is_retry", is_retry),
+                // The groups of the system are left out.
+                ("is_system", "false"),
             ];
             lag.add(labels, of.messages);
+            ready.add(labels, of.ready);
+            in_flight.add(labels, of.messages - of.ready);
+            if let Some(age_ms) = of.ready_age_ms.or((of.ready == 0).then_some(0)) {
+                ready_age.add(labels, age_ms);
+            }
             if let Some(age_ms) = of.age_ms {
                 age.add(labels, age_ms);
             } else if of.messages == 0 {
@@ -118,6 +138,7 @@ impl WatchedBroker {
         ];
         let [messages_in, bytes_in, messages_out, bytes_out] = &mut traffic;
         let flag = |is: bool| if is { "true" } else { "false" };
+        let mut sizes = Family::of(metric::MESSAGE_SIZE);
         for of in &figures.sent {
             let labels = [
                 cluster,
@@ -129,6 +150,7 @@ impl WatchedBroker {
             ];
             messages_in.add(labels, of.messages);
             bytes_in.add(labels, of.bytes);
+            sizes.add_distribution(labels, of.sizes.clone());
         }
         for of in &figures.handed_out {
             let labels = [
@@ -153,10 +175,86 @@ impl WatchedBroker {
             consumers,
             lag,
             age,
+            ready,
+            in_flight,
+            ready_age,
+            sizes,
             Family::of(metric::PARKED_PULLS).with(node, figures.parked_pulls),
             Family::of(metric::PARKED_PULLS_MAX).with(node, figures.parked_pulls_max),
         ];
         families.into_iter().chain(traffic).collect()
+    }
+
+    fn of_transactions(&self, figures: &Figures) -> [Family; 4] {
+        let [cluster, node_type, node_id] = self.node();
+        let mut open = Family::of(metric::HALF_MESSAGES);
+        let mut commits = Family::of(metric::COMMIT_MESSAGES);
+        let mut rollbacks = Family::of(metric::ROLLBACK_MESSAGES);
+        let mut latency = Family::of(metric::FINISH_MESSAGE_LATENCY);
+        for of in &figures.transactions {
+            let labels = [cluster, node_type, node_id, ("topic", of.topic.as_str())];
+            open.add(labels, of.open);
+            commits.add(labels, of.commits.count());
+            rollbacks.add(labels, of.rollbacks);
+            if of.commits.count() > 0 {
+                latency.add_distribution(labels, of.commits.clone());
+            }
+        }
+        [open, commits, rollbacks, latency]
+    }
+
+    /// Dead letters, and popped messages that come back.
+    fn of_retries(&self, figures: &Figures) -> [Family; 5] {
+        let [cluster, node_type, node_id] = self.node();
+        let mut dead = Family::of(metric::SEND_TO_DLQ_MESSAGES);
+        let mut revived = Family::of(metric::POP_REVIVE_RETRY_MESSAGES);
+        for of in &figures.handed_out {
+            let (group, topic) = (("consumer_group", &*of.group), ("topic", &*of.topic));
+            let labels = |last| [cluster, node_type, node_id, group, topic, last];
+            // Zero is on the page, too, so that an alert sees the first dead letter as an increase.
+            let is_system = if of.is_system { "true" } else { "false" };
+            dead.add(labels(("is_system", is_system)), of.dead_letters);
+            if of.revived > 0 {
+                revived.add(labels(("put_status", "PUT_OK")), of.revived);
+            }
+        }
+        let mut unread = Family::of(metric::POP_REVIVE_LAG);
+        let mut late = Family::of(metric::POP_REVIVE_LATENCY);
+        for (id, of) in figures.revivals.iter().enumerate() {
+            let id = id.to_string();
+            let labels = [cluster, node_type, node_id, ("queue_id", id.as_str())];
+            unread.add(labels, of.unread);
+            late.add(labels, of.late_ms);
+        }
+        let pending: usize = figures.revivals.iter().map(|of| of.pending).sum();
+        let pending = Family::of(metric::POP_CHECKPOINT_BUFFER_SIZE).with(self.node(), pending);
+        [dead, revived, unread, late, pending]
+    }
+
+    /// The timer, and the age of the log.
+    fn of_times(&self, figures: &Figures) -> Vec<Family> {
+        let labels @ [cluster, node_type, node_id, kind, medium] = self.storage();
+        let mut waiting = Family::of(metric::TIMING_MESSAGES);
+        for (topic, of) in self.store.timer_metrics().unwrap_or_default().timing_count {
+            waiting.add([cluster, node_type, node_id, kind, medium, ("topic", &topic)], of.count);
+        }
+        let mut delivered = Family::of(metric::TIMER_DEQUEUE);
+        for of in figures.sent.iter().filter(|of| of.from_timer > 0) {
+            delivered.add(
+                [cluster, node_type, node_id, kind, medium, ("topic", &of.topic)],
+                of.from_timer,
+            );
+        }
+        let mut families = vec![waiting, delivered];
+        if let Ok(Some(timer)) = self.store.timer_state(clock::now()) {
+            families
+                .push(Family::of(metric::TIMER_ENQUEUE_LAG).with(labels, timer.behind_messages));
+            families.push(Family::of(metric::TIMER_DEQUEUE_LATENCY).with(labels, timer.behind_ms));
+        }
+        if let Some(age_ms) = figures.reserved_ms {
+            families.push(Family::of(metric::STORAGE_MESSAGE_RESERVE_TIME).with(labels, age_ms));
+        }
+        families
     }
 
     fn of_group(&self, status: &Status) -> Vec<Family> {
@@ -211,10 +309,7 @@ impl WatchedBroker {
     }
 
     fn of_store(&self) -> Vec<Family> {
-        let (node, store) = (self.node(), &self.store);
-        let [cluster, node_type, node_id] = node;
-        let labels =
-            [cluster, node_type, node_id, ("storage_type", "local"), ("storage_medium", "disk")];
+        let (node, labels, store) = (self.node(), self.storage(), &self.store);
         // Read the smaller offsets first, so that appends meanwhile do not make them larger than
         // the end.
         let (min, dispatched) = (store.min_physical_offset().0, store.dispatched().0);

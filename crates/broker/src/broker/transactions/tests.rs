@@ -309,3 +309,25 @@ fn a_delay_level_counts_from_the_commit_on() {
     test.dispatch();
     assert_eq!(test.stored("T", 1).len(), 1);
 }
+
+#[test]
+fn metrics_count_open_and_ended_transactions_by_topic() {
+    let mut test = TestBroker::with(CONF);
+    let counted = |test: &TestBroker| {
+        let figures = test.broker.figures(test.now);
+        let [of] = &figures.transactions[..] else { panic!("{:?}", figures.transactions) };
+        assert_eq!(of.topic, "T");
+        (of.open, of.commits.count(), of.rollbacks)
+    };
+    let sent = [(); 3].map(|()| half(&test, ""));
+    for _ in 0..2 {
+        end(&test, &end_of(&sent[1], TRANSACTION_COMMIT));
+    }
+    assert_eq!(counted(&test), (2, 1, 0));
+    end(&test, &end_of(&sent[0], TRANSACTION_ROLLBACK));
+    pass_a_round(&mut test);
+    assert_eq!(counted(&test), (1, 1, 1), "the copy for a question is the same transaction");
+    let mut test = test.restart();
+    pass_a_round(&mut test);
+    assert_eq!(counted(&test), (1, 0, 0));
+}

@@ -6,8 +6,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use skua_protocol::body::{
-    AclInfo, MessageRequestModeConfig, SubscriptionGroupConfig, SubscriptionGroupConfigList,
-    TopicConfigList,
+    AclInfo, GroupsToDelete, MessageRequestModeConfig, SubscriptionGroupConfig,
+    SubscriptionGroupConfigList, TopicConfigList, TopicList,
 };
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, RequestCode, json};
@@ -26,6 +26,8 @@ pub enum Subject {
     Group,
     GroupList,
     NamedGroup,
+    DeletedTopics,
+    DeletedGroups,
     Offsets,
     ClonedOffsets,
     Readable,
@@ -72,6 +74,14 @@ impl Subject {
                 let groups = body::<SubscriptionGroupConfigList>(request).group_config_list;
                 groups.into_iter().map(|group| Target::Group(group.group_name)).collect()
             }
+            Self::DeletedTopics => {
+                body::<TopicList>(request).topic_list.into_iter().map(Target::Topic).collect()
+            }
+            Self::DeletedGroups => body::<GroupsToDelete>(request)
+                .group_name_list
+                .into_iter()
+                .map(Target::Group)
+                .collect(),
             Self::NamedGroup => vec![Target::Group(field("groupName"))],
             Self::Offsets => vec![Target::Offsets(field("group"), field("topic"))],
             Self::ClonedOffsets => {

@@ -48,6 +48,7 @@ fn every_administrative_request_has_a_subject() {
                 matches!(actions, [Action::Create | Action::Update | Action::Delete])
             }
             Right::Body(Body::Topics | Body::OneGroup | Body::Groups | Body::RequestMode) => true,
+            Right::Body(Body::DeletedTopics | Body::DeletedGroups) => true,
             _ => false,
         };
         let needs = administers && code.effect() == Effect::Changes && !exceptions.contains(&code);

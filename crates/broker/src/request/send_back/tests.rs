@@ -107,3 +107,17 @@ fn another_message_at_the_same_offset_is_not_taken_for_the_one_that_was_lost() {
         assert_eq!(answer.code == ResponseCode::Success as i32, is_taken, "{id}: {answer:?}");
     }
 }
+
+#[test]
+fn metrics_count_dead_letters_but_not_retries() {
+    let test = with_message();
+    let message = test.stored("T", 0).remove(0);
+    for level in [0, -1] {
+        give_back(&test, &message, level);
+    }
+    let counted = test.broker.figures(test.now).handed_out;
+    assert_eq!(
+        counted.iter().map(|of| (&*of.topic, of.dead_letters)).collect::<Vec<_>>(),
+        [("T", 1)]
+    );
+}
