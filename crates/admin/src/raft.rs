@@ -123,7 +123,7 @@ async fn ask(what: &What, place: &Place) -> Result<Value, Failure> {
     control(&cluster, &addr, RaftControl { action: action.into(), id, address }, limit).await
 }
 
-async fn control(
+pub(crate) async fn control(
     cluster: &Cluster,
     addr: &str,
     header: RaftControl,
@@ -139,7 +139,7 @@ fn leads(status: &Value) -> bool {
 
 /// Asks all members at the same time and returns the address and the status of the leader. If the
 /// leader does not answer, the member with the latest term counts.
-async fn look(cluster: &Cluster, addrs: &[String]) -> Result<(String, Value), Failure> {
+pub(crate) async fn look(cluster: &Cluster, addrs: &[String]) -> Result<(String, Value), Failure> {
     let mut asked: FuturesUnordered<_> = addrs
         .iter()
         .map(|addr| async move {

@@ -26,7 +26,7 @@ mod send;
 mod static_topic;
 mod statistics;
 pub mod topic;
-mod trace;
+pub mod trace;
 
 use crate::command::SubCommand;
 

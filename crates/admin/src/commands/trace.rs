@@ -38,7 +38,7 @@ pub const QUERY_MSG_TRACE_BY_ID: SubCommand = SubCommand {
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Trace {
+pub struct Trace {
     sent: bool,
     group: String,
     client_host: String,
@@ -49,7 +49,7 @@ struct Trace {
 }
 
 /// The records about message `id` in one trace message, without broken ones.
-fn traces(text: &str, id: &str, host: &str) -> Vec<Trace> {
+pub fn traces(text: &str, id: &str, host: &str) -> Vec<Trace> {
     text.split(RECORD_END).filter_map(|record| trace(record, id, host)).collect()
 }
 

@@ -1,258 +1,215 @@
-//! The data and the actions of the web console, as JSON. Most of it comes from mqadmin's commands;
-//! long lists are searched and cut into pages.
+//! The data and the actions of the web console, as JSON.
 //!
-//! All functions block, so the HTTP server calls them on threads that may wait.
+//! Lists and charts come from a [`watch`], which measures the cluster in the background. All other
+//! pages, and all actions, call the cluster with the account of the visitor. The public functions
+//! block, so the HTTP server calls them on threads that may wait.
 
+mod access;
+mod brokers;
+mod figures;
+mod groups;
+mod health;
+mod history;
+mod lists;
 mod messages;
+mod sending;
+mod subscriptions;
+mod topics;
+mod watch;
 
-use std::collections::BTreeSet;
+use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use futures_util::stream::{self, FuturesUnordered, StreamExt};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use skua_protocol::ResponseCode;
-use skua_protocol::body::SubscriptionGroupTable;
-use skua_protocol::request::{GetAllSubscriptionGroupConfig, GetBrokerConfig};
+use skua_protocol::body::ClusterInfo;
+use skua_protocol::request::GetBrokerConfig;
 use skua_remoting::ClientOptions;
 
 use crate::client::{Cluster, route};
-use crate::commands::topic::all_topics;
 use crate::failure::Failure;
 use crate::mqadmin;
-use skua_protocol::names::{DLQ_PREFIX, RETRY_PREFIX, dlq_topic};
 
-pub use messages::Wanted;
+use watch::Seen;
+pub use watch::Watches;
 
-/// Rows on a page.
-pub const PAGE: usize = 50;
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Most requests that one page or one measurement has under way.
+const AT_ONCE: usize = 16;
+const ACL_EXCEPTION: &str = "org.apache.rocketmq.acl.common.AclException";
 
 /// A cluster as one visitor may see it.
 pub struct Console {
-    pub name_servers: Vec<String>,
+    pub watches: Arc<Watches>,
     /// The visitor's account, never that of this process.
     pub options: ClientOptions,
+    pub account: Option<Account>,
 }
 
-/// The kinds of topics that a page can show.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    User,
-    Retry,
-    DeadLetters,
-    All,
+#[derive(Clone, PartialEq, Eq)]
+pub struct Account {
+    pub user: String,
+    /// A hash of user and password.
+    pub digest: Vec<u8>,
 }
 
-impl Kind {
-    pub fn of(text: &str) -> Self {
-        match text {
-            "retry" => Self::Retry,
-            "dlq" => Self::DeadLetters,
-            "all" => Self::All,
-            _ => Self::User,
-        }
-    }
-
-    fn has(self, topic: &str) -> bool {
-        let (retry, dlq) = (topic.starts_with(RETRY_PREFIX), topic.starts_with(DLQ_PREFIX));
-        match self {
-            Self::User => !retry && !dlq,
-            Self::Retry => retry,
-            Self::DeadLetters => dlq,
-            Self::All => true,
-        }
-    }
+/// The parameters of all pages.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Asked {
+    name: String,
+    addr: String,
+    cluster: String,
+    kind: String,
+    system: bool,
+    search: String,
+    sort: String,
+    up: bool,
+    page: usize,
+    /// The lag above which a group gets a warning.
+    limit: Option<i64>,
+    topic: String,
+    group: String,
+    client: String,
+    id: String,
+    key: String,
+    tag: String,
+    broker: String,
+    queue: i32,
+    offset: i64,
+    from: Option<i64>,
+    to: Option<i64>,
 }
 
 impl Console {
     fn cluster(&self) -> Cluster {
-        Cluster::with(self.options.clone(), self.name_servers.clone(), TIMEOUT)
-    }
-
-    fn command(&self, args: &[&str]) -> Result<Vec<Value>, Failure> {
-        mqadmin::answer(args, self.cluster())
-    }
-
-    fn one(&self, args: &[&str]) -> Result<Value, Failure> {
-        Ok(self.command(args)?.into_iter().next().unwrap_or(Value::Null))
+        self.watches.cluster(&self.options)
     }
 
     /// Succeeds if a broker accepts the visitor's account. Name servers do not check accounts.
     pub fn may_look(&self) -> Result<(), Failure> {
+        crate::block_on(async { accepted(&self.cluster()).await })
+    }
+
+    /// The data of a page; `None` if there is no such page.
+    pub fn show(&self, page: &str, asked: &Asked) -> Result<Option<Value>, Failure> {
+        if page == "clusters" {
+            return Ok(mqadmin::answer(&["clusterList"], self.cluster())?.into_iter().next());
+        }
         crate::block_on(async {
-            let cluster = self.cluster();
-            let info = cluster.info().await?;
-            let mut failed = Failure::other("no broker is registered that could be asked");
-            for addr in info.broker_addr_table.values().filter_map(route::any_addr) {
-                match cluster.broker(addr, &GetBrokerConfig {}).await {
-                    Ok(_) => return Ok(()),
-                    Err(refused @ Failure::Refused { .. }) => return Err(refused),
-                    Err(failure) => failed = failure,
-                }
-            }
-            Err(failed)
+            let cluster = &self.cluster();
+            let seen = self.watches.seen_by(self, cluster);
+            let user = self.account.as_ref().map(|account| account.user.as_str());
+            Ok(Some(match page {
+                "overview" => lists::overview(cluster, &seen.await?, asked, user).await,
+                "find" => lists::find(&seen.await?, asked),
+                "topics" => lists::topics(&seen.await?, asked),
+                "groups" => lists::groups(&seen.await?, asked),
+                "topic" => topics::show(cluster, &seen.await?, &asked.name).await?,
+                "producers" => messages::producers(cluster, &asked.topic).await?,
+                "group" => groups::show(cluster, &seen.await?, &asked.name).await?,
+                "clients" => groups::clients(cluster, &seen.await?, &asked.group).await?,
+                "stack" => groups::stack(cluster, asked).await?,
+                "messages" => messages::find(cluster, &asked.topic, asked).await?,
+                "fate" => messages::fate(cluster, asked).await?,
+                "dead-letters" => messages::dead_letters(cluster, asked).await?,
+                "broker" => brokers::show(cluster, &asked.addr).await?,
+                "raft" => brokers::members(cluster, &asked.name).await?,
+                "changes" => brokers::changes(cluster, asked).await?,
+                "access" => access::show(cluster, &asked.cluster).await?,
+                _ => return Ok(None),
+            }))
         })
     }
 
-    pub fn clusters(&self) -> Result<Value, Failure> {
-        self.one(&["clusterList"])
-    }
-
-    /// Status and configuration of a broker. The address must be registered, because a visitor, or
-    /// a page that abuses the visitor's browser, must not make this process connect anywhere else.
-    pub fn broker(&self, addr: &str) -> Result<Value, Failure> {
-        let info = crate::block_on(async { self.cluster().info().await })?;
-        route::broker_name_of(&info, addr)?;
-        let status = self.one(&["brokerStatus", "-b", addr])?;
-        let config = self.one(&["getBrokerConfig", "-b", addr])?;
-        Ok(json!({ "status": status["table"], "config": config["properties"] }))
-    }
-
-    pub fn topics(&self, kind: Kind, search: &str, page: usize) -> Result<Value, Failure> {
-        let mut topics = crate::block_on(async { all_topics(&self.cluster()).await })?;
-        topics.retain(|topic| kind.has(topic) && found(topic, search));
-        topics.sort();
-        Ok(paged(&topics, page, |topic| json!(topic)))
-    }
-
-    pub fn topic(&self, name: &str) -> Result<Value, Failure> {
-        let route = self.one(&["topicRoute", "-t", name])?;
-        let status = self.one(&["topicStatus", "-t", name])?;
-        Ok(json!({ "route": route, "status": status }))
-    }
-
-    /// Creates or changes a topic on every master of a cluster.
-    pub fn make_topic(
-        &self,
-        name: &str,
-        cluster: &str,
-        queues: u32,
-        perm: u32,
-    ) -> Result<Value, Failure> {
-        let (queues, perm) = (queues.to_string(), perm.to_string());
-        let args =
-            ["updateTopic", "-t", name, "-c", cluster, "-r", &queues, "-w", &queues, "-p", &perm];
-        Ok(self.command(&args)?.into())
-    }
-
-    /// Consumer groups with their lag and the number of their consumers.
-    pub fn groups(&self, search: &str, page: usize) -> Result<Value, Failure> {
-        let mut names: Vec<String> = self.group_names()?.into_iter().collect();
-        names.retain(|name| found(name, search));
-        Ok(paged(&names, page, |name| self.summary(name)))
-    }
-
-    fn group_names(&self) -> Result<BTreeSet<String>, Failure> {
-        crate::block_on(async {
-            let cluster = self.cluster();
-            let mut names = BTreeSet::new();
-            for broker in cluster.info().await?.broker_addr_table.values() {
-                let Some(addr) = route::any_addr(broker) else { continue };
-                let header = GetAllSubscriptionGroupConfig::default();
-                let table: SubscriptionGroupTable = cluster.broker(addr, &header).await?.json()?;
-                names.extend(table.subscription_group_table.into_keys());
-            }
-            Ok::<_, Failure>(names)
-        })
-    }
-
-    /// Failures are ignored, because a group that has never consumed has no progress.
-    fn summary(&self, group: &str) -> Value {
-        let progress = self.one(&["consumerProgress", "-g", group]).unwrap_or_default();
-        let consumers = self.one(&["consumerConnection", "-g", group]).unwrap_or_default();
-        json!({
-            "group": group,
-            "lag": progress["diffTotal"],
-            "tps": progress["consumeTps"],
-            "consumers": consumers["connectionSet"].as_array().map_or(0, Vec::len),
-        })
-    }
-
-    pub fn group(&self, name: &str) -> Result<Value, Failure> {
-        let progress = match self.one(&["consumerProgress", "-g", name]) {
-            Err(failure) if failure.is_code(ResponseCode::TopicNotExist) => Value::Null,
-            done => done?,
-        };
-        let consumers = self.one(&["consumerConnection", "-g", name]).unwrap_or_default();
-        let config = self.command(&["getConsumerConfig", "-g", name])?;
-        Ok(json!({ "progress": progress, "consumers": consumers, "config": config }))
-    }
-
-    /// Moves a group in a topic to a time: `now`, milliseconds since 1970, or a date and time.
-    pub fn reset_offset(&self, group: &str, topic: &str, time: &str) -> Result<Value, Failure> {
-        let args = ["resetOffsetByTime", "-g", group, "-t", topic, "-s", time];
-        Ok(self.command(&args)?.into())
-    }
-
-    pub fn messages(&self, topic: &str, wanted: &Wanted) -> Result<Value, Failure> {
-        crate::block_on(async {
-            Ok::<_, Failure>(messages::find(&self.cluster(), topic, wanted).await?.into())
-        })
-    }
-
-    /// The last dead letters of a group.
-    pub fn dead_letters(&self, group: &str) -> Result<Value, Failure> {
-        let topic = dlq_topic(group);
-        crate::block_on(async {
-            match messages::find(&self.cluster(), &topic, &Wanted::Latest).await {
-                Err(failure) if failure.is_code(ResponseCode::TopicNotExist) => Ok(json!([])),
-                found => Ok::<_, Failure>(found?.into()),
-            }
-        })
-    }
-
-    /// Sends a dead letter to its group again. Other groups of the topic do not get it.
-    pub fn resend(
-        &self,
-        group: &str,
-        broker: &str,
-        queue: i32,
-        offset: i64,
-    ) -> Result<Value, Failure> {
-        crate::block_on(messages::resend(&self.cluster(), group, broker, queue, offset))
+    /// Does an action; `None` if there is no such action.
+    pub fn act(&self, action: &str, body: Value) -> Result<Option<Value>, Failure> {
+        let changes = body["dry"] != true;
+        let done = crate::block_on(async {
+            let cluster = &self.cluster();
+            Ok::<_, Failure>(Some(match action {
+                "topic" => topics::create(cluster, read(body)?).await?,
+                "change-topic" => topics::change(cluster, read(body)?).await?,
+                "delete-topic" => topics::delete(cluster, read(body)?).await?,
+                "group" => groups::create(cluster, read(body)?).await?,
+                "change-group" => groups::change(cluster, read(body)?).await?,
+                "delete-group" => groups::delete(cluster, read(body)?).await?,
+                "offset" => groups::reset(cluster, read(body)?).await?,
+                "send" => sending::send(cluster, read(body)?).await?,
+                "send-again" => sending::again(cluster, read(body)?).await?,
+                "dead-letters" => sending::dead_letters(cluster, read(body)?).await?,
+                "access" => access::change(cluster, read(body)?).await?,
+                "switch" => brokers::switch(cluster, read(body)?).await?,
+                "raft" => brokers::change_members(cluster, read(body)?).await?,
+                _ => return Ok(None),
+            }))
+        })?;
+        if changes && done.is_some() {
+            self.watches.hurry();
+        }
+        Ok(done)
     }
 }
 
-fn found(name: &str, search: &str) -> bool {
-    search.split_whitespace().all(|word| name.to_lowercase().contains(&word.to_lowercase()))
+/// Whether a broker refused an account or a right. ACL 1.0 has no response code for this, only the
+/// text of an exception.
+pub fn is_denied(failure: &Failure) -> bool {
+    failure.is_code(ResponseCode::NoPermission)
+        || matches!(failure, Failure::Refused { remark, .. } if remark.starts_with(ACL_EXCEPTION))
 }
 
-/// The rows of page `page`, which counts from 0, and the total number of rows.
-fn paged(all: &[String], page: usize, row: impl Fn(&String) -> Value) -> Value {
-    let first = page.saturating_mul(PAGE).min(all.len());
-    let rows = &all[first..all.len().min(first + PAGE)];
-    json!({
-        "total": all.len(),
-        "page": page,
-        "pageSize": PAGE,
-        "rows": rows.iter().map(row).collect::<Vec<_>>(),
-    })
+/// Asks all brokers at once, so that a silent one does not delay every page.
+async fn accepted(cluster: &Cluster) -> Result<(), Failure> {
+    let info = cluster.info().await?;
+    let addrs = info.broker_addr_table.values().flat_map(|broker| broker.broker_addrs.values());
+    let mut asked: FuturesUnordered<_> =
+        addrs.map(|addr| cluster.broker(addr, &GetBrokerConfig {})).collect();
+    let mut failed = Failure::other("no broker is registered that could be asked");
+    while let Some(answer) = asked.next().await {
+        match answer {
+            Ok(_) => return Ok(()),
+            Err(failure) if !is_denied(&failed) => failed = failure,
+            Err(_) => {}
+        }
+    }
+    Err(failed)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn read<T: DeserializeOwned>(body: Value) -> Result<T, Failure> {
+    serde_json::from_value(body).map_err(|cause| Failure::other(format!("wrong request: {cause}")))
+}
 
-    #[test]
-    fn pages_have_their_rows_and_the_last_one_what_is_left() {
-        let all: Vec<String> = (0..10_020).map(|number| format!("T{number}")).collect();
-        let page = |number| paged(&all, number, |name| json!(name));
-        assert_eq!(page(0)["rows"].as_array().map(Vec::len), Some(PAGE));
-        assert_eq!(page(200)["rows"].as_array().map(Vec::len), Some(20));
-        assert_eq!(page(201)["rows"].as_array().map(Vec::len), Some(0));
-        assert_eq!((&page(3)["total"], &page(3)["rows"][0]), (&json!(10_020), &json!("T150")));
-        assert_eq!(page(usize::MAX)["rows"], json!([]));
-    }
+/// Runs [`AT_ONCE`] futures at a time. The answers are in the order of the futures.
+async fn several<F: Future>(work: impl IntoIterator<Item = F>) -> Vec<F::Output> {
+    stream::iter(work).buffered(AT_ONCE).collect().await
+}
 
-    #[test]
-    fn a_search_finds_all_its_words_in_either_case() {
-        assert!(found("OrderPaid", "order") && found("OrderPaid", "paid ORDER"));
-        assert!(!found("OrderPaid", "order refund") && found("x", ""));
-    }
+/// Each broker name with one address: the master's if there is one.
+fn leading(info: &ClusterInfo) -> Vec<(&str, &str)> {
+    let brokers = info.broker_addr_table.iter();
+    brokers.filter_map(|(name, broker)| Some((&**name, route::any_addr(broker)?))).collect()
+}
 
-    #[test]
-    fn the_prefix_tells_the_kind() {
-        assert!(Kind::User.has("T") && !Kind::User.has("%DLQ%g") && !Kind::User.has("%RETRY%g"));
-        assert!(Kind::DeadLetters.has("%DLQ%g") && Kind::Retry.has("%RETRY%g"));
-        assert!(Kind::of("all").has("%RETRY%g") && Kind::of("") == Kind::User);
+#[derive(Deserialize)]
+struct Deletion {
+    name: String,
+    /// The name again, as the visitor typed it.
+    typed: String,
+}
+
+impl Deletion {
+    fn confirmed(&self) -> Result<&str, Failure> {
+        match self.name == self.typed {
+            true => Ok(&self.name),
+            false => Err(Failure::other(format!("nothing was deleted: type {}", self.name))),
+        }
     }
+}
+
+fn changed_meanwhile(name: &str) -> Failure {
+    Failure::other(format!("nothing was done, because {name} has changed since you looked at it"))
 }

@@ -41,8 +41,16 @@ const SYSTEM_PREFIXES: [&str; 4] =
     [RETRY_PREFIX, DLQ_PREFIX, SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER];
 
 pub async fn facts(name_servers: Vec<String>, files: &[PathBuf], timeout: Duration) -> Facts {
-    let cluster = Cluster::new(Vec::new(), timeout);
-    let seen = client::all(name_servers.iter().map(|addr| name_server(&cluster, addr))).await;
+    facts_through(&Cluster::new(Vec::new(), timeout), name_servers, files).await
+}
+
+/// The facts that the account of `cluster` may see.
+pub async fn facts_through(
+    cluster: &Cluster,
+    name_servers: Vec<String>,
+    files: &[PathBuf],
+) -> Facts {
+    let seen = client::all(name_servers.iter().map(|addr| name_server(cluster, addr))).await;
     let name_servers: Vec<NameServer> = name_servers
         .into_iter()
         .zip(seen)
@@ -53,8 +61,7 @@ pub async fn facts(name_servers: Vec<String>, files: &[PathBuf], timeout: Durati
         .filter_map(|server| server.seen.as_ref().ok())
         .flat_map(|seen| seen.brokers.clone())
         .collect();
-    let answers =
-        client::all(addresses.iter().map(|(key, addr)| broker(&cluster, key, addr))).await;
+    let answers = client::all(addresses.iter().map(|(key, addr)| broker(cluster, key, addr))).await;
     let brokers = addresses
         .into_iter()
         .zip(answers)

@@ -3,9 +3,9 @@
 //! [`gather`] collects [`facts`] and [`rules`] check them. The rules use neither sockets nor
 //! clocks.
 
-mod facts;
-mod gather;
-mod rules;
+pub(crate) mod facts;
+pub(crate) mod gather;
+pub(crate) mod rules;
 pub mod support;
 
 use std::path::PathBuf;

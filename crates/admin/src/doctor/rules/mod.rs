@@ -17,6 +17,7 @@ use std::fmt;
 use serde::Serialize;
 
 use super::facts::Facts;
+pub use storage::seconds_left;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]

@@ -64,7 +64,7 @@ fn disk(key: &impl std::fmt::Display, answer: &Answer, out: &mut Vec<Finding>) {
 
 /// Seconds until the disk is so full that sends are refused. This is the broker's own forecast, or
 /// a calculation from two measurements of the log.
-fn seconds_left(answer: &Answer, ratio: f64, refuse_at: f64) -> Option<f64> {
+pub fn seconds_left(answer: &Answer, ratio: f64, refuse_at: f64) -> Option<f64> {
     if let Some(seconds) = answer.metric("skua_disk_full_in_seconds") {
         return Some(seconds);
     }

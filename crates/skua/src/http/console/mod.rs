@@ -16,20 +16,19 @@ use std::time::Duration;
 
 use anyhow::Context;
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Query, Request, State};
+use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Json, Response};
-use axum::routing::{get, post};
+use axum::routing::get;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::Deserialize;
+use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use skua_acl::Credentials;
-use skua_admin::console::{Console, Kind, Wanted};
+use skua_admin::console::{Account, Asked, Console, Watches, is_denied};
 use skua_admin::failure::Failure;
-use skua_protocol::ResponseCode;
 use skua_remoting::ClientOptions;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -41,22 +40,24 @@ const CALLS_MAX: usize = 8;
 const BODY_MAX: usize = 64 * 1024;
 /// Pause before a refusal, so that nobody can try many passwords.
 const REFUSAL_TIME: Duration = Duration::from_millis(500);
-const ACL_EXCEPTION: &str = "org.apache.rocketmq.acl.common.AclException";
+const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; object-src 'none'; frame-ancestors 'none'";
 /// A header in every request of the page that changes something. Another site cannot send it.
 const OWN_HEADER: &str = "x-skua-console";
 
-const PAGE: &str = include_str!("index.html");
-const SCRIPT: &str = include_str!("console.js");
-const STYLE: &str = include_str!("console.css");
+// Vite builds these files from the folder `console` at the top of the repository.
+const PAGE: &str = include_str!("built/index.html");
+const SCRIPT: &str = include_str!("built/console.js");
+const STYLE: &str = include_str!("built/console.css");
+const ICON: &str = include_str!("built/icon.svg");
 
 struct Served {
-    name_servers: Vec<String>,
+    watches: Arc<Watches>,
     options: ClientOptions,
-    calls: Semaphore,
+    calls: Arc<Semaphore>,
 }
 
 /// Serves the console until the process ends. Returns its address. `options` are the options of the
-/// process, without its account.
+/// process. Its account serves only to measure the cluster.
 pub async fn start(
     listen: SocketAddr,
     names: Vec<String>,
@@ -70,28 +71,27 @@ pub async fn start(
     if !addr.ip().is_loopback() {
         tracing::warn!(%addr, "the console is on the network: unless the cluster checks users, everybody who reaches it can do what mqadmin can");
     }
-    tokio::spawn(super::accept(listener, routes(names, name_servers, options)));
+    let watches = Watches::started(name_servers, &options)?;
+    tokio::spawn(super::accept(listener, watched_routes(names, watches, options)));
     Ok(addr)
 }
 
-/// The page and its JSON.
+/// The page and its JSON. Nothing is measured before the first visit.
 pub fn routes(names: Vec<String>, name_servers: Vec<String>, options: ClientOptions) -> Router {
+    watched_routes(names, Watches::new(name_servers), options)
+}
+
+fn watched_routes(names: Vec<String>, watches: Watches, options: ClientOptions) -> Router {
     let names = Arc::<[String]>::from(names);
     let options = ClientOptions { hook: None, ..options };
-    let served = Arc::new(Served { name_servers, options, calls: Semaphore::new(CALLS_MAX) });
+    let calls = Arc::new(Semaphore::new(CALLS_MAX));
+    let served = Arc::new(Served { watches: Arc::new(watches), options, calls });
     Router::new()
         .route("/", get(|| file("text/html; charset=utf-8", PAGE)))
         .route("/console.js", get(|| file("text/javascript; charset=utf-8", SCRIPT)))
         .route("/console.css", get(|| file("text/css; charset=utf-8", STYLE)))
-        .route("/api/clusters", get(clusters))
-        .route("/api/broker", get(broker))
-        .route("/api/topics", get(topics))
-        .route("/api/topic", get(topic).post(make_topic))
-        .route("/api/groups", get(groups))
-        .route("/api/group", get(group))
-        .route("/api/offset", post(reset_offset))
-        .route("/api/messages", get(messages))
-        .route("/api/dead-letters", get(dead_letters).post(resend))
+        .route("/icon.svg", get(|| file("image/svg+xml", ICON)))
+        .route("/api/{name}", get(show).post(act))
         .layer(DefaultBodyLimit::max(BODY_MAX))
         .layer(from_fn(move |request, next| guarded(names.clone(), request, next)))
         .with_state(served)
@@ -128,7 +128,7 @@ async fn guarded(names: Arc<[String]>, request: Request, next: Next) -> Response
     };
     let headers = response.headers_mut();
     for (name, value) in [
-        (header::CONTENT_SECURITY_POLICY, "default-src 'self'; frame-ancestors 'none'"),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
         (header::CACHE_CONTROL, "no-store"),
@@ -143,45 +143,45 @@ fn refusal(status: StatusCode, cause: String) -> Response {
 }
 
 /// The visitor's account, if there is one. `Err` if the header cannot be read.
-fn credentials(headers: &HeaderMap) -> Result<Option<Credentials>, ()> {
+fn credentials(headers: &HeaderMap) -> Result<Option<(Account, Credentials)>, ()> {
     let Some(value) = headers.get(header::AUTHORIZATION) else { return Ok(None) };
     let text = value.to_str().map_err(drop)?;
     let encoded = text.strip_prefix("Basic ").ok_or(())?;
     let decoded = STANDARD.decode(encoded.trim()).map_err(drop)?;
     let pair = String::from_utf8(decoded).map_err(drop)?;
     let (user, password) = pair.split_once(':').ok_or(())?;
-    Ok(Some(Credentials::new(user, password)))
+    let digest = digest(&SHA256, pair.as_bytes()).as_ref().to_vec();
+    Ok(Some((Account { user: user.to_owned(), digest }, Credentials::new(user, password))))
 }
 
 /// Does `work` with the visitor's account, on a thread that may wait.
 async fn answer(
     served: Arc<Served>,
     headers: HeaderMap,
-    work: impl FnOnce(&Console) -> Result<Value, Failure> + Send + 'static,
+    work: impl FnOnce(&Console) -> Result<Option<Value>, Failure> + Send + 'static,
 ) -> Response {
     let Ok(credentials) = credentials(&headers) else {
         return unknown("the Authorization header is not HTTP Basic".to_owned()).await;
     };
     // This semaphore is never closed.
-    let Ok(place) = served.calls.acquire().await else { return unknown(String::new()).await };
-    let hook = signing(credentials);
-    let console = Console {
-        name_servers: served.name_servers.clone(),
-        options: ClientOptions { hook, ..served.options.clone() },
+    let Ok(place) = served.calls.clone().acquire_owned().await else {
+        return unknown(String::new()).await;
     };
+    let (account, credentials) = credentials.unzip();
+    let options = ClientOptions { hook: signing(credentials), ..served.options.clone() };
+    let console = Console { watches: served.watches.clone(), options, account };
+    // The work keeps its place even if the visitor hangs up.
     let done = tokio::task::spawn_blocking(move || {
-        console.may_look()?;
-        work(&console)
+        let _place = place;
+        console.may_look().map(|()| work(&console))
     });
     match done.await {
-        Ok(Ok(value)) => Json(value).into_response(),
-        Ok(Err(failure)) if is_unknown(&failure) => {
-            // Others must not wait while this answer does.
-            drop(place);
-            unknown(failure.to_string()).await
-        }
-        Ok(Err(failure)) => {
+        Ok(Ok(Ok(Some(value)))) => Json(value).into_response(),
+        Ok(Ok(Ok(None))) => refusal(StatusCode::NOT_FOUND, "there is no such path".to_owned()),
+        Ok(Err(failure)) if is_denied(&failure) => unknown(failure.to_string()).await,
+        Ok(Err(failure) | Ok(Err(failure))) => {
             let status = match failure {
+                _ if is_denied(&failure) => StatusCode::FORBIDDEN,
                 Failure::Usage(_) | Failure::BadValue { .. } => StatusCode::BAD_REQUEST,
                 Failure::Refused { .. } | Failure::Other(_) => StatusCode::UNPROCESSABLE_ENTITY,
                 _ => StatusCode::BAD_GATEWAY,
@@ -190,12 +190,6 @@ async fn answer(
         }
         Err(cause) => refusal(StatusCode::INTERNAL_SERVER_ERROR, cause.to_string()),
     }
-}
-
-/// ACL 1.0 has no response code for unknown accounts, only the text of an exception.
-fn is_unknown(failure: &Failure) -> bool {
-    failure.is_code(ResponseCode::NoPermission)
-        || matches!(failure, Failure::Refused { remark, .. } if remark.starts_with(ACL_EXCEPTION))
 }
 
 /// Makes the browser ask for user and password.
@@ -207,129 +201,20 @@ async fn unknown(cause: String) -> Response {
     response
 }
 
-#[derive(Deserialize)]
-#[serde(default)]
-#[derive(Default)]
-struct Parameters {
-    name: String,
-    addr: String,
-    kind: String,
-    search: String,
-    page: usize,
-    topic: String,
-    group: String,
-    id: String,
-    key: String,
-    from: Option<i64>,
-    to: Option<i64>,
-}
-
-type Serving = State<Arc<Served>>;
-
-async fn clusters(State(served): Serving, headers: HeaderMap) -> Response {
-    answer(served, headers, |console| console.clusters()).await
-}
-
-async fn broker(State(served): Serving, headers: HeaderMap, asked: Query<Parameters>) -> Response {
-    answer(served, headers, move |console| console.broker(&asked.addr)).await
-}
-
-async fn topics(State(served): Serving, headers: HeaderMap, asked: Query<Parameters>) -> Response {
-    answer(served, headers, move |console| {
-        console.topics(Kind::of(&asked.kind), &asked.search, asked.page)
-    })
-    .await
-}
-
-async fn topic(State(served): Serving, headers: HeaderMap, asked: Query<Parameters>) -> Response {
-    answer(served, headers, move |console| console.topic(&asked.name)).await
-}
-
-async fn groups(State(served): Serving, headers: HeaderMap, asked: Query<Parameters>) -> Response {
-    answer(served, headers, move |console| console.groups(&asked.search, asked.page)).await
-}
-
-async fn group(State(served): Serving, headers: HeaderMap, asked: Query<Parameters>) -> Response {
-    answer(served, headers, move |console| console.group(&asked.name)).await
-}
-
-async fn messages(
-    State(served): Serving,
+async fn show(
+    State(served): State<Arc<Served>>,
+    Path(page): Path<String>,
     headers: HeaderMap,
-    asked: Query<Parameters>,
+    Query(asked): Query<Asked>,
 ) -> Response {
-    let Query(asked) = asked;
-    let wanted = match (asked.id.as_str(), asked.key.as_str(), asked.from) {
-        ("", "", Some(from)) => Wanted::Time(from, asked.to.unwrap_or(i64::MAX)),
-        ("", "", None) => Wanted::Latest,
-        ("", key, _) => Wanted::Key(key.to_owned()),
-        (id, _, _) => Wanted::Id(id.to_owned()),
-    };
-    answer(served, headers, move |console| console.messages(&asked.topic, &wanted)).await
+    answer(served, headers, move |console| console.show(&page, &asked)).await
 }
 
-async fn dead_letters(
-    State(served): Serving,
+async fn act(
+    State(served): State<Arc<Served>>,
+    Path(action): Path<String>,
     headers: HeaderMap,
-    asked: Query<Parameters>,
+    Json(body): Json<Value>,
 ) -> Response {
-    answer(served, headers, move |console| console.dead_letters(&asked.group)).await
-}
-
-#[derive(Deserialize)]
-struct NewTopic {
-    name: String,
-    cluster: String,
-    queues: u32,
-    perm: u32,
-}
-
-async fn make_topic(
-    State(served): Serving,
-    headers: HeaderMap,
-    Json(new): Json<NewTopic>,
-) -> Response {
-    answer(served, headers, move |console| {
-        console.make_topic(&new.name, &new.cluster, new.queues, new.perm)
-    })
-    .await
-}
-
-#[derive(Deserialize)]
-struct Reset {
-    group: String,
-    topic: String,
-    /// `now`, milliseconds since 1970, or a date with a time.
-    time: String,
-}
-
-async fn reset_offset(
-    State(served): Serving,
-    headers: HeaderMap,
-    Json(reset): Json<Reset>,
-) -> Response {
-    answer(served, headers, move |console| {
-        console.reset_offset(&reset.group, &reset.topic, &reset.time)
-    })
-    .await
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Letter {
-    group: String,
-    broker: String,
-    queue_id: i32,
-    queue_offset: i64,
-}
-
-async fn resend(
-    State(served): Serving,
-    headers: HeaderMap,
-    Json(letter): Json<Letter>,
-) -> Response {
-    answer(served, headers, move |console| {
-        console.resend(&letter.group, &letter.broker, letter.queue_id, letter.queue_offset)
-    })
-    .await
+    answer(served, headers, move |console| console.act(&action, body)).await
 }

@@ -1,0 +1,132 @@
+//! The page of a broker, the roles of its members, and the audit log.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use skua_protocol::Command;
+use skua_protocol::body::BrokerData;
+use skua_protocol::request::{HandOver, HandOverResponse, RaftControl};
+
+use super::lists::{paged, search};
+use super::{Asked, changed_meanwhile};
+use crate::changes::{self, Change};
+use crate::client::{self, Cluster, route};
+use crate::failure::{Failure, Role};
+use crate::raft;
+
+/// Longest wait for a change of roles. An HTTP connection may be closed after a minute.
+const MOVE: Duration = Duration::from_secs(55);
+/// The part of that time in which the slave must catch up.
+const CATCH_UP_MS: i64 = 25_000;
+/// Changes that are read from each broker.
+const CHANGES_MAX: usize = 1000;
+/// Equal changes at several brokers within this time are shown as one.
+const SAME_MS: u64 = 10_000;
+
+/// Status and configuration of a broker. The address must be registered, because a visitor, or a
+/// page that abuses the visitor's browser, must not make this process connect anywhere else.
+pub async fn show(cluster: &Cluster, addr: &str) -> Result<Value, Failure> {
+    route::broker_name_of(&cluster.info().await?, addr)?;
+    let (status, config) = (cluster.runtime(addr).await?, cluster.broker_config(addr).await?);
+    Ok(json!({ "status": status, "config": config }))
+}
+
+async fn registered(cluster: &Cluster, name: &str) -> Result<BrokerData, Failure> {
+    let found = cluster.info().await?.broker_addr_table.remove(name);
+    found.ok_or_else(|| Failure::other(format!("broker {name} is not registered")))
+}
+
+#[derive(Deserialize)]
+pub struct Switch {
+    name: String,
+    /// The address of the slave.
+    to: String,
+}
+
+pub async fn switch(cluster: &Cluster, switch: Switch) -> Result<Value, Failure> {
+    let broker = registered(cluster, &switch.name).await?;
+    let slave = broker.broker_addrs.iter().find(|(id, addr)| **id > 0 && **addr == switch.to);
+    let (Some(master), Some((&broker_id, _))) = (route::master_addr(&broker), slave) else {
+        return Err(changed_meanwhile(&switch.name));
+    };
+    let slave_address = switch.to.into();
+    let header = HandOver { broker_id, slave_address, timeout_millis: Some(CATCH_UP_MS) };
+    let answer = cluster.call_within(master, Command::request(&header), MOVE).await?;
+    let done: HandOverResponse = answer.accepted(Role::Broker)?.header()?;
+    Ok(json!({ "waitedMillis": done.waited_millis }))
+}
+
+/// The address and the status of the leader of a Raft group.
+async fn leader(cluster: &Cluster, name: &str) -> Result<(String, Value), Failure> {
+    let addrs: Vec<_> = registered(cluster, name).await?.broker_addrs.into_values().collect();
+    raft::look(cluster, &addrs).await
+}
+
+pub async fn members(cluster: &Cluster, name: &str) -> Result<Value, Failure> {
+    Ok(leader(cluster, name).await?.1)
+}
+
+#[derive(Deserialize)]
+pub struct Membership {
+    name: String,
+    /// `transfer`, `add` or `remove`.
+    action: String,
+    member: i64,
+    address: Option<String>,
+}
+
+pub async fn change_members(cluster: &Cluster, change: Membership) -> Result<Value, Failure> {
+    let Membership { name, action, member, address } = change;
+    let address = address.map(Into::into);
+    let header = RaftControl { action: action.into(), id: Some(member), address };
+    raft::control(cluster, &leader(cluster, &name).await?.0, header, MOVE).await
+}
+
+/// The audit logs of all brokers as one list, the newest change first.
+pub async fn changes(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
+    let info = cluster.info().await?;
+    let addrs = info.broker_addr_table.values().flat_map(|broker| broker.broker_addrs.values());
+    let logs =
+        addrs.map(|addr| async move { (addr, changes::newest(cluster, addr, CHANGES_MAX).await) });
+    let (mut all, mut failures) = (Vec::new(), Vec::new());
+    for (addr, log) in client::all(logs).await {
+        match log {
+            Ok(log) => all.extend(log.into_iter().map(|change| (addr, change))),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    if all.is_empty()
+        && let Some(failure) = failures.pop()
+    {
+        return Err(failure);
+    }
+    all.sort_by_key(|(_, change)| std::cmp::Reverse(change.time));
+    let fits = search(&asked.search);
+    let mut rows: Vec<(Change, Vec<&String>)> = Vec::new();
+    let mut places = HashMap::<String, usize>::new();
+    for (addr, change) in all {
+        let Change { user, action, target, old, new, .. } = &change;
+        let text = format!("{user}\n{action}\n{target}\n{old}\n{new}");
+        match places.get(&text).map(|at| &mut rows[*at]) {
+            Some((same, at))
+                if same.time.abs_diff(change.time) < SAME_MS && !at.contains(&addr) =>
+            {
+                at.push(addr);
+            }
+            _ if fits(&text) => {
+                places.insert(text, rows.len());
+                rows.push((change, vec![addr]));
+            }
+            _ => {}
+        }
+    }
+    let mut page = paged(&rows, asked.page, |(change, brokers)| {
+        let mut row = json!(change);
+        row["brokers"] = json!(brokers);
+        row
+    });
+    page["missing"] = failures.iter().map(Failure::to_string).collect();
+    Ok(page)
+}

@@ -1,0 +1,374 @@
+//! The page of a consumer group with its clients, and the actions on a group.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use skua_protocol::body::{
+    Connection, ConsumeStats, ConsumeTimeSpans, ConsumerConnection, ConsumerRunningInfo,
+    SubscriptionGroupConfig, SubscriptionGroupTable,
+};
+use skua_protocol::names::{self, dlq_topic, retry_topic};
+use skua_protocol::request::{
+    DeleteSubscriptionGroup, GetAllSubscriptionGroupConfig, GetConsumeStats,
+    GetConsumerConnectionList, InvokeBrokerToResetOffset, QueryConsumeTimeSpan,
+    UpdateAndCreateSubscriptionGroup,
+};
+use skua_protocol::{Millis, ResponseCode};
+
+use super::figures::{Group, between};
+use super::lists::group_row;
+use super::subscriptions::{CLIENTS_TIME, filters, running};
+use super::{Asked, Deletion, Seen, changed_meanwhile, leading, several, topics};
+use crate::client::consumer::Consumer;
+use crate::client::route::Queue;
+use crate::client::{self, Cluster};
+use crate::failure::Failure;
+use crate::{text, time};
+
+/// One address of each broker, except those of `without`.
+async fn brokers(cluster: &Cluster, without: &[String]) -> Result<Vec<String>, Failure> {
+    let info = cluster.info().await?;
+    let asked = leading(&info).into_iter().filter(|of| !without.iter().any(|name| name == of.0));
+    Ok(asked.map(|(_, addr)| addr.to_owned()).collect())
+}
+
+pub async fn progress(
+    cluster: &Cluster,
+    addrs: &[String],
+    group: &str,
+    topic: Option<&str>,
+) -> Result<ConsumeStats, Failure> {
+    let topic = topic.map(Into::into);
+    let header = GetConsumeStats { consumer_group: group.into(), topic, topic_list: None };
+    let mut all = ConsumeStats::default();
+    for answer in client::all(addrs.iter().map(|addr| cluster.broker(addr, &header))).await {
+        all.offset_table.extend(answer?.json::<ConsumeStats>()?.offset_table);
+    }
+    Ok(all)
+}
+
+pub async fn connected(
+    cluster: &Cluster,
+    addr: &str,
+    group: &str,
+) -> Result<ConsumerConnection, Failure> {
+    match cluster.broker(addr, &GetConsumerConnectionList { consumer_group: group.into() }).await {
+        Err(none) if none.is_code(ResponseCode::ConsumerNotOnline) => Ok(Default::default()),
+        answer => answer?.json(),
+    }
+}
+
+/// The settings at each broker that has the group. This reads whole tables, because the request
+/// for one group would create it.
+async fn configs(
+    cluster: &Cluster,
+    addrs: &[String],
+    name: &str,
+) -> Result<Vec<(String, SubscriptionGroupConfig)>, Failure> {
+    let mut found = Vec::new();
+    for addr in addrs {
+        let answer = cluster.broker(addr, &GetAllSubscriptionGroupConfig::default()).await?;
+        let mut table = answer.json::<SubscriptionGroupTable>()?.subscription_group_table;
+        found.extend(table.remove(name).map(|config| (addr.clone(), config)));
+    }
+    Ok(found)
+}
+
+/// As [`configs`] at all brokers, but never empty.
+async fn existing(
+    cluster: &Cluster,
+    name: &str,
+) -> Result<Vec<(String, SubscriptionGroupConfig)>, Failure> {
+    let found = configs(cluster, &brokers(cluster, &[]).await?, name).await?;
+    match found.is_empty() {
+        true => Err(Failure::other(format!("no broker has the group {name}"))),
+        false => Ok(found),
+    }
+}
+
+pub async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<Value, Failure> {
+    let figures = &seen.figures;
+    let mut new = Group::default();
+    let group = match figures.groups.get(name) {
+        Some(group) => group,
+        None => {
+            new.config = existing(cluster, name).await?.swap_remove(0).1;
+            &new
+        }
+    };
+    let addrs = brokers(cluster, &figures.without).await?;
+    let stats = progress(cluster, &addrs, name, None).await?;
+    let queues = stats.offset_table.iter().map(|(queue, at)| {
+        json!({
+            "topic": queue.topic,
+            "broker": queue.broker_name,
+            "id": queue.queue_id,
+            "max": at.broker_offset,
+            "offset": at.consumer_offset,
+            "lag": between(at.consumer_offset, at.broker_offset),
+            "last": at.last_timestamp,
+        })
+    });
+    let rates = group.topics.iter().map(|(topic, (_, rate))| {
+        (topic, json!({ "in": figures.topics.get(topic).and_then(|of| of.sent), "out": rate }))
+    });
+    let oldest = oldest_waiting(cluster, &addrs, name, &stats).await;
+    Ok(json!({
+        "oldest": oldest,
+        "row": group_row(figures, name, group),
+        "times": figures.history.times(),
+        "queues": queues.collect::<Vec<_>>(),
+        "rates": rates.collect::<BTreeMap<_, _>>(),
+        "settings": Settings::of(&group.config),
+    }))
+}
+
+/// The age of the oldest message that waits for a group, in milliseconds.
+async fn oldest_waiting(
+    cluster: &Cluster,
+    addrs: &[String],
+    group: &str,
+    stats: &ConsumeStats,
+) -> Option<i64> {
+    let waiting = stats.offset_table.iter().filter(|(_, at)| at.consumer_offset < at.broker_offset);
+    let topics: BTreeSet<&str> = waiting.map(|(queue, _)| &*queue.topic).collect();
+    let asked = topics.into_iter().flat_map(|topic| {
+        addrs.iter().map(move |addr| async move {
+            let header = QueryConsumeTimeSpan { topic: topic.into(), group: group.into() };
+            cluster.broker(addr, &header).await.ok()?.json::<ConsumeTimeSpans>().ok()
+        })
+    });
+    let spans = several(asked).await.into_iter().flatten().flat_map(|of| of.consume_time_span_set);
+    // If the group's next message is deleted, brokers count from 1970.
+    let spans = spans.filter(|span| span.min_time_stamp > 0);
+    spans.map(|span| span.delay_time.min(between(span.min_time_stamp, time::now().0))).max()
+}
+
+/// Asks each client for its subscriptions, because a broker knows only the newest of a group.
+pub async fn clients(cluster: &Cluster, seen: &Seen, group: &str) -> Result<Value, Failure> {
+    let mut clients = BTreeMap::new();
+    for addr in brokers(cluster, &seen.figures.without).await? {
+        for client in connected(cluster, &addr, group).await?.connection_set {
+            clients.insert(client.client_id.clone(), (addr.clone(), client));
+        }
+    }
+    let row = |client: &Connection| {
+        json!({
+            "id": client.client_id,
+            "addr": client.client_addr,
+            "language": client.language,
+            "version": text::version_name(client.version),
+        })
+    };
+    let until = tokio::time::Instant::now() + CLIENTS_TIME;
+    let mut rows = several(clients.values().map(|(addr, client)| async move {
+        let mut row = row(client);
+        let header = running(group, &client.client_id, false);
+        if let Ok(Ok(answer)) = tokio::time::timeout_at(until, cluster.broker(addr, &header)).await
+            && let Ok(info) = answer.json::<ConsumerRunningInfo>()
+        {
+            let queues = info.mq_table.keys().chain(info.mq_pop_table.keys());
+            row["subscriptions"] = json!(filters(&info));
+            row["queues"] = queues.filter(|of| !names::is_of_group(&of.topic)).count().into();
+            row["rate"] =
+                info.status_table.values().map(|of| of.consume_ok_tps).sum::<f64>().into();
+        }
+        row
+    }))
+    .await;
+    for (client, at) in seen.figures.groups.get(group).iter().flat_map(|group| &group.gone) {
+        if !clients.contains_key(&client.client_id) {
+            let mut row = row(client);
+            row["left"] = json!(at);
+            rows.push(row);
+        }
+    }
+    Ok(rows.into())
+}
+
+pub async fn stack(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
+    let header = running(&asked.group, &asked.client, true);
+    let answer = cluster.first_broker(&brokers(cluster, &[]).await?, &header).await?;
+    Ok(json!({ "stack": answer.json::<ConsumerRunningInfo>()?.jstack }))
+}
+
+/// The settings that the console can change.
+#[derive(Deserialize, Serialize, PartialEq)]
+struct Settings {
+    retries: i32,
+    enabled: bool,
+    ordered: bool,
+    broadcast: bool,
+}
+
+impl Settings {
+    fn of(config: &SubscriptionGroupConfig) -> Self {
+        Self {
+            retries: config.retry_max_times,
+            enabled: config.consume_enable,
+            ordered: config.consume_message_orderly,
+            broadcast: config.consume_broadcast_enable,
+        }
+    }
+
+    async fn put(
+        &self,
+        cluster: &Cluster,
+        addr: &str,
+        old: SubscriptionGroupConfig,
+    ) -> Result<(), Failure> {
+        let config = SubscriptionGroupConfig {
+            retry_max_times: self.retries,
+            consume_enable: self.enabled,
+            consume_message_orderly: self.ordered,
+            consume_broadcast_enable: self.broadcast,
+            // A request lists only the attributes that change.
+            attributes: BTreeMap::new(),
+            ..old
+        };
+        let body = skua_protocol::json::to_vec(&config);
+        cluster.broker_with(addr, &UpdateAndCreateSubscriptionGroup {}, body).await.map(drop)
+    }
+}
+
+#[derive(Deserialize)]
+pub struct New {
+    name: String,
+    cluster: String,
+    new: Settings,
+}
+
+pub async fn create(cluster: &Cluster, group: New) -> Result<Value, Failure> {
+    let (name, masters) = (&group.name, topics::masters(cluster, &group.cluster).await?);
+    if !configs(cluster, &masters, name).await?.is_empty() {
+        return Err(Failure::other(format!("the group {name} exists, and was not changed")));
+    }
+    for addr in &masters {
+        group.new.put(cluster, addr, SubscriptionGroupConfig::new(name)).await?;
+    }
+    Ok(json!({ "brokers": masters.len() }))
+}
+
+#[derive(Deserialize)]
+pub struct Change {
+    name: String,
+    old: Settings,
+    new: Settings,
+}
+
+pub async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure> {
+    let configs = existing(cluster, &change.name).await?;
+    if !configs.iter().any(|(_, config)| Settings::of(config) == change.old) {
+        return Err(changed_meanwhile(&change.name));
+    }
+    for (addr, config) in configs {
+        change.new.put(cluster, &addr, config).await?;
+    }
+    Ok(json!({}))
+}
+
+/// Deletes a group with its offsets, its retries and its dead letters.
+pub async fn delete(cluster: &Cluster, deletion: Deletion) -> Result<Value, Failure> {
+    let name = deletion.confirmed()?;
+    let header = DeleteSubscriptionGroup { group_name: name.into(), clean_offset: Some(true) };
+    for (addr, _) in existing(cluster, name).await? {
+        cluster.broker(&addr, &header).await?;
+    }
+    for topic in [retry_topic(name), dlq_topic(name)] {
+        match cluster.route(&topic).await {
+            Err(none) if none.is_code(ResponseCode::TopicNotExist) => {}
+            route => topics::remove(cluster, &topic, &route?).await?,
+        }
+    }
+    Ok(json!({}))
+}
+
+#[derive(Deserialize)]
+pub struct Reset {
+    group: String,
+    /// All topics of the group, without its retries, if this is missing.
+    topic: Option<String>,
+    /// `now`, milliseconds since 1970, or a date with a time.
+    time: String,
+    /// Only tell the effect.
+    #[serde(default)]
+    dry: bool,
+    /// The number of skipped messages that the visitor agreed to.
+    skips: Option<i64>,
+}
+
+#[derive(Default, Serialize)]
+struct Effect {
+    topic: String,
+    waiting: i64,
+    then: i64,
+    skips: i64,
+    repeats: i64,
+}
+
+pub async fn reset(cluster: &Cluster, reset: Reset) -> Result<Value, Failure> {
+    let group = &*reset.group;
+    let accepted = "now, milliseconds since 1970 or a date with a time";
+    let mut time = time::parse(&reset.time, time::now())
+        .filter(|time| time.0 >= 0)
+        .ok_or_else(|| Failure::bad_value("time", &reset.time, accepted))?;
+    let addrs = brokers(cluster, &[]).await?;
+    let offsets = progress(cluster, &addrs, group, reset.topic.as_deref()).await?.offset_table;
+    let read = offsets.keys().map(|queue| &queue.topic).filter(|of| !names::is_of_group(of));
+    let mut topics = Vec::new();
+    for topic in read.chain(&reset.topic).collect::<BTreeSet<_>>() {
+        topics.push((topic, topics::parts(cluster, topic, &[]).await?));
+    }
+    // The answer names a fixed time by the brokers' clocks, so that the reset after a dry run does
+    // not skip the messages that came meanwhile.
+    if reset.time == "now" {
+        let queues =
+            topics.iter().flat_map(|of| &of.1).flat_map(|of| of.stats.offset_table.values());
+        let newest = queues.map(|queue| queue.last_update_timestamp).max().unwrap_or(0);
+        time = Millis(newest.saturating_add(1));
+    }
+    let mut effects = Vec::new();
+    for (topic, parts) in &topics {
+        let consumer = &Consumer::new(cluster, topic, "*");
+        let queues = parts.iter().flat_map(|part| {
+            let read =
+                part.stats.offset_table.iter().take(part.config.read_queue_nums.get() as usize);
+            read.map(move |(queue, ends)| async move {
+                let (broker_name, addr) = (part.broker.clone(), part.addr.clone());
+                let place = Queue { broker_name, id: queue.queue_id, addr };
+                (queue, ends, consumer.offset_at(&place, time).await)
+            })
+        });
+        let mut effect = Effect { topic: topic.to_string(), ..Effect::default() };
+        for (queue, ends, target) in several(queues).await {
+            let target = target?.max(ends.min_offset);
+            let at = offsets.get(queue).map_or(0, |at| at.consumer_offset).max(ends.min_offset);
+            effect.waiting += between(at, ends.max_offset);
+            effect.then += between(target, ends.max_offset);
+            effect.skips += between(at, target);
+            effect.repeats += between(target, at);
+        }
+        effects.push(effect);
+    }
+    if !reset.dry {
+        let skips: i64 = effects.iter().map(|effect| effect.skips).sum();
+        if reset.skips.is_some_and(|agreed| skips > agreed) {
+            return Err(changed_meanwhile(group));
+        }
+        for (topic, parts) in &topics {
+            let header = InvokeBrokerToResetOffset {
+                group: group.into(),
+                topic: topic.as_str().into(),
+                timestamp: time.0,
+                is_force: true,
+                queue_id: Some(-1),
+                offset: Some(-1),
+            };
+            for part in parts {
+                cluster.broker(&part.addr, &header).await?;
+            }
+        }
+    }
+    Ok(json!({ "time": time.0, "topics": effects }))
+}

@@ -1,0 +1,173 @@
+//! Sends test messages, copies of stored messages, and dead letters.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use skua_protocol::body::{ConsumeType, GroupList};
+use skua_protocol::names::{dlq_topic, retry_topic};
+use skua_protocol::record::Message;
+use skua_protocol::request::QueryTopicConsumeByWho;
+
+use super::{groups, messages};
+use crate::client::Cluster;
+use crate::client::consumer::Consumer;
+use crate::client::producer::{NewMessage, Producer, Sent};
+use crate::client::route::{self, Queue};
+use crate::failure::Failure;
+use crate::message::{plain_body, properties};
+
+/// Properties that belong to the first journey of a message. Those of timers do too.
+const NOT_COPIED: [&str; 13] = [
+    "UNIQ_KEY",
+    "WAIT",
+    "MIN_OFFSET",
+    "MAX_OFFSET",
+    "RECONSUME_TIME",
+    "MAX_RECONSUME_TIMES",
+    "DELAY",
+    "REAL_TOPIC",
+    "REAL_QID",
+    "TRAN_MSG",
+    "PGROUP",
+    "POP_CK",
+    "__CRC32#",
+];
+/// The property with the original topic of a retried message (Java: `PROPERTY_RETRY_TOPIC`).
+const RETRY_TOPIC: &str = "RETRY_TOPIC";
+const PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
+/// Most dead letters of one request.
+const LETTERS_MAX: i64 = 64;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Test {
+    topic: String,
+    body: String,
+    key: String,
+    tag: String,
+    /// Seconds.
+    delay: u32,
+    properties: BTreeMap<String, String>,
+}
+
+fn told(sent: &Sent) -> Value {
+    json!({ "sent": sent.status.name(), "uniqueId": sent.unique_ids.first() })
+}
+
+pub async fn send(cluster: &Cluster, test: Test) -> Result<Value, Failure> {
+    let Test { topic, body, key, tag, delay, mut properties } = test;
+    // A misspelt name must not create a topic.
+    cluster.route(&topic).await?;
+    if delay > 0 {
+        properties.insert("TIMER_DELAY_SEC".to_owned(), delay.to_string());
+    }
+    let given = |text: String| (!text.is_empty()).then_some(text);
+    let message = NewMessage { body: body.into(), tag: given(tag), keys: given(key), properties };
+    let producer = Producer::new(cluster, &topic, PRODUCER_GROUP).await?;
+    Ok(told(&producer.send(&message, None).await?))
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Place {
+    #[serde(default)]
+    topic: String,
+    #[serde(default)]
+    group: String,
+    broker: String,
+    queue_id: i32,
+    queue_offset: i64,
+    count: Option<i64>,
+}
+
+impl Place {
+    /// The queue, and at least one of `count` messages.
+    async fn read(
+        &self,
+        cluster: &Cluster,
+        topic: &str,
+        count: i64,
+    ) -> Result<(Queue, Vec<Message>), Failure> {
+        let Self { broker, queue_id: id, queue_offset: first, .. } = self;
+        let mut queues = route::readable(&cluster.route(topic).await?).into_iter();
+        let queue = queues
+            .find(|queue| queue.broker_name == *broker && queue.id == *id)
+            .ok_or_else(|| Failure::other(format!("{topic} has no queue {id} at {broker}")))?;
+        let consumer = Consumer::new(cluster, topic, "*");
+        let found = messages::read(&consumer, &queue, *first..first.saturating_add(count)).await?;
+        match found.is_empty() {
+            true => Err(Failure::other(format!("{topic} has no message at offset {first}"))),
+            false => Ok((queue, found)),
+        }
+    }
+}
+
+fn copy(message: &Message) -> Result<NewMessage, Failure> {
+    let body = plain_body(message).map_err(|cause| Failure::other(cause.to_string()))?;
+    let mut properties = properties(message);
+    properties.retain(|name, _| !NOT_COPIED.contains(&&**name) && !name.starts_with("TIMER_"));
+    Ok(NewMessage { body, properties, ..NewMessage::default() })
+}
+
+/// Sends a copy of a message to its topic: to the same queue, if that can still be written.
+pub async fn again(cluster: &Cluster, place: Place) -> Result<Value, Failure> {
+    let (queue, found) = place.read(cluster, &place.topic, 1).await?;
+    let producer = Producer::new(cluster, &place.topic, PRODUCER_GROUP).await?;
+    let queue = producer.queues().iter().find(|own| **own == queue);
+    Ok(told(&producer.send(&copy(&found[0])?, queue).await?))
+}
+
+/// Sends dead letters to a retry topic of their group, because only that group reads it. Clients
+/// see each message under its original topic.
+pub async fn dead_letters(cluster: &Cluster, place: Place) -> Result<Value, Failure> {
+    let count = place.count.unwrap_or(1);
+    if !(1..=LETTERS_MAX).contains(&count) {
+        return Err(Failure::other(format!("count must be 1 to {LETTERS_MAX}, not {count}")));
+    }
+    let (queue, letters) = place.read(cluster, &dlq_topic(&place.group), count).await?;
+    let mut producers = BTreeMap::new();
+    for (done, letter) in letters.iter().enumerate() {
+        let sent = async {
+            let topic = letter.property(RETRY_TOPIC).or(letter.property("DLQ_ORIGIN_TOPIC"));
+            let topic = topic.ok_or_else(|| {
+                Failure::other("the message does not say which topic it was sent to first")
+            })?;
+            let mut message = copy(letter)?;
+            message.properties.insert(RETRY_TOPIC.to_owned(), topic.to_owned());
+            if let Entry::Vacant(free) = producers.entry(topic) {
+                let retries = retries(cluster, &queue.addr, &place.group, topic).await;
+                free.insert(Producer::new(cluster, &retries, PRODUCER_GROUP).await?);
+            }
+            producers[topic].send(&message, None).await
+        };
+        match sent.await {
+            Ok(_) => {}
+            Err(failure) if done == 0 => return Err(failure),
+            // The visitor must learn how many were sent, to send none of them twice.
+            Err(failure) => return Ok(json!({ "count": done, "stopped": failure.to_string() })),
+        }
+    }
+    Ok(json!({ "count": letters.len() }))
+}
+
+/// The topic in which the group looks for retries. A group that pops has one for each topic.
+async fn retries(cluster: &Cluster, addr: &str, group: &str, topic: &str) -> String {
+    let usual = retry_topic(group);
+    let clients = groups::connected(cluster, addr, group).await.unwrap_or_default();
+    if clients.consume_type == ConsumeType::Pop || !clients.subscription_table.contains_key(&usual)
+    {
+        for popped in [format!("{usual}+{topic}"), format!("{usual}_{topic}")] {
+            // The name alone could be that of another group's retries.
+            let header = QueryTopicConsumeByWho { topic: (&*popped).into() };
+            if let Ok(answer) = cluster.broker(addr, &header).await
+                && let Ok(readers) = answer.json::<GroupList>()
+                && readers.group_list.iter().any(|reader| reader == group)
+            {
+                return popped;
+            }
+        }
+    }
+    usual
+}

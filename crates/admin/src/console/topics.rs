@@ -1,0 +1,248 @@
+//! The page of a topic, and how topics are created, changed and deleted.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use skua_protocol::ResponseCode;
+use skua_protocol::body::{RouteData, TopicConfig, TopicConfigSerializeWrapper, TopicStats};
+use skua_protocol::names::AUTO_CREATE_TOPIC;
+use skua_protocol::request::{
+    DeleteTopicInBroker, DeleteTopicInNamesrv, GetAllTopicConfig, GetTopicConfig,
+    GetTopicStatsInfo, UpdateAndCreateTopic,
+};
+
+use super::figures::{Topic, between, kind};
+use super::lists::{group_row, topic_row};
+use super::{Deletion, Seen, changed_meanwhile};
+use crate::client::{self, Cluster, ROUTE_RETRY, route};
+use crate::failure::Failure;
+
+const QUEUES_MAX: i32 = 4096;
+/// Most groups on the page of a topic, those with the most lag.
+const READERS_MAX: usize = 200;
+/// How often the route of a new topic is asked for.
+const ROUTE_TRIES: usize = 30;
+
+/// A topic at one broker.
+pub struct Part {
+    pub broker: String,
+    pub addr: String,
+    pub config: TopicConfig,
+    pub stats: TopicStats,
+}
+
+async fn config(cluster: &Cluster, addr: &str, name: &str) -> Result<TopicConfig, Failure> {
+    match cluster.broker(addr, &GetTopicConfig { topic: name.into() }).await {
+        // Brokers of RocketMQ 4 tell only the whole table.
+        Err(old) if old.is_code(ResponseCode::RequestCodeNotSupported) => {
+            table(cluster, addr).await?.topic_config_table.remove(name).ok_or(old)
+        }
+        answer => answer?.json(),
+    }
+}
+
+async fn table(cluster: &Cluster, addr: &str) -> Result<TopicConfigSerializeWrapper, Failure> {
+    cluster.broker(addr, &GetAllTopicConfig::default()).await?.json()
+}
+
+/// The topic at all its brokers, except those of `without`.
+pub async fn parts(
+    cluster: &Cluster,
+    name: &str,
+    without: &[String],
+) -> Result<Vec<Part>, Failure> {
+    let mut brokers = cluster.route(name).await?.broker_datas;
+    brokers.retain(|broker| !without.contains(&broker.broker_name));
+    brokers.sort_by(|a, b| a.broker_name.cmp(&b.broker_name));
+    let parts = brokers.iter().filter_map(|broker| {
+        let addr = route::any_addr(broker)?;
+        Some(async move {
+            let stats = cluster.broker(addr, &GetTopicStatsInfo { topic: name.into() }).await?;
+            let (stats, config) = (stats.json()?, config(cluster, addr, name).await?);
+            Ok::<_, Failure>(Part {
+                broker: broker.broker_name.clone(),
+                addr: addr.to_owned(),
+                config,
+                stats,
+            })
+        })
+    });
+    client::all(parts).await.into_iter().collect()
+}
+
+pub fn queues(parts: &[Part]) -> Vec<Value> {
+    let queues = parts.iter().flat_map(|part| &part.stats.offset_table);
+    let rows = queues.map(|(queue, at)| {
+        json!({
+            "broker": queue.broker_name,
+            "id": queue.queue_id,
+            "min": at.min_offset,
+            "max": at.max_offset,
+            "last": at.last_update_timestamp,
+        })
+    });
+    rows.collect()
+}
+
+fn settings(parts: &[Part]) -> Value {
+    let rows = parts.iter().map(|Part { broker, config, .. }| {
+        json!({
+            "broker": broker,
+            "read": config.read_queue_nums,
+            "write": config.write_queue_nums,
+            "perm": config.perm,
+            "kind": kind(config),
+            "attributes": config.attributes,
+        })
+    });
+    rows.collect()
+}
+
+pub async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<Value, Failure> {
+    let figures = &seen.figures;
+    let parts = parts(cluster, name, &figures.without).await?;
+    let groups = figures.groups.iter();
+    let mut readers: Vec<_> = groups.filter_map(|of| Some((of, of.1.topics.get(name)?))).collect();
+    readers.sort_by_key(|(_, (lag, _))| -lag);
+    let groups = readers.iter().take(READERS_MAX).map(|((name, group), (lag, rate))| {
+        let mut row = group_row(figures, name, group);
+        (row["lag"], row["rate"]) = (json!(lag), json!(rate));
+        row
+    });
+    Ok(json!({
+        "row": topic_row(figures, name, figures.topics.get(name).unwrap_or(&Topic::default())),
+        "times": figures.history.times(),
+        "out": figures.history.line(|point| Some(point.rates(name)?[1])),
+        "readers": readers.len(),
+        "groups": groups.collect::<Vec<_>>(),
+        "queues": queues(&parts),
+        "settings": settings(&parts),
+    }))
+}
+
+fn check_queues(queues: i32) -> Result<i32, Failure> {
+    match queues {
+        1..=QUEUES_MAX => Ok(queues),
+        _ => Err(Failure::other(format!("a topic has 1 to {QUEUES_MAX} queues, not {queues}"))),
+    }
+}
+
+/// A request that sets everything as in `config` and leaves the attributes alone.
+fn update(config: &TopicConfig) -> UpdateAndCreateTopic {
+    UpdateAndCreateTopic {
+        topic: config.topic_name.as_str().into(),
+        default_topic: AUTO_CREATE_TOPIC.into(),
+        read_queue_nums: config.read_queue_nums.get(),
+        write_queue_nums: config.write_queue_nums.get(),
+        perm: config.perm,
+        topic_filter_type: config.topic_filter_type.name().into(),
+        topic_sys_flag: Some(config.topic_sys_flag),
+        order: config.order,
+        ..Default::default()
+    }
+}
+
+#[derive(Deserialize)]
+pub struct New {
+    name: String,
+    cluster: String,
+    queues: i32,
+    perm: i32,
+    kind: Option<String>,
+}
+
+/// Creates a topic on every master of a cluster, unless one of them has it.
+pub async fn create(cluster: &Cluster, new: New) -> Result<Value, Failure> {
+    let name = &new.name;
+    let mut header = update(&TopicConfig::new(name, check_queues(new.queues)?, new.perm));
+    header.attributes = new.kind.map(|kind| format!("+message.type={kind}").into());
+    let masters = masters(cluster, &new.cluster).await?;
+    for addr in &masters {
+        if table(cluster, addr).await?.topic_config_table.contains_key(name) {
+            return Err(Failure::other(format!("the topic {name} exists, and was not changed")));
+        }
+    }
+    for addr in &masters {
+        cluster.broker(addr, &header).await?;
+    }
+    // The topic's page comes next, and it needs the route.
+    for _ in 0..ROUTE_TRIES {
+        if cluster.route(name).await.is_ok_and(|route| route.broker_datas.len() >= masters.len()) {
+            break;
+        }
+        tokio::time::sleep(ROUTE_RETRY).await;
+    }
+    Ok(json!({ "brokers": masters.len() }))
+}
+
+pub async fn masters(cluster: &Cluster, name: &str) -> Result<Vec<String>, Failure> {
+    let masters = route::masters_of(&cluster.info().await?, name)?;
+    match masters.is_empty() {
+        true => Err(Failure::other(format!("the cluster {name} has no master"))),
+        false => Ok(masters),
+    }
+}
+
+/// A value that is missing stays as it is, because brokers can have different ones.
+#[derive(Deserialize)]
+pub struct Change {
+    name: String,
+    read: Option<i32>,
+    write: Option<i32>,
+    perm: Option<i32>,
+    /// Only tell the effect.
+    #[serde(default)]
+    dry: bool,
+    /// The settings that the visitor saw.
+    #[serde(default)]
+    old: Value,
+}
+
+pub async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure> {
+    let read = change.read.map(check_queues).transpose()?;
+    let write = change.write.map(check_queues).transpose()?;
+    let parts = parts(cluster, &change.name, &[]).await?;
+    let (mut queues, mut messages) = (0, 0_i64);
+    for part in &parts {
+        let lost = read.unwrap_or(i32::MAX)..part.config.read_queue_nums.get();
+        for (_, at) in part.stats.offset_table.iter().filter(|of| lost.contains(&of.0.queue_id)) {
+            queues += 1;
+            messages = messages.saturating_add(between(at.min_offset, at.max_offset));
+        }
+    }
+    let old = settings(&parts);
+    if !change.dry {
+        if change.old != old {
+            return Err(changed_meanwhile(&change.name));
+        }
+        for part in &parts {
+            let mut header = update(&part.config);
+            header.read_queue_nums = read.unwrap_or(header.read_queue_nums);
+            header.write_queue_nums = write.unwrap_or(header.write_queue_nums);
+            header.perm = change.perm.unwrap_or(header.perm);
+            cluster.broker(&part.addr, &header).await?;
+        }
+    }
+    Ok(json!({ "old": old, "lostQueues": queues, "lostMessages": messages }))
+}
+
+pub async fn delete(cluster: &Cluster, deletion: Deletion) -> Result<Value, Failure> {
+    let name = deletion.confirmed()?;
+    remove(cluster, name, &cluster.route(name).await?).await?;
+    Ok(json!({}))
+}
+
+/// Deletes a topic from the masters of its route, then from the name servers.
+pub async fn remove(cluster: &Cluster, name: &str, route: &RouteData) -> Result<(), Failure> {
+    if let Some(broker) = route.broker_datas.iter().find(|of| route::master_addr(of).is_none()) {
+        let broker = &broker.broker_name;
+        return Err(Failure::other(format!("{name} stays, because {broker} has no master")));
+    }
+    for addr in route::broker_addrs(route) {
+        cluster.broker(&addr, &DeleteTopicInBroker { topic: name.into() }).await?;
+    }
+    for broker in &route.broker_datas {
+        let cluster_name = Some(broker.cluster.as_str().into());
+        cluster.every_namesrv(&DeleteTopicInNamesrv { topic: name.into(), cluster_name }).await?;
+    }
+    Ok(())
+}
