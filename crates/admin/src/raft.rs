@@ -20,11 +20,11 @@ const GRACE: Duration = Duration::from_secs(1);
 #[derive(Debug, Subcommand)]
 pub enum What {
     /// Show the term, the leader and the progress of each member
-    Status(Place),
+    Status(GroupArgs),
     /// Make another member the leader; no send fails
     Transfer {
         #[command(flatten)]
-        place: Place,
+        place: GroupArgs,
         /// The member, as n1
         #[arg(value_parser = number)]
         member: i64,
@@ -32,7 +32,7 @@ pub enum What {
     /// Add a member; it votes after it has received the log
     Add {
         #[command(flatten)]
-        place: Place,
+        place: GroupArgs,
         /// The member, as n3
         #[arg(value_parser = number)]
         member: i64,
@@ -42,7 +42,7 @@ pub enum What {
     /// Remove a member from the group
     Remove {
         #[command(flatten)]
-        place: Place,
+        place: GroupArgs,
         /// The member, as n2
         #[arg(value_parser = number)]
         member: i64,
@@ -50,7 +50,7 @@ pub enum What {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Place {
+pub struct GroupArgs {
     /// Name servers, `host:port` separated by `;`.
     #[arg(short = 'n', long, env = "NAMESRV_ADDR", default_value = "127.0.0.1:9876")]
     namesrv: String,
@@ -90,7 +90,7 @@ pub fn run(what: &What) -> ExitCode {
     }
 }
 
-async fn ask(what: &What, place: &Place) -> Result<Value, Failure> {
+async fn ask(what: &What, place: &GroupArgs) -> Result<Value, Failure> {
     let cluster = Cluster::new(split_addresses(&place.namesrv), CALL_TIMEOUT);
     let addrs: Vec<String> = match (&place.address_of_broker, &place.broker) {
         (Some(addr), _) => vec![addr.clone()],

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll};
 
 use prost::Message as _;
@@ -21,6 +22,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
 use skua_protocol::share::{Holder, Part};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, json, properties};
 use tokio::sync::{mpsc, oneshot};
 
@@ -132,7 +134,7 @@ impl Room {
     }
 
     fn commands(&self) -> MutexGuard<'_, mpsc::Receiver<Said>> {
-        self.commands.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.commands)
     }
 
     /// The next command for the client.
@@ -251,7 +253,7 @@ impl Client {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     pub fn see(&self, now: Millis) {
@@ -588,33 +590,4 @@ fn body_of_answer(info: Option<ConsumerRunningInfo>, answer: TelemetryCommand) -
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::front::tests::{self, Still};
-
-    #[test]
-    fn brokers_get_the_signature_of_the_latest_call() {
-        let signed =
-            |text: &str| Signed { user: "ann".into(), text: text.into(), signature: "s".into() };
-        let caller =
-            |text: &str| Caller { signed: Some(Arc::new(signed(text))), ..tests::caller(None) };
-        let client = Client::new(&caller("in the morning"), 0, Arc::new(Still));
-        client.called(&caller("in the evening"), Millis(1));
-        assert_eq!(client.signed().as_deref(), Some(&signed("in the evening")));
-    }
-
-    #[test]
-    fn a_client_that_gives_way_loses_its_commands_at_once() {
-        let all = Arc::new(Pushes::new(1000));
-        let [deaf, other] = ["eve", "ann"].map(|user| {
-            let client = Client::new(&tests::caller(Some(user)), 0, Arc::new(Still));
-            let (sender, commands) = mpsc::channel(COMMANDS_MAX);
-            let room = Room::new(&all, &client, commands);
-            client.opened(Stream::new(sender, room.clone()));
-            let long = PrintThreadStackTraceCommand { nonce: "7".repeat(900) };
-            assert_eq!(client.tell(Told::PrintThreadStackTraceCommand(long)), Ok(()));
-            room
-        });
-        assert_eq!((deaf.commands().len(), other.commands().len()), (0, 1));
-    }
-}
+mod tests;

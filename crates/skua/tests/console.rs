@@ -24,14 +24,14 @@ fn http(port: u16, request: &str) -> Option<(u16, String, String)> {
     Some((head.split(' ').nth(1)?.parse().ok()?, head.to_owned(), body.to_owned()))
 }
 
-struct Place {
+struct ConsoleScene {
     console: u16,
     namesrv: String,
     dir: tempfile::TempDir,
     _server: Server,
 }
 
-impl Place {
+impl ConsoleScene {
     fn start(conf: &str) -> Self {
         let dir = tempfile::tempdir().expect("there is space");
         let [namesrv, broker, console, ha] = ports();
@@ -110,7 +110,7 @@ const OWN: &str = "X-Skua-Console: 1\r\n";
 
 #[test]
 fn the_console_shows_a_cluster_finds_messages_and_makes_changes() {
-    let place = Place::start("");
+    let place = ConsoleScene::start("");
     place.wait(None);
 
     // The page loads nothing from other sites.
@@ -240,7 +240,7 @@ fn the_built_page_is_not_stale() {
 
 #[test]
 fn accounts_of_the_cluster_are_checked() {
-    let place = Place::start(
+    let place = ConsoleScene::start(
         "authenticationEnabled=true\nauthorizationEnabled=true\ninitAuthenticationUser={\"username\":\"admin\",\"password\":\"secret12\"}\n",
     );
     // admin:secret12, admin:wrong
@@ -265,7 +265,8 @@ fn accounts_of_acl_1_are_checked() {
     std::fs::create_dir(home.path().join("conf")).expect("made");
     let accounts = "accounts:\n- accessKey: administrator\n  secretKey: secret12\n  admin: true\n";
     std::fs::write(home.path().join("conf/plain_acl.yml"), accounts).expect("written");
-    let place = Place::start(&format!("aclEnable=true\nrocketmqHome={}\n", home.path().display()));
+    let place =
+        ConsoleScene::start(&format!("aclEnable=true\nrocketmqHome={}\n", home.path().display()));
     // administrator:secret12, administrator:wrong
     let (right, wrong) = ("YWRtaW5pc3RyYXRvcjpzZWNyZXQxMg==", "YWRtaW5pc3RyYXRvcjp3cm9uZw==");
     place.wait(Some(right));

@@ -1,5 +1,7 @@
 //! `skua group`.
 
+mod reset;
+
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
@@ -9,9 +11,9 @@ use skua_protocol::body::{BrokerData, ConsumeStats, ConsumerConnection, TopicSta
 use skua_protocol::names::{dlq_topic, is_of_group};
 use skua_protocol::request::{GetConsumeStats, GetConsumerConnectionList, GetTopicStatsInfo};
 
+use super::Tool;
 use super::survey::{AT_ONCE, Filter, GroupSummary, lag};
 use super::table::{age, facts, joined, number, rate, table};
-use super::{Tool, reset};
 use crate::failure::Failure;
 use crate::text::version_name;
 

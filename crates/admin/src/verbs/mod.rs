@@ -6,7 +6,6 @@
 mod changes;
 mod group;
 mod message;
-mod reset;
 mod survey;
 pub mod table;
 mod top;

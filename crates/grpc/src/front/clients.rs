@@ -1,13 +1,14 @@
 //! The table of clients: they register, keep their messages while they live, and end.
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use skua_protocol::body::ConsumerListResponse;
 use skua_protocol::header::Fields;
 use skua_protocol::request::{GetConsumerListByGroup, UnregisterClient};
 use skua_protocol::service::Peer;
 use skua_protocol::share::{give_way, room};
+use skua_protocol::sync::{lock, read_lock, write_lock};
 use skua_protocol::{Command, Millis, RequestCode, json};
 
 use super::{Front, Key, change, changed_handle};
@@ -43,12 +44,12 @@ impl Front {
             return Err(Refusal::new(Code::BadRequest, text));
         }
         let key = (caller.user(), caller.client_id.as_str().into());
-        let found = self.clients.read().unwrap_or_else(PoisonError::into_inner).get(&key).cloned();
+        let found = read_lock(&self.clients).get(&key).cloned();
         if let Some(client) = found {
             client.called(caller, now);
             return Ok(client);
         }
-        let mut clients = self.clients.write().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = write_lock(&self.clients);
         if clients.len() >= CLIENTS_MAX && !clients.contains_key(&key) {
             self.make_room(&mut clients);
         }
@@ -72,7 +73,7 @@ impl Front {
         if let Some(first) = gone.first() {
             tracing::warn!(forgotten = gone.len(), holder = ?first.holder, limit = CLIENTS_MAX, "gRPC clients forgotten to make room for others");
         }
-        let mut forgotten = self.forgotten.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut forgotten = lock(&self.forgotten);
         for client in gone.into_iter().map(|part| part.id) {
             clients.remove(&(client.user(), client.client_id.clone()));
             forgotten.push(client);
@@ -81,7 +82,7 @@ impl Front {
 
     /// How many clients there are, and how many of them have a telemetry stream.
     pub fn clients(&self) -> [usize; 2] {
-        let clients = self.clients.read().unwrap_or_else(PoisonError::into_inner);
+        let clients = read_lock(&self.clients);
         [clients.len(), clients.values().filter(|client| client.has_stream()).count()]
     }
 
@@ -110,7 +111,7 @@ impl Front {
 
     fn forget(&self, client: &Arc<Client>) {
         let key = (client.user(), client.client_id.clone());
-        let mut clients = self.clients.write().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = write_lock(&self.clients);
         // It may have come back as another.
         if clients.get(&key).is_some_and(|known| Arc::ptr_eq(known, client)) {
             clients.remove(&key);
@@ -164,7 +165,7 @@ impl Front {
     pub async fn run_due(&self) {
         let now = self.shell.now();
         let forgotten = {
-            let mut forgotten = self.forgotten.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut forgotten = lock(&self.forgotten);
             std::mem::take(&mut *forgotten)
         };
         for client in forgotten {
@@ -172,7 +173,7 @@ impl Front {
             self.end(&client).await;
         }
         let clients: Vec<_> = {
-            let clients = self.clients.read().unwrap_or_else(PoisonError::into_inner);
+            let clients = read_lock(&self.clients);
             clients.values().cloned().collect()
         };
         for client in clients {
@@ -205,7 +206,7 @@ impl Front {
 
     /// Ends all telemetry streams.
     pub fn stop(&self) {
-        let clients = self.clients.read().unwrap_or_else(PoisonError::into_inner);
+        let clients = read_lock(&self.clients);
         clients.values().for_each(|client| client.close());
     }
 

@@ -10,7 +10,7 @@ pub mod process;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -25,6 +25,7 @@ use hyper_util::service::TowerToHyperService;
 use serde_json::json;
 use skua_config::{MetricsExporterType, Role, Settings};
 use skua_protocol::share::{Holder, Part, give_way, room};
+use skua_protocol::sync::lock;
 use skua_remoting::{BindOptions, Listener, descriptors};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
@@ -79,7 +80,7 @@ impl Default for Health {
 
 impl Health {
     pub fn watch(&self, role: Arc<dyn Watched>) {
-        self.roles.lock().unwrap_or_else(PoisonError::into_inner).push(role);
+        lock(&self.roles).push(role);
     }
 
     /// Notes that every role was added.
@@ -96,7 +97,7 @@ impl Health {
     }
 
     fn roles(&self) -> Vec<Arc<dyn Watched>> {
-        self.roles.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.roles).clone()
     }
 
     fn why_not_ready(&self) -> Vec<String> {
@@ -195,7 +196,7 @@ async fn accept(listener: TcpListener, routes: Router) {
             }
         };
         let (routes, places) = (routes.clone(), open.clone());
-        let mut open = open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = lock(&open);
         if open.len() >= CONNECTIONS_MAX {
             let part = |(&id, (holder, _)): (&u64, &(Holder, AbortHandle))| Part {
                 holder: holder.clone(),
@@ -212,7 +213,7 @@ async fn accept(listener: TcpListener, routes: Router) {
         // The task cannot end before it is in the table, because the table is locked.
         let task = tokio::spawn(async move {
             connection(socket, routes, KEPT).await;
-            places.lock().unwrap_or_else(PoisonError::into_inner).remove(&number);
+            lock(&places).remove(&number);
         });
         open.insert(number, (Holder::at(addr.ip()), task.abort_handle()));
     }

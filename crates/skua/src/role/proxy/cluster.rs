@@ -5,8 +5,9 @@
 //! Each user, else each address, gets a share of the connections that a proxy can open.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use skua_acl::{Credentials, forwarded};
@@ -16,6 +17,7 @@ use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig};
 use skua_protocol::names::AUTO_CREATE_TOPIC;
 use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, Service};
 use skua_protocol::share::{Holder, Share, Shares};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, ResponseCode, json};
 use skua_remoting::{CallError, Client, ClientOptions, Hook, descriptors};
 use tokio::time::Instant;
@@ -109,7 +111,7 @@ impl Cluster {
 
 impl Shared {
     fn clients(&self) -> MutexGuard<'_, Clients> {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.clients)
     }
 
     /// The connections of a client.
@@ -126,11 +128,11 @@ impl Shared {
 
     /// Returns true if the client has a place for a connection to the broker at `addr`, or gets one.
     fn may_connect(&self, of: &Connections, addr: &str) -> bool {
-        let mut own = of.places.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut own = lock(&of.places);
         if own.iter().any(|(known, _)| known == addr) {
             return true;
         }
-        let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut places = lock(&self.places);
         let Places { all, by_broker } = &mut *places;
         let to_one = by_broker.entry(addr.to_owned()).or_default();
         // The other descriptors are for the connections from clients.

@@ -1,13 +1,14 @@
 //! The name servers' knowledge of a cluster: its brokers, their addresses, and the queues of topics.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use skua_broker::Broker;
 use skua_protocol::body::{ClusterInfo, RouteData};
 use skua_protocol::request::{GetBrokerClusterInfo, GetRouteInfoByTopic};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode, json};
 use skua_remoting::Client;
 use tokio::time::{Instant, sleep_until};
@@ -60,7 +61,7 @@ impl Directory {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.known)
     }
 
     /// Names of the brokers of the cluster, sorted. Brokers that could not be reached lately come last.

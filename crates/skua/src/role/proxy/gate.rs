@@ -5,13 +5,14 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use skua_acl::forwarded::{Caller, mark_call};
 use skua_grpc::{Brokers, Gate, Refusal, Signed, To};
 use skua_protocol::header::Fields;
 use skua_protocol::service::{BoxFuture, Outcome};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, RequestCode};
 
 use super::cluster::Cluster;
@@ -33,10 +34,6 @@ impl AtBrokers {
     pub fn new(cluster: Cluster) -> Self {
         Self { cluster, checked: Arc::default() }
     }
-}
-
-fn lock(checked: &Mutex<Checked>) -> MutexGuard<'_, Checked> {
-    checked.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Gate for AtBrokers {

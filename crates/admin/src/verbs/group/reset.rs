@@ -8,13 +8,13 @@ use skua_protocol::body::{BrokerData, ConsumeStats};
 use skua_protocol::request::{GetConsumeStats, InvokeBrokerToResetOffset, UpdateConsumerOffset};
 use skua_protocol::{Millis, ResponseCode};
 
-use super::survey::{GroupSummary, addr, require_masters};
-use super::table::{number, table};
-use super::{Consent, Needs, Tool, group, moment, plain};
 use crate::client::consumer::Consumer;
 use crate::client::route::Queue;
 use crate::failure::Failure;
 use crate::time;
+use crate::verbs::survey::{GroupSummary, addr, require_masters};
+use crate::verbs::table::{number, table};
+use crate::verbs::{Consent, Needs, Tool, group, moment, plain};
 
 /// The times by which a request names the ends of a queue.
 const BEGINNING: Millis = Millis(0);
