@@ -313,7 +313,9 @@ pub enum RequestError {
          broker.conf, and restart the broker"
     )]
     LiteOff(String),
-    #[error("lite topic {0}: accepted are names without `,` and `$`")]
+    #[error(
+        "lite topic {0}: accepted are names without `,` and `$`, of at most 248 bytes together with their topic"
+    )]
     LiteName(String),
     #[error("{0}")]
     LiteRequest(&'static str),

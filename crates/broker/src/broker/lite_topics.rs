@@ -100,7 +100,13 @@ impl Broker {
             Effect::Wake { client, group } => {
                 self.waiting.lite_pops.more(&client, &group, ANY_QUEUE)
             }
-            Effect::Reset { group, queue, offset } => {
+            Effect::Reset { group, queue, offset, by } => {
+                if let Err(error) =
+                    self.tables.offsets.make_room(&group, &queue, QUEUE..=QUEUE, || by)
+                {
+                    tracing::debug!(%group, %queue, %error, "the offset of a lite topic is not set");
+                    return;
+                }
                 self.tables.offsets.reset(&group, &queue, QUEUE, offset);
                 self.lite.orders.clear(&queue, &group, QUEUE);
                 self.wake_to_save_offsets(now);

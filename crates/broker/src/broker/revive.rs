@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
-use skua_protocol::names::{RETRY_PREFIX, SYSTEM_GROUP_PREFIX};
+use skua_protocol::names::{PREFIXED_TOPIC_LEN_MAX, RETRY_PREFIX, SYSTEM_GROUP_PREFIX};
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId};
@@ -13,7 +13,9 @@ use skua_store::{AppendError, ReadLimits, ReadStatus};
 use super::Broker;
 use crate::clock::earlier;
 use crate::pop::receipt::{normal_topic, retry_topic_v1, retry_topic_v2};
-use crate::pop::record::{Ack, Entry, Outgoing, Stored, is_retried_for, revived_properties};
+use crate::pop::record::{
+    Ack, Entry, Outgoing, Stored, is_retried_for, is_retried_for_other, revived_properties,
+};
 use crate::pop::resume::{Mark, Resume};
 use crate::pop::revive::{Due, Revival};
 use crate::stats::Traffic;
@@ -322,6 +324,7 @@ impl Broker {
         if due.topic.starts_with(RETRY_PREFIX)
             && !is_own
             && !is_retried_for(&due.group, record.properties())
+            || is_retried_for_other(&due.group, &due.topic, record.properties())
         {
             return Err(gone("the message belongs to another group"));
         }
@@ -378,6 +381,9 @@ impl Broker {
         } else {
             retry_topic_v1(topic, group)
         };
+        if name.len() > PREFIXED_TOPIC_LEN_MAX {
+            return Err(Refused::ForEver("the name of its retry topic is too long".to_owned()));
+        }
         if !self.tables.topics.contains(&name) {
             let config = TopicConfig::new(&name, RETRY_QUEUES, PERM_READ | PERM_WRITE);
             let made = self.tables.topics.ensure(config, now);

@@ -7,6 +7,7 @@
 mod consumers;
 mod producers;
 mod pulled_subscriptions;
+mod requests;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,15 +1,25 @@
 //! Producer groups and their members.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use skua_protocol::properties::{Properties, REPLY_TO_CLIENT};
 use skua_protocol::service::ConnectionId;
+use skua_protocol::share::{Share, Shares};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
+use super::requests::Requests;
 use super::{Member, SCAN_EVERY_MS};
 use crate::swap_map::SwapMap;
+
+/// Bytes for the members of all groups, and for one member without its names.
+const BYTES_MAX: u64 = 256 << 20;
+const MEMBER_LEN: usize = 256;
+
+/// The connections of a client id, each with the number of its groups.
+type Connections = BTreeMap<ConnectionId, (Arc<Member>, usize)>;
 
 /// The state of a producer group. A change creates a new value.
 #[derive(Clone, Default)]
@@ -19,14 +29,16 @@ pub struct ProducerGroup {
 
 #[derive(Default)]
 struct Writer {
-    groups_of: HashMap<ConnectionId, BTreeSet<Arc<str>>>,
+    groups_of: HashMap<ConnectionId, BTreeMap<Arc<str>, Share>>,
+    bytes: Shares,
     next_scan: Option<Millis>,
 }
 
 pub struct Producers {
     groups: SwapMap<ProducerGroup>,
     /// The clients by their ids, for replies.
-    clients: SwapMap<Member>,
+    clients: Mutex<HashMap<Box<str>, Connections>>,
+    pub requests: Requests,
     writer: Mutex<Writer>,
     expire_after_ms: i64,
     /// Counts notifications, so that each member gets its turn.
@@ -37,7 +49,8 @@ impl Producers {
     pub fn new(expire_after_ms: i64) -> Self {
         Self {
             groups: SwapMap::default(),
-            clients: SwapMap::default(),
+            clients: Mutex::default(),
+            requests: Requests::default(),
             writer: Mutex::default(),
             expire_after_ms,
             turn: AtomicUsize::new(0),
@@ -53,9 +66,20 @@ impl Producers {
         self.groups.entries()
     }
 
-    /// The client with this id.
-    pub fn client(&self, client_id: &str) -> Option<Arc<Member>> {
-        self.clients.get(client_id)
+    /// The client that gets a reply: the newest connection with the id, of the user who sent the request.
+    pub fn receiver_of(&self, reply: Properties<'_>) -> Option<Arc<Member>> {
+        let id = reply.get(REPLY_TO_CLIENT)?;
+        let user = self.requests.user_of(reply);
+        let clients = lock(&self.clients);
+        let mut clients = clients.get(id)?.values().rev().map(|(client, _)| client);
+        if let Some(user) = user {
+            return clients.find(|client| client.user.as_deref() == Some(&*user)).cloned();
+        }
+        // The request went to another broker. Official clients begin their ids with their address.
+        let address = id.split('@').next().and_then(|address| address.parse().ok());
+        let there =
+            clients.clone().filter(|client| Some(client.peer.remote_addr().ip()) == address);
+        of_one_user(clients).or_else(|| of_one_user(there))
     }
 
     /// Sends a one-way request to one member for which `may_see` returns true. Each member gets its
@@ -75,10 +99,10 @@ impl Producers {
         })
     }
 
-    pub fn beat(&self, member: Member, group: &str, now: Millis) {
+    /// Returns false if the client's user, or else its address, has no room for another member.
+    pub fn beat(&self, member: Member, group: &str, now: Millis) -> bool {
         let mut writer = lock(&self.writer);
         let connection = member.peer.id();
-        writer.groups_of.entry(connection).or_default().insert(group.into());
         writer.next_scan.get_or_insert(now.plus(SCAN_EVERY_MS));
         let before = self.get(group);
         let known = before
@@ -88,18 +112,24 @@ impl Producers {
         match known {
             Some(known) => known.see(now),
             None => {
+                let len = (MEMBER_LEN + 2 * (member.client_id.len() + group.len())) as u64;
+                let holder = member.peer.holder();
+                if !writer.bytes.has_room(BYTES_MAX, &holder, len) {
+                    return false;
+                }
+                let share = writer.bytes.take(holder, len);
+                writer.groups_of.entry(connection).or_default().insert(group.into(), share);
                 let mut members = before.map(|group| group.members.clone()).unwrap_or_default();
                 let member = Arc::new(member);
-                // Replies go to the client with the id, so no client may take the id of another
-                // user's client.
-                let other = self.client(&member.client_id).filter(|it| it.user != member.user);
-                if other.is_none() {
-                    self.clients.insert(&member.client_id, member.clone());
-                }
+                let mut clients = lock(&self.clients);
+                let of_id = clients.entry(member.client_id.clone()).or_default();
+                of_id.entry(connection).or_insert_with(|| (member.clone(), 0)).1 += 1;
+                drop(clients);
                 members.push(member);
                 self.groups.insert(group, Arc::new(ProducerGroup { members }));
             }
         }
+        true
     }
 
     pub fn unregister(&self, group: &str, connection: ConnectionId) {
@@ -109,7 +139,7 @@ impl Producers {
 
     pub fn closed(&self, connection: ConnectionId) {
         let mut writer = lock(&self.writer);
-        for group in writer.groups_of.remove(&connection).unwrap_or_default() {
+        for group in writer.groups_of.remove(&connection).unwrap_or_default().into_keys() {
             self.leave(&mut writer, &group, connection);
         }
     }
@@ -140,6 +170,18 @@ impl Producers {
         next
     }
 
+    fn forget_id(&self, id: &str, connection: ConnectionId) {
+        let mut clients = lock(&self.clients);
+        let Some(of_id) = clients.get_mut(id) else { return };
+        match of_id.get_mut(&connection) {
+            Some((_, groups)) if *groups > 1 => *groups -= 1,
+            _ => drop(of_id.remove(&connection)),
+        }
+        if of_id.is_empty() {
+            clients.remove(id);
+        }
+    }
+
     fn leave(&self, writer: &mut Writer, name: &str, connection: ConnectionId) {
         if let Some(groups) = writer.groups_of.get_mut(&connection) {
             groups.remove(name);
@@ -148,14 +190,8 @@ impl Producers {
             }
         }
         let Some(group) = self.get(name) else { return };
-        if !writer.groups_of.contains_key(&connection) {
-            let leaving = group.members.iter().find(|member| member.peer.id() == connection);
-            // The client may have a newer connection.
-            if let Some(leaving) = leaving
-                && self.client(&leaving.client_id).is_some_and(|it| it.peer.id() == connection)
-            {
-                self.clients.remove(&leaving.client_id);
-            }
+        if let Some(leaving) = group.members.iter().find(|member| member.peer.id() == connection) {
+            self.forget_id(&leaving.client_id, connection);
         }
         let stays = |member: &&Arc<Member>| member.peer.id() != connection;
         let members: Vec<_> = group.members.iter().filter(stays).cloned().collect();
@@ -164,5 +200,37 @@ impl Producers {
         } else {
             self.groups.insert(name, Arc::new(ProducerGroup { members }));
         }
+    }
+}
+
+/// The first client, if all have the same user.
+fn of_one_user<'a>(mut clients: impl Iterator<Item = &'a Arc<Member>>) -> Option<Arc<Member>> {
+    let first = clients.next()?;
+    clients.all(|client| client.user == first.user).then(|| first.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use skua_protocol::command::Language;
+    use skua_protocol::service::Peer;
+
+    use super::*;
+    use crate::test_peer::TestPeer;
+
+    #[test]
+    fn an_id_ends_with_its_last_group() {
+        let (producers, peer, now) = (Producers::new(1000), TestPeer::new(1), Millis(0));
+        for (id, group) in [("stays", "A"), ("stays", "B"), ("goes", "C")] {
+            assert!(producers.beat(
+                Member::new(peer.clone(), id, Language::JAVA, 0, now),
+                group,
+                now
+            ));
+        }
+        producers.unregister("B", peer.id());
+        producers.unregister("C", peer.id());
+        assert_eq!(lock(&producers.clients).keys().map(|id| &**id).collect::<Vec<_>>(), ["stays"]);
+        producers.closed(peer.id());
+        assert!(lock(&producers.clients).is_empty());
     }
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use skua_protocol::Millis;
 use skua_protocol::service::Peer;
+use skua_protocol::share::{Holder, Share, Shares};
 
 use events::{Events, Round};
 
@@ -26,6 +27,8 @@ const WILDCARD_FIRST_MS: i64 = 5_000;
 /// In the subscription of a wildcard client, `parent@group` stands for all lite topics of the
 /// parent.
 const WILDCARD_MARK: char = '@';
+/// Clients with a subscription, which may be empty.
+const CLIENTS_MAX: usize = 131_072;
 
 pub struct Rules {
     /// Pops read only the lite topics with events. If false, they read all lite topics of the
@@ -73,7 +76,7 @@ pub enum Effect {
     /// A waiting pop of the client must try again.
     Wake { client: Name, group: Name },
     /// The group goes on at another offset.
-    Reset { group: Name, queue: Name, offset: i64 },
+    Reset { group: Name, queue: Name, offset: i64, by: Holder },
     /// The client has lost the lite topic to another client.
     NotifyExcluded { peer: Arc<dyn Peer>, client: Name, group: Name, queue: Name },
 }
@@ -104,11 +107,22 @@ pub struct Subscriber<'a> {
     pub client: &'a str,
     pub group: &'a str,
     pub parent: &'a str,
+    pub holder: &'a Holder,
 }
 
 pub struct Subscription {
     queues: BTreeSet<Name>,
     updated: Millis,
+    /// Counts `queues` for the user who has made the subscription.
+    places: Share,
+    _client: Share,
+}
+
+impl Subscription {
+    fn change<T>(&mut self, change: impl FnOnce(&mut BTreeSet<Name>) -> T) {
+        change(&mut self.queues);
+        self.places.set(self.queues.len() as u64);
+    }
 }
 
 /// A client and its group.
@@ -128,6 +142,9 @@ pub struct LiteClients {
     wildcards: HashMap<Name, BTreeSet<Name>>,
     /// The number of pairs of client and lite topic.
     pairs: usize,
+    /// The pairs and the clients of each user, or else of each address.
+    places: Shares,
+    clients: Shares,
     events: BTreeMap<Member, Events>,
     unresponsive: HashMap<Member, Millis>,
     /// Planned checks of all lite topics of a client or of a wildcard group.
@@ -178,10 +195,33 @@ impl LiteClients {
         self.peers.insert(member(client, group), peer);
     }
 
-    fn subscription(&mut self, of: &Member, at: &Change<'_>) -> &mut Subscription {
+    /// Checks that the client may have `more` further lite topics.
+    fn check_room(
+        &self,
+        of: Subscriber<'_>,
+        more: usize,
+        rules: &Rules,
+    ) -> Result<(), SubscribeError> {
+        let known = self.subscriptions.get(&member(of.client, of.group));
+        if known.is_none() && !self.clients.has_room(CLIENTS_MAX as u64, of.holder, 1) {
+            return Err(SubscribeError::TooMany(CLIENTS_MAX));
+        }
+        let holder = known.map_or(of.holder, |known| known.places.holder());
+        match self.places.has_room(rules.subscriptions_max as u64, holder, more as u64) {
+            true => Ok(()),
+            false => Err(SubscribeError::TooMany(rules.subscriptions_max)),
+        }
+    }
+
+    fn subscription(&mut self, of: &Member, holder: &Holder, at: &Change<'_>) -> &mut Subscription {
         let every = at.rules.subscriptions_checked_every_ms.max(1);
         self.check_at.get_or_insert_with(|| at.now.plus(every));
-        let new = || Subscription { queues: BTreeSet::new(), updated: at.now };
+        let new = || Subscription {
+            queues: BTreeSet::new(),
+            updated: at.now,
+            places: self.places.take(holder.clone(), 0),
+            _client: self.clients.take(holder.clone(), 1),
+        };
         let subscription = self.subscriptions.entry(of.clone()).or_insert_with(new);
         subscription.updated = at.now;
         subscription
@@ -195,22 +235,20 @@ impl LiteClients {
         start: Start,
         at: &mut Change<'_>,
     ) -> Result<(), SubscribeError> {
-        if self.pairs.saturating_add(queues.len()) > at.rules.subscriptions_max {
-            return Err(SubscribeError::TooMany(at.rules.subscriptions_max));
-        }
+        self.check_room(of, queues.len(), at.rules)?;
         let facts = at.broker.group(of.group);
         if facts.wildcard {
             return Err(SubscribeError::Wildcard);
         }
         let member = member(of.client, of.group);
-        self.subscription(&member, at);
+        self.subscription(&member, of.holder, at);
         for queue in queues {
             if facts.exclusive {
-                self.exclude(of.group, &queue, facts.reset_when_excluded, at);
+                self.exclude(of, &queue, facts.reset_when_excluded, at);
             }
             // The client itself may have been excluded.
-            self.subscription(&member, at).queues.insert(queue.clone());
-            reset(&queue, of.group, start, at);
+            self.subscription(&member, of.holder, at).change(|queues| queues.insert(queue.clone()));
+            reset(&queue, of, start, at);
             self.join(member.clone(), &queue, at);
         }
         Ok(())
@@ -218,15 +256,19 @@ impl LiteClients {
 
     /// Removes light queues from a client's subscription.
     pub fn remove(&mut self, of: Subscriber<'_>, queues: &[Name], at: &mut Change<'_>) {
+        if self.check_room(of, 0, at.rules).is_err() {
+            // The client has no subscription.
+            return;
+        }
         let resets = at.broker.group(of.group).reset_on_leave;
         let member = member(of.client, of.group);
-        let subscription = self.subscription(&member, at);
+        let subscription = self.subscription(&member, of.holder, at);
         for queue in queues {
-            subscription.queues.remove(queue);
+            subscription.change(|queues| queues.remove(queue));
         }
         for queue in queues {
             if self.leave(&member, queue) && resets {
-                reset(queue, &member.1, Start::Min, at);
+                reset(queue, of, Start::Min, at);
             }
         }
     }
@@ -242,17 +284,15 @@ impl LiteClients {
         let mut new: BTreeSet<Name> = queues.into_iter().collect();
         let old = self.subscriptions.get(&member(of.client, of.group));
         let old = old.map_or(0, |subscription| subscription.queues.len());
-        if self.pairs.saturating_sub(old) + new.len() > at.rules.subscriptions_max {
-            return Err(SubscribeError::TooMany(at.rules.subscriptions_max));
-        }
+        self.check_room(of, new.len().saturating_sub(old), at.rules)?;
         if at.broker.group(of.group).wildcard {
             new = BTreeSet::from([wildcard_mark(of.parent, of.group)]);
             self.wildcards.entry(of.parent.into()).or_default().insert(of.group.into());
         }
         let member = member(of.client, of.group);
-        let subscription = self.subscription(&member, at);
+        let subscription = self.subscription(&member, of.holder, at);
         let gone: Vec<Name> = subscription.queues.difference(&new).cloned().collect();
-        subscription.queues = new.clone();
+        subscription.change(|queues| queues.clone_from(&new));
         for queue in &gone {
             self.leave(&member, queue);
         }
@@ -280,7 +320,7 @@ impl LiteClients {
         for member in self.members.remove(queue).unwrap_or_default() {
             self.pairs -= 1;
             if let Some(subscription) = self.subscriptions.get_mut(&member) {
-                subscription.queues.remove(queue);
+                subscription.change(|queues| queues.remove(queue));
             }
         }
     }
@@ -310,12 +350,13 @@ impl LiteClients {
     }
 
     /// Removes the lite topic from the other clients of the group.
-    fn exclude(&mut self, group: &str, queue: &Name, resets: bool, at: &mut Change<'_>) {
+    fn exclude(&mut self, by: Subscriber<'_>, queue: &Name, resets: bool, at: &mut Change<'_>) {
+        let group = by.group;
         let members = self.members.get(queue).into_iter().flatten();
         let others: Vec<Member> = members.filter(|(_, of)| **of == *group).cloned().collect();
         for member in others {
             if let Some(subscription) = self.subscriptions.get_mut(&member) {
-                subscription.queues.remove(queue);
+                subscription.change(|queues| queues.remove(queue));
                 if subscription.queues.is_empty() {
                     self.subscriptions.remove(&member);
                 }
@@ -331,7 +372,10 @@ impl LiteClients {
                 });
             }
             if self.leave(&member, queue) && resets {
-                reset(queue, group, Start::Min, at);
+                reset(queue, by, Start::Min, at);
+            }
+            if !self.subscriptions.contains_key(&member) {
+                self.peers.remove(&member);
             }
         }
     }
@@ -341,7 +385,8 @@ fn wildcard_mark(parent: &str, group: &str) -> Name {
     format!("{parent}{WILDCARD_MARK}{group}").into()
 }
 
-fn reset(queue: &Name, group: &str, start: Start, at: &mut Change<'_>) {
+fn reset(queue: &Name, by: Subscriber<'_>, start: Start, at: &mut Change<'_>) {
+    let group = by.group;
     let current = at.broker.committed(group, queue);
     let target = match start {
         Start::Min => 0,
@@ -355,6 +400,7 @@ fn reset(queue: &Name, group: &str, start: Start, at: &mut Change<'_>) {
             group: group.into(),
             queue: queue.clone(),
             offset: target,
+            by: by.holder.clone(),
         });
     }
 }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use skua_protocol::Millis;
 use skua_protocol::body::SubscriptionGroupConfig;
-use skua_protocol::names::LITE_PREFIX;
+use skua_protocol::names::{LITE_PREFIX, PREFIXED_TOPIC_LEN_MAX};
 use skua_protocol::sync::lock;
 
 use crate::pop::order::Orders;
@@ -30,8 +30,16 @@ pub const REVIVE_QUEUE: i32 = 999;
 /// The light queue of a lite topic; `None` if either name is empty, or if the lite topic's name has
 /// a sign that would make it the name of other queues.
 pub fn queue_name(parent: &str, lite: &str) -> Option<String> {
-    (!parent.is_empty() && !lite.is_empty() && !lite.contains([SEPARATOR, ',']))
-        .then(|| format!("{LITE_PREFIX}{parent}{SEPARATOR}{lite}"))
+    (fits(parent, lite)
+        && !parent.is_empty()
+        && !lite.is_empty()
+        && !lite.contains([SEPARATOR, ',']))
+    .then(|| format!("{LITE_PREFIX}{parent}{SEPARATOR}{lite}"))
+}
+
+/// Whether the name of the light queue is short enough for a folder.
+pub fn fits(parent: &str, lite: &str) -> bool {
+    LITE_PREFIX.len() + parent.len() + SEPARATOR.len_utf8() + lite.len() <= PREFIXED_TOPIC_LEN_MAX
 }
 
 /// The parent and the lite topic of a light queue.

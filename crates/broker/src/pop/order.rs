@@ -97,6 +97,8 @@ struct Table {
     infos: HashMap<String, BTreeMap<i32, OrderInfo>>,
     /// When blocked queues may become free.
     releases: BTreeSet<(Millis, Key)>,
+    /// The time of each queue in `releases`.
+    planned: HashMap<Key, Millis>,
     /// The number of changes, and how many of them the file has.
     changes: u64,
     saved: u64,
@@ -162,7 +164,11 @@ impl Table {
     fn plan(&mut self, topic: &str, group: &str, queue: i32) {
         let info = self.infos.get(&key(topic, group)).and_then(|queues| queues.get(&queue));
         if let Some(at) = info.and_then(|info| info.blocked_until(0)) {
-            self.releases.insert((at, (topic.to_owned(), group.to_owned(), queue)));
+            let key = (topic.to_owned(), group.to_owned(), queue);
+            if let Some(before) = self.planned.insert(key.clone(), at) {
+                self.releases.remove(&(before, key.clone()));
+            }
+            self.releases.insert((at, key));
         }
     }
 }
@@ -333,7 +339,7 @@ impl Orders {
         let mut table = lock(&self.table);
         let queues = table.infos.get_mut(&key(topic, group));
         let Some(info) = queues.and_then(|queues| queues.get_mut(&queue)) else { return };
-        if info.pop_time == pop_time {
+        if info.pop_time == pop_time && info.queue_offsets().any(|popped| popped == offset) {
             info.visible_at.get_or_insert_default().insert(offset, visible_at.0);
             table.note(topic, group, queue);
             table.plan(topic, group, queue);
@@ -422,6 +428,9 @@ impl Orders {
         while table.releases.first().is_some_and(|(at, _)| *at <= now) {
             free.extend(table.releases.pop_first().map(|(_, key)| key));
         }
+        for key in &free {
+            table.planned.remove(key);
+        }
         (free, table.releases.first().map(|(at, _)| *at))
     }
 
@@ -465,6 +474,7 @@ impl Orders {
         }
         table.infos.clear();
         table.releases.clear();
+        table.planned.clear();
         for (key, queues) in masters.table {
             for (queue, info) in queues {
                 table.set(&name(&key, queue), Some(info));

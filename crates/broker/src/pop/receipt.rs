@@ -21,6 +21,17 @@ pub fn retry_topic_v2(topic: &str, group: &str) -> String {
     format!("{RETRY_PREFIX}{group}+{topic}")
 }
 
+/// Whether several groups can have a retry topic with this name.
+pub fn may_be_shared(topic: &str) -> bool {
+    topic.strip_prefix(RETRY_PREFIX).is_some_and(|name| name.contains('_'))
+}
+
+/// Whether `topic` is a retry topic of the first form for pops of `group`.
+pub fn is_shared_with(topic: &str, group: &str) -> bool {
+    let rest = topic.strip_prefix(RETRY_PREFIX).and_then(|name| name.strip_prefix(group));
+    rest.is_some_and(|rest| rest.starts_with('_'))
+}
+
 /// The topic from which a message was first popped.
 pub fn normal_topic<'a>(topic: &'a str, group: &str) -> &'a str {
     let of_group = topic.strip_prefix(RETRY_PREFIX).and_then(|rest| rest.strip_prefix(group));

@@ -267,7 +267,7 @@ pub fn revived_properties(record: &Record<'_>, check_point_time: i64, group: &st
     if record.reconsume_times() == 0 || editor.get(properties::FIRST_POP_TIME).is_none() {
         editor.set(properties::FIRST_POP_TIME, check_point_time.to_string());
     }
-    editor.set(ORIGIN_GROUP, group);
+    editor.set(properties::ORIGIN_GROUP, group);
     editor.encode()
 }
 
@@ -276,15 +276,18 @@ pub fn revived_properties(record: &Record<'_>, check_point_time: i64, group: &st
 /// Two groups may share a retry topic, because the name `%RETRY%group_topic` does not show where
 /// the group ends. A group that pulls may also use it.
 pub fn is_retried_for(group: &str, properties: Properties<'_>) -> bool {
-    match properties.get_each([ORIGIN_GROUP, properties::RETRY_TOPIC]) {
+    match properties.get_each([properties::ORIGIN_GROUP, properties::RETRY_TOPIC]) {
         [Some(origin), _] => origin == group,
         // Only pulled messages that were sent back have `RETRY_TOPIC` alone.
         [None, retried] => retried.is_none(),
     }
 }
 
-/// The group that a retry message is for.
-const ORIGIN_GROUP: &str = "ORIGIN_GROUP";
+/// Whether a message in `topic` came back after a pop of another group.
+pub fn is_retried_for_other(group: &str, topic: &str, properties: Properties<'_>) -> bool {
+    let origin = properties.get(properties::ORIGIN_GROUP);
+    origin.is_some_and(|origin| origin != group && super::receipt::is_shared_with(topic, origin))
+}
 
 #[cfg(test)]
 mod tests {

@@ -12,7 +12,7 @@ use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, ResponseCode, json, names};
 
 use super::bounds::{max_of, min_of};
-use super::call::{Call, Served, blocking, reply};
+use super::call::{Call, Served, blocking, check_kept, reply};
 use super::lite;
 use super::pop::check_invisible_time;
 use crate::broker::Broker;
@@ -29,8 +29,8 @@ pub fn ack(call: &Call<'_>, request: Command) -> Served {
     let header: AckMessage = request.header()?;
     check_queue(broker, peer, &header.topic, header.queue_id)?;
     if let Some(name) = lite_topic(&header.lite_topic) {
-        let broker = broker.clone();
-        return Ok(blocking(move || lite::ack(&broker, &header, &name, now)));
+        let (broker, holder) = (broker.clone(), peer.holder());
+        return Ok(blocking(move || lite::ack(&broker, holder, &header, &name, now)));
     }
     let receipt = checked_ack(broker, &header)?;
     if receipt.is_ordered() {
@@ -128,7 +128,7 @@ fn ack_ordered(
     now: Millis,
 ) -> Result<(), RequestError> {
     let committed = || broker.tables.offsets.committed(group, topic, queue).unwrap_or(-1);
-    if offset < committed() {
+    if offset < committed() || !broker.tables.groups.contains(group) {
         return Ok(());
     }
     let _guard = broker.pop.lock_queue(topic, group, queue);
@@ -138,6 +138,8 @@ fn ack_ordered(
     }
     match broker.tables.orders.ack(topic, group, queue, offset, pop_time) {
         Acked::Commit(next) => {
+            check_kept("consumerGroup", group)?;
+            broker.tables.offsets.make_room(group, topic, queue..=queue, || peer.holder())?;
             if !broker.tables.offsets.is_reset(group, topic, queue) {
                 broker.tables.offsets.commit(group, topic, queue, next, now);
             }

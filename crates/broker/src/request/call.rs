@@ -33,3 +33,12 @@ pub fn reply(answer: Answer) -> Outcome {
 pub fn blocking(handler: impl FnOnce() -> Answer + Send + 'static) -> Outcome {
     Outcome::Blocking(Box::new(move || reply(handler())))
 }
+
+/// Refuses a long id or name that the broker would keep, perhaps once for each queue or group.
+pub fn check_kept(name: &'static str, text: &str) -> Result<(), RequestError> {
+    if text.len() <= 1024 {
+        return Ok(());
+    }
+    let value = format!("{} bytes long", text.len());
+    Err(RequestError::Parameter { name, value, accepted: "1024 bytes" })
+}

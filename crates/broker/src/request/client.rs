@@ -15,7 +15,7 @@ use skua_protocol::request::{
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, json, names};
 
-use super::call::{Answer, Call, Served, reply};
+use super::call::{Answer, Call, Served, check_kept, reply};
 use super::starts;
 use crate::broker::Broker;
 use crate::client::{ConsumerBeat, Member};
@@ -33,6 +33,9 @@ pub fn heartbeat(call: &Call<'_>, request: Command) -> Served {
     if heartbeat.client_id.is_empty() {
         return Err(RequestError::MissingMember("clientID"));
     }
+    let mut groups = heartbeat.producer_data_set.iter();
+    groups.try_for_each(|producer| check_kept("groupName", &producer.group_name))?;
+    check_kept("clientID", &heartbeat.client_id)?;
     broker.address_warnings.check(
         &**peer,
         broker.identity.store_host.ip(),
@@ -164,11 +167,16 @@ impl Beat {
                 broker.filters.register(of, &consumer.subscription_data_set, exists, now);
             }
         }
+        let mut has_room = true;
         for producer in &heartbeat.producer_data_set {
             broker.count_beat(|counters| &counters.producer_beats, now);
-            broker.producers.beat(member.again(), &producer.group_name, now);
+            has_room &= broker.producers.beat(member.again(), &producer.group_name, now);
         }
         broker.wake_for_clients(now);
+        if !has_room {
+            let why = "this user or address has too many producers at this broker";
+            return RequestError::Other(why.to_owned()).answer();
+        }
         let header = HeartBeatResponse {
             supports_v2: Some(true),
             subscription_changed: Some(subscription_changed),

@@ -28,6 +28,7 @@ mod promise;
 mod pull;
 mod query;
 mod recall;
+mod retries;
 mod row;
 mod runtime;
 mod send;

@@ -6,21 +6,25 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use bytestring::ByteString;
 use skua_protocol::body::PERM_READ;
+use skua_protocol::record::Record;
 use skua_protocol::request::{
     Notification, NotificationResponse, PeekMessage, PollingInfo, PollingInfoResponse,
     PopMessageResponse,
 };
 use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, ResponseCode};
-use skua_store::{ReadLimits, ReadStatus};
+use skua_store::{MoreFilters, ReadLimits, ReadStatus};
 
 use super::bounds::{max_of, min_of};
 use super::call::{Answer, Call, Served};
 use super::pop::{check_topic_and_group, has_messages, park_in, retry_topics};
+use super::retries::RetryUser;
 use crate::broker::Broker;
+use crate::client::sender;
 use crate::error::RequestError;
 use crate::filter::Filter;
 use crate::long_poll::Woken;
+use crate::pop::record::is_retried_for;
 use crate::topic_table::Topic;
 
 /// A waiting notification is answered this long before its client gives up.
@@ -137,6 +141,8 @@ pub fn peek(call: &Call<'_>, request: Command) -> Answer {
     let mut peeked = Peeked {
         broker,
         group: &header.consumer_group,
+        named: &header.topic,
+        retry_user: RetryUser::of(broker, &request, &header.topic, || sender(&**peer, &request)),
         most: usize::try_from(header.max_msg_nums).unwrap_or(0),
         messages: 0,
         rest: 0,
@@ -161,6 +167,9 @@ pub fn peek(call: &Call<'_>, request: Command) -> Answer {
 struct Peeked<'a> {
     broker: &'a Broker,
     group: &'a str,
+    /// The topic in the request.
+    named: &'a str,
+    retry_user: Option<RetryUser>,
     most: usize,
     messages: usize,
     rest: i64,
@@ -184,7 +193,16 @@ impl Peeked<'_> {
             return;
         }
         let limits = ReadLimits { max_messages: (self.most - self.messages) as u32 };
-        let read_at = |offset| broker.store.read(name, queue_id, offset, limits, &mut |_| true);
+        let read_at = |offset| {
+            let mut is_own = |record: &Record<'_>| match name == self.named {
+                true => {
+                    self.retry_user.as_ref().is_none_or(|user| user.may_read(record.properties()))
+                }
+                false => is_retried_for(self.group, record.properties()),
+            };
+            let more = MoreFilters { record: Some(&mut is_own), bits: None };
+            broker.store.read_filtered(name, queue_id, offset, limits, &mut |_| true, more)
+        };
         let mut read = read_at(offset);
         if matches!(read.status, ReadStatus::OffsetTooSmall | ReadStatus::OffsetOverflowBadly) {
             read = read_at(read.next_offset);

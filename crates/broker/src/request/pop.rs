@@ -12,7 +12,7 @@ use skua_protocol::request::{PopMessage, PopMessageResponse};
 use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, names};
 
-use super::call::{Answer, Call, Served};
+use super::call::{Answer, Call, Served, check_kept};
 use super::pull::filter::may_filter_by;
 use crate::broker::Broker;
 use crate::error::RequestError;
@@ -174,6 +174,7 @@ fn check(
         return Err(RequestError::PopWithoutTimer { ip: broker.identity.ip.clone() });
     }
     check_invisible_time(header.invisible_time)?;
+    check_kept("attemptId", header.attempt_id.as_deref().unwrap_or_default())?;
     let place = (&*header.topic, &*header.consumer_group, header.queue_id);
     let (topic, group) = check_topic_and_group(broker, peer, place, now)?;
     let queues = match header.queue_id {

@@ -18,7 +18,9 @@ use skua_store::{Entry, MoreFilters, Read, ReadLimits, ReadStatus, is_lmq};
 
 use super::bounds::{max_of, min_of};
 use super::call::Call;
+use super::retries::RetryUser;
 use crate::broker::Broker;
+use crate::client::sender;
 use crate::consumer_offsets::Pulled;
 use crate::error::RequestError;
 use crate::filter::{Filter, SubscriptionLength};
@@ -43,7 +45,14 @@ struct Pull {
     commit: Option<i64>,
     /// How long to wait for a message; `None`: answer at once.
     suspend_ms: Option<i64>,
+    retry_user: Option<Box<RetryUser>>,
     filter: Filter,
+}
+
+impl Pull {
+    fn looks_at_records(&self) -> bool {
+        self.filter.looks_at_records() || self.retry_user.is_some()
+    }
 }
 
 pub fn pull(call: &Call<'_>, request: Command) -> Outcome {
@@ -52,13 +61,14 @@ pub fn pull(call: &Call<'_>, request: Command) -> Outcome {
         Ok(header) => header,
         Err(error) => return refuse(&RequestError::from(error)),
     };
+    let user = RetryUser::of(broker, &request, &header.topic, || sender(&**peer, &request));
     if broker.tables.groups.would_create(&header.consumer_group, broker.auto_create_groups()) {
         let (broker, peer) = (broker.clone(), peer.clone());
         return Outcome::Blocking(Box::new(move || {
-            start(&broker, &peer, code, &header, now, true)
+            start(&broker, &peer, code, &header, user, now, true)
         }));
     }
-    start(broker, peer, code, &header, now, false)
+    start(broker, peer, code, &header, user, now, false)
 }
 
 fn start(
@@ -66,11 +76,12 @@ fn start(
     peer: &Arc<dyn Peer>,
     code: RequestCode,
     header: &PullMessage,
+    retry_user: Option<RetryUser>,
     now: Millis,
     may_block: bool,
 ) -> Outcome {
     let pull = match check(broker, peer, code, header, now) {
-        Ok(pull) => pull,
+        Ok(pull) => Pull { retry_user: retry_user.map(Box::new), ..pull },
         Err(error) => return refuse(&error),
     };
     let most = broker.settings().broker.max_messages_per_second_of_group;
@@ -104,7 +115,7 @@ const FILTERED_IN_PLACE_MAX: i64 = 64;
 
 /// Whether a pull may have to read many records before it finds its messages.
 fn is_long(broker: &Broker, pull: &Pull) -> bool {
-    pull.filter.looks_at_records()
+    pull.looks_at_records()
         && max_of(broker, &pull.topic.config.topic_name, pull.queue.0 as i32) - pull.from
             > FILTERED_IN_PLACE_MAX
 }
@@ -225,6 +236,7 @@ fn check(
         from: header.queue_offset,
         began: now,
         by: peer.id(),
+        retry_user: None,
         max_messages: u32::try_from(header.max_msg_nums).unwrap_or(0).max(1),
         commit: (header.sys_flag & PULL_COMMIT_OFFSET != 0).then_some(header.commit_offset),
         suspend_ms: (header.sys_flag & PULL_SUSPEND != 0 && !broker.is_stopping())
@@ -401,11 +413,14 @@ fn read_by<T>(
     let limits = ReadLimits { max_messages: pull.max_messages };
     let filter = &pull.filter;
     let keep = &mut |entry: &Entry| filter.takes(entry.tags_code);
-    let mut record = |record: &Record<'_>| filter.takes_record(record.properties());
+    let mut record = |record: &Record<'_>| {
+        pull.retry_user.as_ref().is_none_or(|user| user.may_read(record.properties()))
+            && filter.takes_record(record.properties())
+    };
     let mut bits = |time: Millis, map: &[u8]| filter.takes_bits(time, map);
     let more = MoreFilters {
         bits: if filter.looks_at_bits() { Some(&mut bits) } else { None },
-        record: if filter.looks_at_records() { Some(&mut record) } else { None },
+        record: if pull.looks_at_records() { Some(&mut record) } else { None },
     };
     read(&pull.topic.config.topic_name, limits, keep, more)
 }

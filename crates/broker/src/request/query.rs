@@ -9,6 +9,8 @@ use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
 use skua_store::{KeyKind, KeyQuery, ReadLimits};
 
 use super::call::{Answer, Call};
+use super::retries::RetryUser;
+use crate::client::sender;
 use crate::error::RequestError;
 
 /// Most entries of a consume queue in one answer.
@@ -19,7 +21,7 @@ const NOTHING_FOUND: &str = "can not find message, maybe time range not correct"
 /// Finds messages by a key, in the order of their time. `lastKey` is for Java's index in RocksDB,
 /// and ignored here.
 pub fn by_key(call: &Call<'_>, request: Command) -> Answer {
-    let Call { broker, now, .. } = *call;
+    let Call { broker, peer, now, .. } = *call;
     let header: QueryMessage = request.header()?;
     let settings = broker.settings();
     let count = match header.unique_key_query {
@@ -39,7 +41,13 @@ pub fn by_key(call: &Call<'_>, request: Command) -> Answer {
         begin: Millis(header.begin_timestamp),
         end: Millis(header.end_timestamp),
     };
-    let found = broker.store.find_by_key(&query, now)?;
+    let mut found = broker.store.find_by_key(&query, now)?;
+    if let Some(user) = RetryUser::of(broker, &request, &header.topic, || sender(&**peer, &request))
+    {
+        found.messages.retain(|bytes| {
+            Record::parse(bytes).is_ok_and(|record| user.may_read(record.properties()))
+        });
+    }
     let last = QueryMessageResponse {
         index_last_update_timestamp: found.last_time.0,
         index_last_update_phyoffset: found.last_offset.0 as i64,

@@ -23,6 +23,7 @@ use skua_store::{AppendError, Receipt, note_appends};
 
 use super::call::Call;
 use super::recall;
+use super::retries::RetryUser;
 use crate::broker::transactions::COPY_ROOM;
 use crate::broker::{Broker, later};
 use crate::client::sender;
@@ -197,6 +198,12 @@ impl Send<'_> {
         Ok(())
     }
 
+    /// The `ORIGIN_GROUP` that keeps a message for a retry topic away from the groups of other users.
+    fn retry_group_to_set(&self, header: &SendHeader<'_>) -> Option<String> {
+        let user = RetryUser::of(self.broker, self.request, header.topic, || self.from)?;
+        user.group_to_set(Properties::new(header.properties.unwrap_or_default())).map(str::to_owned)
+    }
+
     fn check_broker(
         &self,
         settings: &Settings,
@@ -280,6 +287,13 @@ impl Send<'_> {
             target = Target { topic: &dead.config.topic_name, queue, filter_type };
         }
         self.check_message(settings, header, topic, &message)?;
+        if header.topic.starts_with(RETRY_PREFIX) {
+            if let Some(group) = self.retry_group_to_set(header) {
+                message.set(properties::ORIGIN_GROUP, &group);
+            }
+        } else if message.wants_reply {
+            self.expect_reply(Properties::new(given));
+        }
         if let Some(name) = message.lite_topic.filter(|name| !name.is_empty()) {
             let queue = lite::queue_name(header.topic, name);
             let queue = queue.ok_or_else(|| RequestError::LiteName(names::shown(name)))?;

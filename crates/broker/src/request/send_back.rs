@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use skua_protocol::message_id::{self, offset_id};
 use skua_protocol::names::{self, SCHEDULE_TOPIC};
-use skua_protocol::properties::{self, PropertiesEditor};
+use skua_protocol::properties::{self, Properties, PropertiesEditor};
 use skua_protocol::record::{FLAG_INNER_BATCH, NewRecord, Record};
 use skua_protocol::request::ConsumerSendMsgBack;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
 use super::call::{Answer, Call};
+use super::retries::RetryUser;
 use super::send::retry_limit;
 use crate::broker::Broker;
+use crate::client::sender;
 use crate::error::RequestError;
 use crate::stats::Traffic;
 use crate::topic_table::{DLQ_QUEUES, Topic, dlq_topic_config, queue_id, retry_topic_config};
@@ -68,6 +70,12 @@ pub fn send_back(call: &Call<'_>, request: Command) -> Answer {
         );
     }
     message.set(properties::WAIT, "false");
+    if let Some(user) =
+        RetryUser::of(broker, &request, &retry.config.topic_name, || sender(&**peer, &request))
+        && let Some(own) = user.group_to_set(Properties::new(&message.encode()))
+    {
+        message.set(properties::ORIGIN_GROUP, own);
+    }
 
     let dead = record.reconsume_times() >= limit || header.delay_level < 0;
     let (topic, queue, level) = if dead {

@@ -11,10 +11,13 @@ use skua_protocol::request::{
     DeleteTopicInBroker, GetAllTopicConfig, GetAllTopicConfigResponse, GetTopicConfig,
     QueryTopicConsumeByWho, QueryTopicsByConsumer, UpdateAndCreateTopic,
 };
-use skua_protocol::{Command, Millis, json, names};
+use skua_protocol::right::Action;
+use skua_protocol::{Command, json, names};
 
 use super::call::{Answer, Call};
+use super::retries::{RetryUser, popping_groups};
 use crate::broker::Broker;
+use crate::client::sender;
 use crate::error::RequestError;
 use crate::lite;
 use crate::static_topics::Mapping;
@@ -40,18 +43,31 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
         topic_sys_flag: header.topic_sys_flag.unwrap_or(0),
         write_queue_nums: header.write_queue_nums.into(),
     };
-    change(call.broker, vec![config], call.now)
+    change(call, &request, vec![config])
 }
 
 pub fn update_list(call: &Call<'_>, request: Command) -> Answer {
     let list: TopicConfigList = json::from_slice(&request.body)?;
-    change(call.broker, list.topic_config_list, call.now)
+    change(call, &request, list.topic_config_list)
 }
 
-fn change(broker: &Broker, configs: Vec<TopicConfig>, now: Millis) -> Answer {
+/// Checks the sender's right to all groups that share a retry topic.
+fn check_shared(
+    call: &Call<'_>,
+    request: &Command,
+    topic: &str,
+    actions: &'static [Action],
+) -> Result<(), RequestError> {
+    let user = RetryUser::of(call.broker, request, topic, || sender(&**call.peer, request));
+    user.map_or(Ok(()), |user| user.check_change(call.broker, actions))
+}
+
+fn change(call: &Call<'_>, request: &Command, configs: Vec<TopicConfig>) -> Answer {
+    let Call { broker, now, .. } = *call;
     let settings = broker.settings();
     for config in &configs {
         check_name(broker, &config.topic_name)?;
+        check_shared(call, request, &config.topic_name, &[Action::Create])?;
         let message_type = config.attributes.get(&format!("+{MESSAGE_TYPE}"));
         if !settings.broker.enable_mixed_message_type
             && message_type.is_some_and(|value| value == MESSAGE_TYPE_MIXED)
@@ -98,14 +114,14 @@ fn check_not_system(broker: &Broker, topic: &str) -> Result<(), RequestError> {
 /// configured.
 pub fn delete(call: &Call<'_>, request: Command) -> Answer {
     let header: DeleteTopicInBroker = request.header()?;
-    delete_all(call, &[&header.topic])
+    delete_all(call, &request, &[&header.topic])
 }
 
 pub fn delete_list(call: &Call<'_>, request: Command) -> Answer {
     let list: TopicList = json::from_slice(&request.body)?;
     let topics: Vec<&str> = list.topic_list.iter().map(|topic| &**topic).collect();
     check_deletions("topicList", topics.len())?;
-    delete_all(call, &topics)
+    delete_all(call, &request, &topics)
 }
 
 /// Limits the names in a list, because each deletion waits for the disk.
@@ -118,12 +134,17 @@ pub(super) fn check_deletions(name: &'static str, count: usize) -> Result<(), Re
 }
 
 /// Deletes nothing if one name is refused.
-fn delete_all(call: &Call<'_>, topics: &[&str]) -> Answer {
+fn delete_all(call: &Call<'_>, request: &Command, topics: &[&str]) -> Answer {
     for topic in topics {
         if topic.trim().is_empty() {
             return Err(RequestError::BlankTopic);
         }
+        if !skua_store::is_storable_topic(topic) {
+            let (value, accepted) = (names::shown(topic), "the name of a topic");
+            return Err(RequestError::Parameter { name: "topic", value, accepted });
+        }
         check_not_system(call.broker, topic)?;
+        check_shared(call, request, topic, &[Action::Delete])?;
     }
     topics.iter().try_for_each(|topic| delete_one(call, topic))?;
     Ok(Command::success())
@@ -137,8 +158,11 @@ fn delete_one(call: &Call<'_>, topic: &str) -> Result<(), RequestError> {
             let prefix = names::RETRY_PREFIX;
             topics.push(format!("{prefix}{group}+{topic}"));
             // The retry topic of another group can have the same name.
-            if !broker.tables.groups.contains(&format!("{group}_{topic}")) {
-                topics.push(format!("{prefix}{group}_{topic}"));
+            let retry = format!("{prefix}{group}_{topic}");
+            if !broker.tables.groups.contains(&format!("{group}_{topic}"))
+                && popping_groups(broker, &retry).all(|popping| popping == group)
+            {
+                topics.push(retry);
             }
         }
         topics.retain(|name| name == topic || broker.tables.topics.contains(name));

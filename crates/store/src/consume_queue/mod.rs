@@ -297,6 +297,7 @@ impl Queues {
             return Ok(queue);
         }
         if !is_storable_topic(topic)
+            || topic.len() > skua_protocol::names::PREFIXED_TOPIC_LEN_MAX
             || is_lmq(topic) && self.disk.list(&self.topic_dir(topic, false))?.is_empty()
         {
             let queue = Queue::new(topic.into(), id, NO_OWNER, false);

@@ -6,6 +6,7 @@ use skua_protocol::body::{
 };
 use skua_protocol::header::Fields;
 use skua_protocol::message_id::parse_offset_id;
+use skua_protocol::properties::Properties;
 use skua_protocol::record::NewRecord;
 use skua_protocol::request::{
     ConsumeMessageDirectly, ConsumerSendMsgBack, EndTransaction, Request, ResumeCheckHalfMessage,
@@ -173,13 +174,21 @@ fn producers_are_asked_about_transactions_of_topics_that_they_may_publish_to() {
 #[test]
 fn nobody_takes_the_replies_to_another_users_client() {
     let test = tenants("");
-    join(&test, &test.peer.clone(), "alice", "client");
-    let client = || test.broker.producers.client("client").expect("there").peer.id();
-    let owner = client();
+    let ids = |number| format!("REPLY_TO_CLIENT\u{1}client\u{2}CORRELATION_ID\u{1}{number}\u{2}");
+    let receiver = |number| {
+        let found = test.broker.producers.receiver_of(Properties::new(&ids(number)));
+        found.map(|client| client.peer.id())
+    };
     join(&test, &TestPeer::new(2), "mallory", "client");
-    assert_eq!(client(), owner);
-    join(&test, &TestPeer::new(3), "alice", "client");
-    assert_ne!(client(), owner, "the client's own new connection");
+    for (user, topic) in [("alice", "Victim"), ("mallory", "Mine")] {
+        assert_eq!(test.call(by(user, &test.message(topic, 0, &ids(1))).with_body("?")).code, 0);
+    }
+    assert_eq!(receiver(1), None, "mallory came first, but alice has asked");
+    for connection in [TestPeer::new(3), TestPeer::new(4)] {
+        join(&test, &connection, "alice", "client");
+        assert_eq!(receiver(1), Some(connection.id()), "her newest connection");
+    }
+    assert_eq!(receiver(2), None, "the request went to another broker, and two users have the id");
 }
 
 #[test]

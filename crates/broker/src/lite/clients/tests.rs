@@ -17,6 +17,7 @@ const LITES: usize = 5;
 /// A plain group, an exclusive group, and a wildcard group.
 const GROUPS: [&str; 3] = ["plain", "exclusive", "wild"];
 const PARENT: &str = "P";
+static HOLDER: Holder = Holder::Address(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
 
 #[derive(Default)]
 struct Store {
@@ -110,14 +111,14 @@ impl World {
 
     fn renew(&mut self, at: usize, queues: Vec<Name>) {
         let (client, group) = client(at);
-        let of = Subscriber { client: &client, group, parent: PARENT };
+        let of = Subscriber { client: &client, group, parent: PARENT, holder: &HOLDER };
         self.with(|clients, at| clients.replace(of, queues, at)).expect("few queues");
     }
 
     fn step(&mut self) {
         let at = self.dice.below(CLIENTS as u64) as usize;
         let (client, group) = client(at);
-        let of = Subscriber { client: &client, group, parent: PARENT };
+        let of = Subscriber { client: &client, group, parent: PARENT, holder: &HOLDER };
         match self.dice.below(12) {
             0..=3 => {
                 let id = self.dice.below(LITES as u64) as usize;
@@ -211,7 +212,7 @@ fn an_exclusive_lite_topic_goes_to_the_last_subscriber_and_the_former_is_notifie
     let mut at = Change { broker: &store, rules: &rules, effects: Vec::new(), now: Millis(1) };
     let mut clients = LiteClients::default();
     for client in ["one", "two"] {
-        let of = Subscriber { client, group: "exclusive", parent: PARENT };
+        let of = Subscriber { client, group: "exclusive", parent: PARENT, holder: &HOLDER };
         clients.connect(client, "exclusive", TestPeer::new(1));
         clients.add(of, vec![queue(0)], Start::Stay, &mut at).expect("few");
     }
@@ -229,7 +230,8 @@ fn events_of_an_expired_subscription_go_to_another_client() {
     let rules = rules();
     let mut at = Change { broker: &store, rules: &rules, effects: Vec::new(), now: Millis(1) };
     let mut clients = LiteClients::default();
-    let subscriber = |client| Subscriber { client, group: "plain", parent: PARENT };
+    let subscriber =
+        |client| Subscriber { client, group: "plain", parent: PARENT, holder: &HOLDER };
     clients.replace(subscriber("gone"), vec![queue(0)], &mut at).expect("one queue");
     assert!(clients.has_event("gone", "plain"));
     for _ in 0..8 {

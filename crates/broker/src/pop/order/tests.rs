@@ -51,7 +51,7 @@ fn queues_are_announced_when_they_may_be_free() {
     assert_eq!(orders.run_due(NOW), (vec![], Some(NOW.plus(1000))));
     orders.change("T", "g", 0, 4, NOW.0, NOW.plus(5000));
     let (free, next) = orders.run_due(NOW.plus(1000));
-    assert_eq!((free.len(), next), (1, Some(NOW.plus(5000))));
+    assert_eq!((free.len(), next), (0, Some(NOW.plus(5000))));
     assert!(orders.blocks("T", "g", 0, None, 0, NOW.plus(4999)));
     assert_eq!(orders.run_due(NOW.plus(5000)).0.len(), 1);
 }

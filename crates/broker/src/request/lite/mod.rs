@@ -10,13 +10,13 @@ use skua_protocol::body::{
     OffsetOptionType,
 };
 use skua_protocol::service::Peer;
-use skua_protocol::{Command, Millis, json};
+use skua_protocol::{Command, Millis, json, names};
 
-use super::call::{Answer, Call};
+use super::call::{Answer, Call, check_kept};
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::lite::clients::{Start, Subscriber};
-use crate::lite::queue_name;
+use crate::lite::{fits, queue_name};
 
 pub use info::{broker_info, client_info, group_info, parent_info, topic_info, trigger_dispatch};
 pub use pop::{ack, change_invisible_time, pop};
@@ -52,7 +52,13 @@ fn subscribe_one(
         tracing::debug!(?entry, "a lite subscription without client, group or topic");
         return Ok(());
     };
+    check_kept("clientId", &client)?;
+    check_kept("group", &group)?;
+    check_kept("topic", &parent)?;
     let queues = entry.lite_topic_set.iter().flatten();
+    if let Some(long) = queues.clone().find(|lite| !fits(&parent, lite)) {
+        return Err(RequestError::LiteName(names::shown(long)));
+    }
     let queues: Vec<Arc<str>> =
         queues.filter_map(|lite| queue_name(&parent, lite)).map(Into::into).collect();
     let adds = matches!(entry.action, Action::PartialAdd | Action::CompleteAdd);
@@ -60,16 +66,16 @@ fn subscribe_one(
     if adds && !may_consume() {
         return Err(RequestError::LiteGroupForbidden);
     }
-    let of = Subscriber { client: &client, group: &group, parent: &parent };
+    let of = Subscriber { client: &client, group: &group, parent: &parent, holder: &peer.holder() };
     broker.with_lite(now, |clients, at| {
-        if adds {
-            clients.connect(&client, &group, peer.clone());
-        }
         match entry.action {
             Action::PartialAdd => clients.add(of, queues, start(entry.offset_option), at)?,
             Action::PartialRemove => clients.remove(of, &queues, at),
             Action::CompleteAdd => clients.replace(of, queues, at)?,
             Action::CompleteRemove => clients.remove_client(&client, &group, at),
+        }
+        if adds {
+            clients.connect(&client, &group, peer.clone());
         }
         Ok(())
     })

@@ -26,7 +26,7 @@ use crate::pop::order::{Acked, Counts, OrderedPop};
 use crate::pop::polls::{ANY_QUEUE, Ticket};
 use crate::pop::receipt::Receipt;
 use crate::pop::record::MESSAGES_MAX;
-use crate::request::call::{Call, Served};
+use crate::request::call::{Call, Served, check_kept};
 use crate::request::pop::{check_invisible_time, first_offset, park_in};
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
@@ -122,6 +122,8 @@ fn check(
         return Err(RequestError::LitePopTooMany { ip: broker.identity.ip.clone() });
     }
     check_invisible_time(header.invisible_time)?;
+    check_kept("attemptId", header.attempt_id.as_deref().unwrap_or_default())?;
+    check_kept("clientId", &header.client_id)?;
     let topic = &*header.topic;
     let shown = || names::shown(topic);
     let found =
@@ -359,7 +361,13 @@ fn add_counts(text: &mut String, counts: &Counts, messages: usize) {
 }
 
 /// Acknowledges a message of a lite topic.
-pub fn ack(broker: &Broker, header: &AckMessage, lite: &str, now: Millis) -> super::Answer {
+pub fn ack(
+    broker: &Broker,
+    holder: Holder,
+    header: &AckMessage,
+    lite: &str,
+    now: Millis,
+) -> super::Answer {
     let (topic, group) = (&*header.topic, &*header.consumer_group);
     let config = broker.tables.groups.get(group);
     if config.as_deref().and_then(lite::bound_topic) != Some(topic) {
@@ -385,6 +393,7 @@ pub fn ack(broker: &Broker, header: &AckMessage, lite: &str, now: Millis) -> sup
     let orders = &broker.lite.orders;
     match orders.ack(&queue, group, QUEUE, header.offset, receipt.pop_time) {
         Acked::Commit(next) => {
+            broker.tables.offsets.make_room(group, &queue, QUEUE..=QUEUE, || holder)?;
             if !broker.tables.offsets.is_reset(group, &queue, QUEUE) {
                 broker.tables.offsets.commit(group, &queue, QUEUE, next, now);
             }

@@ -14,8 +14,8 @@ use super::{Pop, retry_topics};
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::pop::order::OrderedPop;
-use crate::pop::receipt::{ORDERED, Receipt, Texts};
-use crate::pop::record::{self, CheckPoint, is_retried_for};
+use crate::pop::receipt::{ORDERED, Receipt, Texts, may_be_shared};
+use crate::pop::record::{self, CheckPoint, is_retried_for, is_retried_for_other};
 use crate::request::bounds::{max_of, min_of};
 use crate::request::starts;
 use crate::stats::Traffic;
@@ -217,15 +217,19 @@ fn from_queue(
     }
     let may_block = attempt.may_block;
     let is_retry = name != pop.topic_name();
+    // A pop can also name a retry topic itself.
+    let is_shared = broker.door.is_shut() && may_be_shared(name);
     let limits = ReadLimits { max_messages: (pop.max_messages - attempt.messages) as u32 };
     let read_at = |offset| {
         let filter = &pop.filter;
         let keep = &mut |entry: &Entry| filter.takes(entry.tags_code);
         let mut record = |record: &Record<'_>| {
             let properties = record.properties();
-            (!is_retry || is_retried_for(group, properties)) && filter.takes_record(properties)
+            (!is_retry || is_retried_for(group, properties))
+                && !(is_shared && is_retried_for_other(group, name, properties))
+                && filter.takes_record(properties)
         };
-        let looks = is_retry || filter.looks_at_records();
+        let looks = is_retry || is_shared || filter.looks_at_records();
         let record: Option<RecordFilter<'_>> = looks.then_some(&mut record);
         let more = MoreFilters { record, bits: None };
         let store = &broker.store;

@@ -16,6 +16,7 @@ pub(super) struct Message<'a> {
     pub timer: bool,
     pub inner_num: bool,
     pub has_keys: bool,
+    pub wants_reply: bool,
     /// The lite topic that the message goes to.
     pub lite_topic: Option<&'a str>,
     /// Chooses the queue, because each priority has its own.
@@ -45,6 +46,7 @@ impl<'a> Message<'a> {
             timer: false,
             inner_num: false,
             has_keys: false,
+            wants_reply: false,
             lite_topic: None,
             priority: None,
         };
@@ -55,6 +57,7 @@ impl<'a> Message<'a> {
                 properties::KEYS => message.has_keys = !value.trim().is_empty(),
                 properties::WAIT => message.waits = waits(Some(value)),
                 properties::TRAN_MSG => message.half = value.eq_ignore_ascii_case("true"),
+                properties::REPLY_TO_CLIENT => message.wants_reply = true,
                 properties::INNER_NUM => message.inner_num = true,
                 properties::LITE_TOPIC => message.lite_topic = Some(value),
                 properties::PRIORITY => message.priority = value.parse().ok().filter(|n| *n >= 0),

@@ -17,6 +17,13 @@ use crate::topic_table::Topic;
 const PUSH_TIMEOUT_MS: u64 = 10_000;
 
 impl Send<'_> {
+    /// Notes whose request this message is.
+    pub(super) fn expect_reply(&self, request: Properties<'_>) {
+        if let Some(user) = self.broker.door.user_of(self.request) {
+            self.broker.producers.requests.note(request, user);
+        }
+    }
+
     /// Stores the reply if configured, sends it to the client that asked, and returns the result.
     pub(super) fn reply(
         &self,
@@ -30,6 +37,9 @@ impl Send<'_> {
         let mut marked = PropertiesEditor::from(given);
         marked.set(properties::MSG_REGION, broker.identity.region.as_str());
         marked.set(properties::TRACE_ON, trace_text(settings));
+        if let Some(group) = self.retry_group_to_set(header) {
+            marked.set(properties::ORIGIN_GROUP, group);
+        }
         let marked = marked.encode();
         let given = Properties::new(&marked);
         let body = &self.request.body;
@@ -65,7 +75,7 @@ impl Send<'_> {
             let remark = "reply message properties[REPLY_TO_CLIENT] is null";
             return Ok(Outcome::Reply(failed(&response, remark.to_owned())));
         };
-        let Some(client) = broker.producers.client(client_id) else {
+        let Some(client) = broker.producers.receiver_of(given) else {
             let remark = format!("push reply message fail, channel of <{client_id}> not found.");
             return Ok(Outcome::Reply(failed(&response, remark)));
         };

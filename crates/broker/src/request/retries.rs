@@ -1,0 +1,88 @@
+//! Keeps users apart whose groups share a retry topic.
+//!
+//! `%RETRY%pay_eu` has the retries of the group `pay_eu`, and also the messages that the group `pay` has
+//! popped from the topic `eu`. Clients make these names themselves, so they cannot change. Access control
+//! checks only the right to `pay_eu`. Each message of `pay` names its group in `ORIGIN_GROUP`.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use skua_acl::{ACCESS_KEY, Door};
+use skua_protocol::Command;
+use skua_protocol::names::RETRY_PREFIX;
+use skua_protocol::properties::{ORIGIN_GROUP, Properties, RETRY_TOPIC};
+use skua_protocol::right::Action;
+
+use crate::broker::Broker;
+use crate::error::RequestError;
+use crate::pop::receipt::{is_shared_with, may_be_shared};
+
+/// The sender of a request about a retry topic that groups may share.
+pub struct RetryUser {
+    door: Arc<Door>,
+    user: Option<Box<str>>,
+    from: IpAddr,
+    topic: Box<str>,
+}
+
+impl RetryUser {
+    /// `None` for other topics, and without access control.
+    pub fn of(
+        broker: &Broker,
+        request: &Command,
+        topic: &str,
+        from: impl FnOnce() -> SocketAddr,
+    ) -> Option<Self> {
+        (broker.door.is_shut() && may_be_shared(topic)).then(|| Self {
+            door: broker.door.clone(),
+            user: request.fields.get(ACCESS_KEY).map(Into::into),
+            from: from().ip(),
+            topic: topic.into(),
+        })
+    }
+
+    fn check(&self, group: &str, actions: &'static [Action]) -> Result<(), RequestError> {
+        if !is_shared_with(&self.topic, group) {
+            return Ok(());
+        }
+        self.door
+            .check_group(self.user.as_deref(), self.from, group, actions)
+            .map_err(RequestError::Denied)
+    }
+
+    pub fn may_read(&self, message: Properties<'_>) -> bool {
+        let group = message.get(ORIGIN_GROUP);
+        group.is_none_or(|group| self.check(group, &[Action::Sub, Action::Get]).is_ok())
+    }
+
+    /// Returns the `ORIGIN_GROUP` that a new message needs, if pops of another group would get it otherwise.
+    pub fn group_to_set(&self, message: Properties<'_>) -> Option<&str> {
+        let is_harmless = match message.get_each([ORIGIN_GROUP, RETRY_TOPIC]) {
+            [Some(group), _] => self.check(group, &[Action::Sub]).is_ok(),
+            [None, Some(_)] => true,
+            [None, None] => {
+                let name = &self.topic[RETRY_PREFIX.len()..];
+                name.match_indices('_')
+                    .all(|(end, _)| self.check(&name[..end], &[Action::Sub]).is_ok())
+            }
+        };
+        self.topic.strip_prefix(RETRY_PREFIX).filter(|_| !is_harmless)
+    }
+
+    /// A change of the topic needs the same right on each group that pops from it.
+    pub fn check_change(
+        &self,
+        broker: &Broker,
+        actions: &'static [Action],
+    ) -> Result<(), RequestError> {
+        popping_groups(broker, &self.topic).try_for_each(|group| self.check(group, actions))
+    }
+}
+
+/// The groups whose popped messages come back through this retry topic.
+pub fn popping_groups<'a>(broker: &'a Broker, topic: &'a str) -> impl Iterator<Item = &'a str> {
+    let name = topic.strip_prefix(RETRY_PREFIX).filter(|_| broker.tables.topics.contains(topic));
+    let name = name.unwrap_or_default();
+    let groups = name.match_indices('_').map(|(end, _)| &name[..end]);
+    groups.filter(move |group| broker.tables.offsets.committed(group, topic, 0).is_some())
+}
