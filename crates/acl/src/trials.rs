@@ -28,7 +28,7 @@ const FORGET_MS: i64 = 10_000;
 const CONNECTIONS_TRIED_MAX: u32 = 64;
 /// The number of addresses with their own queue. All others share one queue.
 const ADDRESSES_MAX: usize = 16_384;
-/// Limits for waiting requests and the bytes of their bodies.
+/// Limits for waiting requests and their bytes.
 const WAITING_MAX: usize = 32_768;
 const WAITING_BYTES_MAX: usize = 64 << 20;
 /// The longest wait. Requests that are cancelled make a queue longer, too.

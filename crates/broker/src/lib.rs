@@ -23,6 +23,7 @@ mod files;
 mod filter;
 mod filters;
 mod group_table;
+mod group_users;
 mod identity;
 mod limits;
 mod lite;

@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Mutex;
 
 use skua_protocol::body::{DataVersion, MessageQueue};
-use skua_protocol::share::may_take;
+use skua_protocol::share::{Holder, may_take};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
+use crate::group_users::GroupUsers;
 use crate::table_change::{Change, HOLDERS_MAX, Journal, LoggedTable, TableChanges};
 
 /// A lock expires after this time without a renewal (Java:
@@ -46,6 +47,7 @@ pub type Holders = BTreeMap<String, String>;
 #[derive(Default)]
 struct Table {
     groups: HashMap<Box<str>, HashMap<MessageQueue, QueueLock>>,
+    users: GroupUsers,
     next_sweep: Option<Millis>,
     /// Locks with a new holder, for the group's log.
     journal: Journal,
@@ -137,13 +139,20 @@ impl QueueLocks {
     /// Takes or renews the locks that are free or held by `client`. Returns their queues.
     pub fn take(
         &self,
+        user: &Holder,
         group: &str,
         queues: Vec<MessageQueue>,
         client: &str,
         now: Millis,
     ) -> Vec<MessageQueue> {
+        if group.len() > NAME_MAX {
+            return Vec::new();
+        }
         let mut table = lock(&self.0);
         let mut all = table.groups.values().map(HashMap::len).sum::<usize>() as u64;
+        table.users.note(user, group, LOCKS_MAX, all + queues.len() as u64);
+        let mut own =
+            table.users.held(user, all, |group| table.groups.get(group).map_or(0, HashMap::len));
         let mut taken = Vec::with_capacity(queues.len());
         for queue in queues {
             // Slaves copy the locks, and groups have them in their log.
@@ -162,12 +171,11 @@ impl QueueLocks {
                 }
                 _ => true,
             };
-            let of_group = table.groups.get(group).map_or(0, HashMap::len) as u64;
-            if is_new && !may_take(LOCKS_MAX, all, of_group) {
+            if is_new && !may_take(LOCKS_MAX, all, own) {
                 continue;
             }
             if is_new {
-                all += 1;
+                (all, own) = (all + 1, own + 1);
                 let held = QueueLock { client: client.into(), renewed: Some(now) };
                 table.groups.entry(group.into()).or_default().insert(queue.clone(), held);
                 table.note(group, &queue);

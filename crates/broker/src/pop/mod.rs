@@ -21,15 +21,16 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-use skua_protocol::share::may_take;
+use skua_protocol::share::{Holder, may_take};
 use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 
 use crate::files::{ConfigFile, LoadError};
+use crate::group_users::GroupUsers;
 use modes::Modes;
 use revive::Revival;
 
-/// Most pending check points. When few are left, pops of the groups with the most are refused as
+/// Most pending check points. When few are left, pops of the users with the most are refused as
 /// busy.
 pub const PENDING_MAX: usize = 1_000_000;
 /// Longest time for which a popped message is invisible. RocketMQ's timer takes no longer delays
@@ -52,6 +53,7 @@ pub struct PopState {
     pub barrier: Mutex<Option<(PhysicalOffset, Millis)>>,
     /// Counts check points, to choose the revive queue.
     turn: AtomicU32,
+    users: GroupUsers,
     pub modes: Modes,
     stripes: Box<[Mutex<()>]>,
     hasher: RandomState,
@@ -70,6 +72,7 @@ impl PopState {
             read_at: AtomicI64::new(i64::MAX),
             barrier: Mutex::new(None),
             turn: AtomicU32::new(0),
+            users: GroupUsers::default(),
             modes: Modes::open(mode_file)?,
             stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
             hasher: RandomState::new(),
@@ -92,14 +95,16 @@ impl PopState {
         self.pending.load(Ordering::Relaxed)
     }
 
-    /// Whether a group may have one more check point.
-    pub fn has_room(&self, group: &str) -> bool {
+    /// Whether a user may have one more check point for a group.
+    pub fn has_room(&self, holder: &Holder, group: &str) -> bool {
         let (whole, taken) = (PENDING_MAX as u64, self.pending() as u64);
-        // No group has more than all groups together, so usually there is no need to count.
+        self.users.note(holder, group, whole, taken);
+        // No user has more than all together, so usually there is no need to count.
         may_take(whole, taken, taken) || {
-            let of_group: usize =
-                self.revivals.iter().map(|revival| lock(revival).pending_of(group)).sum();
-            may_take(whole, taken, of_group as u64)
+            let of_group = |group: &str| {
+                self.revivals.iter().map(|revival| lock(revival).pending_of(group)).sum()
+            };
+            may_take(whole, taken, self.users.held(holder, taken, of_group))
         }
     }
 

@@ -270,7 +270,8 @@ impl Orders {
             OrderInfo {
                 attempt_id: pop.attempt_id.map(str::to_owned),
                 acked: 0,
-                invisible_time: Some(pop.invisible_time),
+                // With 0, each later pop would use its own time, and would wake itself while it waits.
+                invisible_time: Some(pop.invisible_time.max(1)),
                 last_popped: now.0,
                 offsets: std::iter::once(first).chain(distances).collect(),
                 counts: Some(counts),
@@ -355,7 +356,7 @@ impl Orders {
             let counts = info.counts.iter_mut().flat_map(BTreeMap::values_mut);
             counts.filter(|count| **count > 0).for_each(|count| *count -= 1);
             info.visible_at = None;
-            info.invisible_time = Some(visible_at.since(Millis(pop_time)));
+            info.invisible_time = Some(visible_at.since(Millis(pop_time)).max(1));
             table.note(topic, group, queue);
             table.plan(topic, group, queue);
         }

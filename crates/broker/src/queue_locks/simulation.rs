@@ -71,7 +71,13 @@ impl World {
             let wanted: Vec<usize> =
                 (0..QUEUES).filter(|&id| self.assigned[at][id] == client).collect();
             let asked = wanted.iter().map(|&id| queue(id)).collect();
-            let got = self.locks.take(group, asked, &name(client), Millis(self.now));
+            let got = self.locks.take(
+                &super::Holder::User("ann".into()),
+                group,
+                asked,
+                &name(client),
+                Millis(self.now),
+            );
             for id in wanted {
                 let free = self.granted[at][id].is_none_or(|(holder, renewed)| {
                     holder == client || self.now - renewed > LOCK_LIVE_MS

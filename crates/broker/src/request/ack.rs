@@ -114,6 +114,12 @@ fn append(
     if broker.pop.revive_queue(revive_queue).is_none() {
         return Err(RequestError::ReviveQueue(revive_queue));
     }
+    for entry in entries {
+        if let Entry::Ack(ack) = entry {
+            check_kept("brokerName", &ack.broker_name)?;
+            check_kept("consumerGroup", &ack.group)?;
+        }
+    }
     Ok(broker.append_pop_entries(revive_queue, entries, on_connection, now)?)
 }
 
@@ -278,7 +284,13 @@ pub fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {
         let broker = broker.clone();
         return blocking(move || Ok(change_ordered(&broker, &header, &receipt, now)));
     }
-    let place = (&*header.topic, &*header.consumer_group, header.queue_id, header.offset);
+    // A receipt may be invented, and then the new check point replaces no other.
+    let group = &*header.consumer_group;
+    let checked = check_kept("consumerGroup", group);
+    if let Err(error) = checked.and_then(|()| super::pop::check_room(broker, &**peer, group)) {
+        return refuse(error);
+    }
+    let place = (&*header.topic, group, header.queue_id, header.offset);
     let suspend = header.suspend == Some(true);
     let invisible_time = foreign(broker, receipt.pop_time, receipt.invisible_time);
     let (mut entries, receipt) = changed(place, &receipt, header.invisible_time, suspend, now);

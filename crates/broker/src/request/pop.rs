@@ -117,6 +117,14 @@ fn refuse(error: &RequestError) -> Outcome {
     Outcome::Reply(error.answer().with_header(&PopMessageResponse::default()))
 }
 
+/// Refuses a request for a new check point if its sender has its share of them.
+pub fn check_room(broker: &Broker, peer: &dyn Peer, group: &str) -> Result<(), RequestError> {
+    if broker.pop.has_room(&peer.holder(), group) {
+        return Ok(());
+    }
+    Err(RequestError::TooManyCheckPoints { pending: broker.pop.pending(), limit: PENDING_MAX })
+}
+
 /// Refuses a time after which nobody would see the message again.
 pub fn check_invisible_time(ms: i64) -> Result<(), RequestError> {
     if ms > INVISIBLE_MS_MAX { Err(RequestError::InvisibleTime { ms }) } else { Ok(()) }
@@ -191,12 +199,7 @@ fn check(
         _ => (EXPRESSION_TAG, SUBSCRIBE_ALL),
     };
     broker.note_subscription((&header.consumer_group, &header.topic), wants, now);
-    if !broker.pop.has_room(&header.consumer_group) {
-        return Err(RequestError::TooManyCheckPoints {
-            pending: broker.pop.pending(),
-            limit: PENDING_MAX,
-        });
-    }
+    check_room(broker, &**peer, &header.consumer_group)?;
     let deadline = born.plus(header.poll_time).min(now.plus(header.poll_time));
     Ok(Pop {
         queue: (header.queue_id >= 0).then_some(header.queue_id),

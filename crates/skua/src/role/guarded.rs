@@ -108,7 +108,8 @@ impl Service for Guarded {
         if !self.door.trials.is_suspect(peer.id(), from, user) {
             return self.decide(peer, request, false, now);
         }
-        match self.door.trials.turn(peer.id(), from, request.body.len(), now) {
+        let (request, len) = without_frame(request);
+        match self.door.trials.turn(peer.id(), from, len, now) {
             Turn::Now => self.decide(peer, request, true, now),
             Turn::After(wait) => {
                 let peer = peer.clone();
@@ -137,6 +138,20 @@ impl Service for Guarded {
         self.door.trials.closed(peer);
         self.service.closed(peer, now);
     }
+}
+
+/// Copies a request that may have to wait, so that it does not keep its whole frame in memory.
+/// Returns the copy and the number of its bytes.
+pub(super) fn without_frame(mut request: Command) -> (Command, usize) {
+    const BYTES_OF_A_FIELD: usize = 24;
+    let mut len = request.body.len() + request.remark.as_ref().map_or(0, |remark| remark.len());
+    for (name, value) in std::mem::take(&mut request.fields).iter() {
+        request.fields.push(name, value);
+        len += BYTES_OF_A_FIELD + name.len() + value.len();
+    }
+    request.remark = request.remark.map(|remark| String::from(&*remark).into());
+    request.body = request.body.to_vec().into();
+    (request, len)
 }
 
 /// Finishes a request that is not served on its connection's turn.

@@ -214,7 +214,7 @@ impl Service for Guard {
         let Some(code) = code.filter(is_guarded) else {
             return self.service.clone().serve(peer, request, now);
         };
-        let len = request.body.len();
+        let (request, len) = super::guarded::without_frame(request);
         match self.trials.turn(peer.id(), peer.remote_addr().ip(), len, now) {
             Turn::Now => self.change(peer, code, request, now),
             Turn::After(wait) => {
