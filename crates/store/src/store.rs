@@ -329,7 +329,13 @@ impl Store {
     /// Declares that the topic's queues are batch queues. Call this before the topic's first
     /// message is stored.
     pub fn set_batch_topic(&self, topic: &str) {
+        if self.queues.is_batch(topic) {
+            return;
+        }
         self.queues.set_batch(topic);
+        if let Err(cause) = self.queues.make_batch_folder(topic) {
+            tracing::warn!(topic, %cause, "the next start may have to read the whole commit log");
+        }
     }
 
     /// Returns the record at `offset`; `None` if no record begins there, or if it does not have

@@ -251,6 +251,15 @@ impl Queues {
         self.forget(topic);
     }
 
+    /// Makes the folder of a new batch topic. Without it, every start would take the batch queues
+    /// for lost, and read the whole log.
+    pub(crate) fn make_batch_folder(&self, topic: &str) -> DiskResult<()> {
+        // A disk makes folders only for files.
+        let file = self.topic_dir(topic, true).join("new");
+        self.disk.create(&file, 1, crate::disk::Allocation::Sparse)?;
+        self.disk.remove(&file)
+    }
+
     /// Removes the topic's queues from memory.
     fn forget(&self, topic: &str) {
         let gone = write_lock(self.shard(topic)).remove(topic);
