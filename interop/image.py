@@ -77,3 +77,8 @@ until("hello", "skua consume -t Greetings")
 until("known", "TZ=Asia/Shanghai ./mqadmin topicList 2>&1 | grep 'time zone' >&2 || echo known")
 stop("broker", broker)
 stop("namesrv", namesrv)
+
+standalone = start(None)
+until("DefaultCluster", "mqadmin clusterList")
+standalone.terminate()
+assert standalone.wait(60) == 0

@@ -9,7 +9,8 @@ case ${NODE_ROLE:-${1-}} in
     exit 1
     ;;
   *)
-    [ "${1-}" != standalone ] || exec "$bin/skua" "$@"
+    # A word that is no program, such as standalone or namesrv, is a command of Skua.
+    command -v -- "${1-}" >/dev/null || exec "$bin/skua" "$@"
     exec "$@"
     ;;
 esac

@@ -1,5 +1,5 @@
 # Two name servers, and three brokers that elect their master. Needs Kubernetes 1.28 or later.
-# Build the image from packaging/Containerfile, and write its name into both lines `image`.
+# Build the image with packaging/release, and write its name into both lines `image`.
 # Clients must run in the same Kubernetes cluster. Access control and TLS are not set up.
 apiVersion: v1
 kind: ConfigMap
@@ -56,7 +56,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
-      securityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001 }
+      securityContext: { runAsNonRoot: true, runAsUser: 3000, fsGroup: 3000 }
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -125,7 +125,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
-      securityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001 }
+      securityContext: { runAsNonRoot: true, runAsUser: 3000, fsGroup: 3000 }
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
