@@ -20,6 +20,7 @@ use crate::message::{plain_body, properties};
 
 /// Most messages that one broker finds for a key.
 pub const BY_KEY_MAX: usize = 64;
+pub const ANY_TIME: Range<i64> = 0..i64::MAX;
 pub const PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
 /// Properties that belong to the first journey of a message. Those of timers do too.
 const NOT_COPIED: [&str; 13] = [
@@ -45,7 +46,7 @@ pub type Found = Vec<(String, Message)>;
 pub async fn by_id(cluster: &Cluster, topic: &str, id: &str) -> Result<Found, Failure> {
     match at_a_broker(cluster, topic, id).await? {
         Some(found) if *found.1.topic == *topic => Ok(vec![found]),
-        _ => indexed(cluster, topic, id, true, 0..i64::MAX).await,
+        _ => indexed(cluster, topic, id, true, ANY_TIME).await,
     }
 }
 

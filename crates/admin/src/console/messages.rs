@@ -1,27 +1,24 @@
 //! Finds messages, and tells who sent and who consumed them.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use futures_util::stream::{self, StreamExt};
 use serde_json::{Value, json};
 use skua_protocol::body::{GroupList, ProducerTable};
-use skua_protocol::message_id::parse_offset_id;
 use skua_protocol::names::{TRACE_TOPIC, dlq_topic};
-use skua_protocol::record::Message;
-use skua_protocol::request::{GetAllProducerInfo, QueryMessage, QueryTopicConsumeByWho};
-use skua_protocol::{Command, Millis, ResponseCode};
+use skua_protocol::request::{GetAllProducerInfo, QueryTopicConsumeByWho};
+use skua_protocol::{Millis, ResponseCode};
 
 use super::figures::between;
 use super::{Asked, groups, leading, several, topics};
 use crate::client::Cluster;
-use crate::client::consumer::{Consumer, PullStatus};
-use crate::client::route::{self, Queue};
-use crate::commands::message::by_offset_id;
+use crate::client::consumer::Consumer;
+use crate::client::route;
 use crate::commands::trace::traces;
 use crate::consume::to_json;
-use crate::failure::{Failure, Role};
+use crate::failure::Failure;
 use crate::message::plain_body;
+use crate::stored::{ANY_TIME, Found, by_id, indexed, read};
 use crate::text;
 
 /// Most messages on a page.
@@ -31,17 +28,11 @@ const QUEUES_AT_ONCE: usize = 4;
 /// Most groups for which the fate of a message is told.
 const GROUPS_MAX: usize = 100;
 
-/// Messages, each with the name of its broker.
-type Found = Vec<(String, Message)>;
-
 pub async fn find(cluster: &Cluster, topic: &str, asked: &Asked) -> Result<Value, Failure> {
     let mut found = match (&*asked.id, &*asked.key) {
         ("", "") => by_time(cluster, topic, asked.from, asked.to, 4 * MESSAGES_MAX).await?,
-        ("", key) => indexed(cluster, topic, key, false).await?,
-        (id, _) => match at_a_broker(cluster, topic, id).await? {
-            Some(found) => vec![found],
-            None => indexed(cluster, topic, id, true).await?,
-        },
+        ("", key) => indexed(cluster, topic, key, false, ANY_TIME).await?,
+        (id, _) => by_id(cluster, topic, id).await?,
     };
     cut(&mut found, asked.from.is_some());
     Ok(found.iter().map(|(broker, message)| to_json(message, broker)).collect())
@@ -53,50 +44,6 @@ fn cut(found: &mut Found, oldest_first: bool) {
         found.reverse();
     }
     found.truncate(MESSAGES_MAX);
-}
-
-/// Finds a message by its offset id. The id contains an address, so this checks that a broker has
-/// that address: a visitor must not make this process connect anywhere else.
-async fn at_a_broker(
-    cluster: &Cluster,
-    topic: &str,
-    id: &str,
-) -> Result<Option<(String, Message)>, Failure> {
-    let Ok((addr, _)) = parse_offset_id(id) else { return Ok(None) };
-    let Ok(broker) = route::broker_name_of(&cluster.info().await?, &addr.to_string()) else {
-        return Ok(None);
-    };
-    Ok(by_offset_id(cluster, topic, id).await?.map(|message| (broker, message)))
-}
-
-/// Finds messages through the index of keys.
-async fn indexed(cluster: &Cluster, topic: &str, key: &str, is_id: bool) -> Result<Found, Failure> {
-    let header = QueryMessage {
-        topic: topic.into(),
-        key: key.into(),
-        max_num: MESSAGES_MAX as i32,
-        begin_timestamp: 0,
-        end_timestamp: i64::MAX,
-        unique_key_query: Some(is_id),
-        ..Default::default()
-    };
-    let mut found = Vec::new();
-    for broker in cluster.route(topic).await?.broker_datas {
-        let Some(addr) = route::any_addr(&broker) else { continue };
-        let messages =
-            match cluster.call(addr, Command::request(&header)).await?.accepted(Role::Broker) {
-                Err(none) if none.is_code(ResponseCode::QueryNotFound) => continue,
-                answer => answer?.messages()?,
-            };
-        // The index holds only hashes of keys, and two keys may have the same hash.
-        let wanted = messages.into_iter().filter(|message| {
-            let has_key = message.properties().keys().any(|own| own == key);
-            *message.topic == *topic
-                && if is_id { message.unique_id() == Some(key) } else { has_key }
-        });
-        found.extend(wanted.map(|message| (broker.broker_name.clone(), message)));
-    }
-    Ok(found)
 }
 
 /// The first messages since `from`, or else the last ones. The queues share `budget` messages.
@@ -129,25 +76,6 @@ async fn by_time(
         let wanted = messages?.into_iter().filter(|of| times.contains(&of.store_timestamp.0));
         found.extend(wanted.map(|message| (queue.broker_name.clone(), message)));
         cut(&mut found, from.is_some());
-    }
-    Ok(found)
-}
-
-/// The messages at these offsets that still exist.
-pub async fn read(
-    consumer: &Consumer<'_>,
-    queue: &Queue,
-    offsets: Range<i64>,
-) -> Result<Vec<Message>, Failure> {
-    let (mut found, mut offset) = (Vec::new(), offsets.start);
-    while offset < offsets.end {
-        let wanted = i32::try_from(offsets.end - offset).unwrap_or(i32::MAX);
-        let pulled = consumer.pull(queue, offset, wanted, None).await?;
-        found.extend(pulled.messages.into_iter().filter(|of| of.queue_offset < offsets.end));
-        if pulled.status == PullStatus::NoNewMessage || pulled.next_offset <= offset {
-            break;
-        }
-        offset = pulled.next_offset;
     }
     Ok(found)
 }
@@ -212,7 +140,7 @@ pub async fn fate(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
         let at = queues.find(|of| of.0.queue_id == asked.queue).map(|of| of.1.consumer_offset);
         let clients = groups::connected(cluster, addr, group).await.unwrap_or_default();
         let tags = clients.subscription_table.get(topic).map(|of| &of.tags_set);
-        let dead = indexed(cluster, &dlq_topic(group), &asked.id, true).await;
+        let dead = indexed(cluster, &dlq_topic(group), &asked.id, true, ANY_TIME).await;
         let state = match at {
             _ if dead.is_ok_and(|letters| !letters.is_empty()) => "dead",
             None => "unknown",
@@ -224,7 +152,8 @@ pub async fn fate(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
     }))
     .await;
     // Most clusters have no topic for traces.
-    let records = indexed(cluster, TRACE_TOPIC, &asked.id, false).await.unwrap_or_default();
+    let records =
+        indexed(cluster, TRACE_TOPIC, &asked.id, false, ANY_TIME).await.unwrap_or_default();
     let trace = records.iter().flat_map(|(_, record)| {
         let body = plain_body(record).unwrap_or_default();
         traces(&String::from_utf8_lossy(&body), &asked.id, &record.born_host.ip().to_string())

@@ -5,38 +5,17 @@ use std::collections::btree_map::Entry;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use skua_protocol::body::{ConsumeType, GroupList};
-use skua_protocol::names::{dlq_topic, retry_topic};
+use skua_protocol::names::dlq_topic;
+use skua_protocol::properties::RETRY_TOPIC;
 use skua_protocol::record::Message;
-use skua_protocol::request::QueryTopicConsumeByWho;
 
-use super::{groups, messages};
 use crate::client::Cluster;
 use crate::client::consumer::Consumer;
 use crate::client::producer::{NewMessage, Producer, Sent};
 use crate::client::route::{self, Queue};
 use crate::failure::Failure;
-use crate::message::{plain_body, properties};
+use crate::stored::{self, PRODUCER_GROUP, copy, retries};
 
-/// Properties that belong to the first journey of a message. Those of timers do too.
-const NOT_COPIED: [&str; 13] = [
-    "UNIQ_KEY",
-    "WAIT",
-    "MIN_OFFSET",
-    "MAX_OFFSET",
-    "RECONSUME_TIME",
-    "MAX_RECONSUME_TIMES",
-    "DELAY",
-    "REAL_TOPIC",
-    "REAL_QID",
-    "TRAN_MSG",
-    "PGROUP",
-    "POP_CK",
-    "__CRC32#",
-];
-/// The property with the original topic of a retried message (Java: `PROPERTY_RETRY_TOPIC`).
-const RETRY_TOPIC: &str = "RETRY_TOPIC";
-const PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
 /// Most dead letters of one request.
 const LETTERS_MAX: i64 = 64;
 
@@ -96,19 +75,12 @@ impl Place {
             .find(|queue| queue.broker_name == *broker && queue.id == *id)
             .ok_or_else(|| Failure::other(format!("{topic} has no queue {id} at {broker}")))?;
         let consumer = Consumer::new(cluster, topic, "*");
-        let found = messages::read(&consumer, &queue, *first..first.saturating_add(count)).await?;
+        let found = stored::read(&consumer, &queue, *first..first.saturating_add(count)).await?;
         match found.is_empty() {
             true => Err(Failure::other(format!("{topic} has no message at offset {first}"))),
             false => Ok((queue, found)),
         }
     }
-}
-
-fn copy(message: &Message) -> Result<NewMessage, Failure> {
-    let body = plain_body(message).map_err(|cause| Failure::other(cause.to_string()))?;
-    let mut properties = properties(message);
-    properties.retain(|name, _| !NOT_COPIED.contains(&&**name) && !name.starts_with("TIMER_"));
-    Ok(NewMessage { body, properties, ..NewMessage::default() })
 }
 
 /// Sends a copy of a message to its topic: to the same queue, if that can still be written.
@@ -130,10 +102,7 @@ pub async fn dead_letters(cluster: &Cluster, place: Place) -> Result<Value, Fail
     let mut producers = BTreeMap::new();
     for (done, letter) in letters.iter().enumerate() {
         let sent = async {
-            let topic = letter.property(RETRY_TOPIC).or(letter.property("DLQ_ORIGIN_TOPIC"));
-            let topic = topic.ok_or_else(|| {
-                Failure::other("the message does not say which topic it was sent to first")
-            })?;
+            let topic = stored::first_topic(letter)?;
             let mut message = copy(letter)?;
             message.properties.insert(RETRY_TOPIC.to_owned(), topic.to_owned());
             if let Entry::Vacant(free) = producers.entry(topic) {
@@ -150,24 +119,4 @@ pub async fn dead_letters(cluster: &Cluster, place: Place) -> Result<Value, Fail
         }
     }
     Ok(json!({ "count": letters.len() }))
-}
-
-/// The topic in which the group looks for retries. A group that pops has one for each topic.
-async fn retries(cluster: &Cluster, addr: &str, group: &str, topic: &str) -> String {
-    let usual = retry_topic(group);
-    let clients = groups::connected(cluster, addr, group).await.unwrap_or_default();
-    if clients.consume_type == ConsumeType::Pop || !clients.subscription_table.contains_key(&usual)
-    {
-        for popped in [format!("{usual}+{topic}"), format!("{usual}_{topic}")] {
-            // The name alone could be that of another group's retries.
-            let header = QueryTopicConsumeByWho { topic: (&*popped).into() };
-            if let Ok(answer) = cluster.broker(addr, &header).await
-                && let Ok(readers) = answer.json::<GroupList>()
-                && readers.group_list.iter().any(|reader| reader == group)
-            {
-                return popped;
-            }
-        }
-    }
-    usual
 }

@@ -268,7 +268,7 @@ async fn tail(tool: &Tool, args: &Tail) -> Result<(), Failure> {
         let line = format!("{at}  {place}  {tag}  {keys}  {}", preview(of, usize::MAX));
         tool.print(&value(broker, of), &(one_line(&line) + "\n"));
     };
-    let (found, ends) = newest(&consumer, &queues, &(0..i64::MAX), args.last).await?;
+    let (found, ends) = newest(&consumer, &queues, &stored::ANY_TIME, args.last).await?;
     found.iter().for_each(|(broker, message)| show(broker, message));
     consume::read(&consumer, queues.iter().zip(ends), true, args.max, |queue, messages| {
         messages.iter().for_each(|message| show(&queue.broker_name, message));

@@ -77,7 +77,11 @@ impl Bundle {
 
     /// Adds the output of `skua`, even if it is incomplete.
     fn add_output(&mut self, name: &str, args: &[&OsStr]) -> anyhow::Result<()> {
-        let output = Command::new(std::env::current_exe()?).args(args).output()?;
+        let output =
+            match std::env::current_exe().and_then(|own| Command::new(own).args(args).output()) {
+                Ok(output) => output,
+                Err(cause) => return self.add(name, Err(anyhow!("cannot start skua: {cause}"))),
+            };
         if !output.status.success() && !output.stderr.is_empty() {
             self.add(name, Err(anyhow!("{}", String::from_utf8_lossy(&output.stderr))))?;
         }
