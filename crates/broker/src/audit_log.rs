@@ -1,9 +1,9 @@
 //! The audit log: `config/changes.log`, with one line of JSON for each administrative change.
 //! `request/audit.rs` makes the entries.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Condvar, Mutex, PoisonError};
 
 use skua_protocol::body::Change;
 use skua_protocol::json;
@@ -12,6 +12,8 @@ use skua_store::ConfigFiles;
 use skua_store::disk::DiskResult;
 
 pub const FILE: &str = "changes.log";
+/// Has the changes that need a right on the cluster once more, so that other users cannot push them out.
+const CLUSTER_FILE: &str = "cluster-changes.log";
 /// At this length the file becomes the backup, and the older backup is deleted.
 pub const FILE_LEN_MAX: u64 = 2 << 20;
 /// Longer texts of an entry are cut.
@@ -21,35 +23,48 @@ const WRITTEN_MAX: usize = 64;
 
 pub struct AuditLog {
     files: ConfigFiles,
-    unsaved: Mutex<Vec<Change>>,
+    /// Each entry with whether it belongs into [`CLUSTER_FILE`].
+    unsaved: Mutex<Vec<(Change, bool)>>,
     /// Held while the files are written or read.
     saving: Mutex<()>,
-    targets: [Mutex<()>; 32],
+    /// Hashes of the targets that are being changed.
+    targets: Mutex<HashSet<u64>>,
+    freed: Condvar,
+}
+
+/// Frees its targets when it is dropped.
+pub struct LockedTargets<'a>(&'a AuditLog, HashSet<u64>);
+
+impl Drop for LockedTargets<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.targets).retain(|target| !self.1.contains(target));
+        self.0.freed.notify_all();
+    }
 }
 
 impl AuditLog {
     pub fn new(files: ConfigFiles) -> Self {
-        let (unsaved, saving, targets) = Default::default();
-        Self { files, unsaved, saving, targets }
+        let (unsaved, saving, targets, freed) = Default::default();
+        Self { files, unsaved, saving, targets, freed }
     }
 
     /// Makes other changes of these targets wait, so that no user is named for another's change.
-    pub fn lock_targets(&self, targets: &[impl Hash]) -> Vec<MutexGuard<'_, ()>> {
+    pub fn lock_targets(&self, targets: &[impl Hash]) -> LockedTargets<'_> {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let place = |target| hasher.hash_one(target) as usize % self.targets.len();
-        // Everybody takes the locks in the same order.
-        let places: BTreeSet<usize> = targets.iter().map(place).collect();
-        places.into_iter().map(|place| lock(&self.targets[place])).collect()
+        let wanted: HashSet<u64> = targets.iter().map(|target| hasher.hash_one(target)).collect();
+        let free = self.freed.wait_while(lock(&self.targets), |busy| !busy.is_disjoint(&wanted));
+        free.unwrap_or_else(PoisonError::into_inner).extend(&wanted);
+        LockedTargets(self, wanted)
     }
 
     /// Adds an entry for the next [`save`](Self::save). Does not wait for the disk.
-    pub fn add(&self, mut change: Change) {
+    pub fn add(&self, mut change: Change, is_of_cluster: bool) {
         for text in [&mut change.user, &mut change.target, &mut change.old, &mut change.new] {
             *text = escaped(text);
         }
         let Change { user, address, action, target: name, old, new, .. } = &change;
         tracing::info!(action, name, user, address, old, new, "changed by request");
-        lock(&self.unsaved).push(change);
+        lock(&self.unsaved).push((change, is_of_cluster));
     }
 
     pub fn has_unsaved(&self) -> bool {
@@ -62,9 +77,16 @@ impl AuditLog {
         let _saving = lock(&self.saving);
         let changes = std::mem::take(&mut *lock(&self.unsaved));
         for changes in changes.chunks(WRITTEN_MAX) {
-            let lines: String = changes.iter().map(|one| json::to_string(one) + "\n").collect();
-            if let Err(error) = self.files.append_lines(FILE, lines.as_bytes(), FILE_LEN_MAX) {
-                tracing::error!(%error, "changes are missing in the audit log");
+            for file in [FILE, CLUSTER_FILE] {
+                let changes =
+                    changes.iter().filter(|(_, is_of_cluster)| file == FILE || *is_of_cluster);
+                let lines: String = changes.map(|(one, _)| json::to_string(one) + "\n").collect();
+                if !lines.is_empty()
+                    && let Err(error) =
+                        self.files.append_lines(file, lines.as_bytes(), FILE_LEN_MAX)
+                {
+                    tracing::error!(%error, "changes are missing in the audit log");
+                }
             }
         }
     }
@@ -73,8 +95,13 @@ impl AuditLog {
     pub fn newest(&self, count: usize) -> DiskResult<Vec<Change>> {
         self.save();
         let _saving = lock(&self.saving);
-        let content = self.files.read_lines(FILE)?;
-        let lines = content.rsplit(|byte| *byte == b'\n');
+        let (all, of_cluster) =
+            (self.files.read_lines(FILE)?, self.files.read_lines(CLUSTER_FILE)?);
+        let is_end = |byte: &u8| *byte == b'\n';
+        let known: HashSet<&[u8]> = all.rsplit(is_end).collect();
+        let lines = all
+            .rsplit(is_end)
+            .chain(of_cluster.rsplit(is_end).filter(|line| !known.contains(line)));
         Ok(lines.filter_map(|line| json::from_slice(line).ok()).take(count).collect())
     }
 }

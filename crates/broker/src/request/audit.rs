@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use skua_protocol::body::{Change, RaftStatus};
 use skua_protocol::request::{GetChanges, RaftControl};
+use skua_protocol::right::Right;
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, RequestCode, ResponseCode, json};
 
@@ -49,6 +50,7 @@ pub fn record(subject: Subject, handler: Handler, call: &Call<'_>, request: Comm
         return record_roles(entry, handler, call, request);
     }
     let targets = subject.targets(call, &request);
+    let is_of_cluster = matches!(call.code.right(), Right::Cluster(_) | Right::Users(_));
     let locks = broker.audit_log.lock_targets(&targets);
     let before: Vec<Values> = targets.iter().map(|target| target.values(broker)).collect();
     let outcome = handler(call, request);
@@ -66,7 +68,9 @@ pub fn record(subject: Subject, handler: Handler, call: &Call<'_>, request: Comm
             let (action, name) = target.title(broker, &old, &new);
             let is_secret = |key: &str| target.is_secret(key);
             let (old, new) = (differing(&old, &new, is_secret), differing(&new, &old, is_secret));
-            broker.audit_log.add(Change { action, target: name, old, new, ..entry.clone() });
+            broker
+                .audit_log
+                .add(Change { action, target: name, old, new, ..entry.clone() }, is_of_cluster);
         }
     }
     drop(locks);
@@ -124,7 +128,7 @@ struct Begun {
 impl Drop for Begun {
     fn drop(&mut self) {
         if let Some(entry) = self.entry.take() {
-            self.broker.audit_log.add(entry);
+            self.broker.audit_log.add(entry, true);
             self.broker.clock.wake_at(self.broker.clock.now());
         }
     }

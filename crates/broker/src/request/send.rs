@@ -278,7 +278,10 @@ impl Send<'_> {
             Target { topic: header.topic, queue, filter_type: topic.config.topic_filter_type };
         let dead = self.dead_letter_topic(header)?;
         let mut message = Message::read(given, dead.is_some())?;
-        if let Some(priority) = message.priority {
+        // The mapping of a static topic has chosen the queue, and consumers read no other.
+        if let Some(priority) = message.priority
+            && self.broker.static_topics.get(header.topic).is_none()
+        {
             target.queue = priority.min(topic.config.write_queue_nums.get() - 1).max(0);
         }
         if let Some(dead) = &dead {

@@ -27,7 +27,8 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
     let mapping: Mapping = json::from_slice(&request.body)?;
     let topic = &*header.topic;
     names::check_topic(topic)?;
-    if broker.system_topics.contains(topic) {
+    // Groups of several users can share a retry topic.
+    if broker.system_topics.contains(topic) || topic.starts_with(names::RETRY_PREFIX) {
         return Err(RequestError::SystemTopic(topic.to_owned()));
     }
     broker.static_topics.check(topic, &mapping, header.force == Some(true))?;

@@ -161,6 +161,11 @@ impl ServerTls {
         let versions = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?;
         let mandatory = client_auth == ClientAuth::Require;
+        if mandatory && !*check_clients {
+            tracing::warn!(
+                "every certificate of a client is accepted: set tls.server.authClient=true"
+            );
+        }
         let config = match (client_auth, check_clients, test) {
             (ClientAuth::None, ..) => versions.with_no_client_auth(),
             (_, true, false) => {

@@ -133,14 +133,22 @@ fn the_log_is_limited_and_goes_on_after_half_a_line() {
     let test = TestBroker::new();
     let (log, files) = (&test.broker.audit_log, test.broker.store.config_files());
     for time in 0..2500 {
-        log.add(Change { time, new: "x".repeat(3000), ..Change::default() });
+        log.add(Change { time, new: "x".repeat(3000), ..Change::default() }, time == 0);
     }
     log.save();
     files.append_lines(FILE, b"{\"time\":", FILE_LEN_MAX).expect("written");
     topic(&test, "t", 1);
-    let all = changes(&test);
+    let mut all = changes(&test);
+    assert_eq!(all.pop().map(|oldest| oldest.time), Some(0), "a change of the cluster stays");
     assert_eq!((&*all[0].target, all[1].time), ("t", 2499));
     assert!(all[1..].windows(2).all(|two| two[0].time == two[1].time + 1));
     let len = files.read_lines(FILE).expect("read").len() as u64;
     assert!((FILE_LEN_MAX..2 * FILE_LEN_MAX).contains(&len), "{len}");
+}
+
+#[test]
+fn a_long_change_does_not_delay_the_change_of_another_target() {
+    let test = TestBroker::new();
+    let _busy = test.broker.audit_log.lock_targets(&Vec::from_iter(0..1000));
+    assert!(topic(&test, "t", 1));
 }
