@@ -185,7 +185,7 @@ fn print(message: &Message, queue: &Queue, format: Format, out: &mut impl Write)
 }
 
 /// Longest body that the console decompresses.
-const SHOWN_MAX: usize = 1 << 20;
+pub(crate) const SHOWN_MAX: usize = 1 << 20;
 
 /// A message as `--format json` prints it, for the console.
 pub fn to_json(message: &Message, broker: &str) -> serde_json::Value {

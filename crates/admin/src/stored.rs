@@ -2,12 +2,15 @@
 
 use std::ops::Range;
 
-use skua_protocol::body::{ConsumeType, ConsumerConnection, GroupList};
+use skua_protocol::body::{ConsumeType, ConsumerConnection, GroupList, SubscriptionGroupTable};
 use skua_protocol::message_id::parse_offset_id;
-use skua_protocol::names::retry_topic;
-use skua_protocol::properties::{DLQ_ORIGIN_TOPIC, RETRY_TOPIC};
+use skua_protocol::names::{dlq_topic, retry_topic};
+use skua_protocol::properties::{DLQ_ORIGIN_TOPIC, ORIGIN_GROUP, RETRY_TOPIC};
 use skua_protocol::record::Message;
-use skua_protocol::request::{GetConsumerConnectionList, QueryMessage, QueryTopicConsumeByWho};
+use skua_protocol::request::{
+    GetAllSubscriptionGroupConfig, GetBrokerConfig, GetConsumerConnectionList, QueryMessage,
+    QueryTopicConsumeByWho,
+};
 use skua_protocol::{Command, ResponseCode};
 
 use crate::client::Cluster;
@@ -107,11 +110,23 @@ pub async fn read(
     queue: &Queue,
     offsets: Range<i64>,
 ) -> Result<Vec<Message>, Failure> {
+    read_as(consumer, queue, offsets, |message| message).await
+}
+
+/// Like [`read`], but keeps only what `keep` makes of each message.
+pub async fn read_as(
+    consumer: &Consumer<'_>,
+    queue: &Queue,
+    offsets: Range<i64>,
+    keep: fn(Message) -> Message,
+) -> Result<Vec<Message>, Failure> {
     let (mut found, mut offset) = (Vec::new(), offsets.start);
     while offset < offsets.end {
         let wanted = i32::try_from(offsets.end - offset).unwrap_or(i32::MAX);
         let pulled = consumer.pull(queue, offset, wanted, None).await?;
-        found.extend(pulled.messages.into_iter().filter(|of| of.queue_offset < offsets.end));
+        found.extend(
+            pulled.messages.into_iter().filter(|of| of.queue_offset < offsets.end).map(keep),
+        );
         if pulled.status == PullStatus::NoNewMessage || pulled.next_offset <= offset {
             break;
         }
@@ -134,24 +149,76 @@ pub fn first_topic(message: &Message) -> Result<&str, Failure> {
     topic.ok_or_else(|| Failure::other("the message does not say which topic it was sent to first"))
 }
 
+/// The properties that make a copy a retry. A pop skips a retry that does not name its group.
+pub fn retry_properties(group: &str, topic: &str) -> [(String, String); 2] {
+    [(RETRY_TOPIC.to_owned(), topic.to_owned()), (ORIGIN_GROUP.to_owned(), group.to_owned())]
+}
+
+async fn readers(cluster: &Cluster, addr: &str, topic: &str) -> Result<Vec<String>, Failure> {
+    let answer = cluster.broker(addr, &QueryTopicConsumeByWho { topic: topic.into() }).await?;
+    Ok(answer.json::<GroupList>()?.group_list)
+}
+
+/// The topics to delete with a group. The retry topic of `pay_eu` stays if `pay` reads it, because
+/// it then has the retries of `pay` for the topic `eu` too.
+pub async fn own_topics(
+    cluster: &Cluster,
+    addrs: &[String],
+    group: &str,
+) -> Result<Vec<String>, Failure> {
+    let retries = retry_topic(group);
+    let shares = |reader: &String| group.starts_with(&format!("{reader}_"));
+    if group.contains('_') {
+        for addr in addrs {
+            if readers(cluster, addr, &retries).await?.iter().any(shares) {
+                return Ok(vec![dlq_topic(group)]);
+            }
+        }
+    }
+    Ok(vec![retries, dlq_topic(group)])
+}
+
 /// The topic in which the group looks for retries. A group that pops has one for each topic.
-pub async fn retries(cluster: &Cluster, addr: &str, group: &str, topic: &str) -> String {
+/// Fails if the group would not get the retries.
+pub async fn retries(
+    cluster: &Cluster,
+    addr: &str,
+    group: &str,
+    topic: &str,
+) -> Result<String, Failure> {
     let usual = retry_topic(group);
     let answer =
         cluster.broker(addr, &GetConsumerConnectionList { consumer_group: group.into() }).await;
     let clients: ConsumerConnection = answer.and_then(|answer| answer.json()).unwrap_or_default();
-    if clients.consume_type == ConsumeType::Pop || !clients.subscription_table.contains_key(&usual)
-    {
-        for popped in [format!("{usual}+{topic}"), format!("{usual}_{topic}")] {
-            // The name alone could be that of another group's retries.
-            let header = QueryTopicConsumeByWho { topic: (&*popped).into() };
-            if let Ok(answer) = cluster.broker(addr, &header).await
-                && let Ok(readers) = answer.json::<GroupList>()
-                && readers.group_list.iter().any(|reader| reader == group)
-            {
-                return popped;
-            }
-        }
+    let pops = clients.consume_type == ConsumeType::Pop;
+    if !pops && clients.subscription_table.contains_key(&usual) {
+        return Ok(usual);
     }
-    usual
+    let reads = async |topic: &str| {
+        readers(cluster, addr, topic).await.is_ok_and(|all| all.iter().any(|of| of == group))
+    };
+    let config = cluster.broker(addr, &GetBrokerConfig {}).await?.properties();
+    let popped = match config.get("enableRetryTopicV2").is_some_and(|on| on == "true") {
+        true => format!("{usual}+{topic}"),
+        false => format!("{usual}_{topic}"),
+    };
+    // The name alone could be that of another group's retries.
+    let is_read = reads(&popped).await;
+    // A group that has read the topic, but never its usual retries, may pop without being connected.
+    if !pops && !is_read && (reads(&usual).await || !reads(topic).await) {
+        return Ok(usual);
+    }
+    let groups = cluster.broker(addr, &GetAllSubscriptionGroupConfig::default()).await?;
+    let groups = groups.json::<SubscriptionGroupTable>()?.subscription_group_table;
+    let why = if groups.get(group).is_some_and(|of| of.consume_message_orderly) {
+        "a group that pops in order (FIFO) reads no retries".to_owned()
+    } else if is_read || (pops && cluster.route(&popped).await.is_ok()) {
+        return Ok(popped);
+    } else {
+        format!(
+            "it reads no retry topic yet. If it pops, as gRPC clients do, create the topic {popped} \
+             with one queue. Try again while a consumer runs"
+        )
+    };
+    Err(Failure::other(format!("the group {group} would not get the message, because {why}")))
 }

@@ -8,7 +8,7 @@ use skua_protocol::body::{
     Connection, ConsumeStats, ConsumeTimeSpans, ConsumerConnection, ConsumerRunningInfo,
     SubscriptionGroupConfig, SubscriptionGroupTable,
 };
-use skua_protocol::names::{self, dlq_topic, retry_topic};
+use skua_protocol::names;
 use skua_protocol::request::{
     DeleteSubscriptionGroup, GetAllSubscriptionGroupConfig, GetConsumeStats,
     GetConsumerConnectionList, InvokeBrokerToResetOffset, QueryConsumeTimeSpan,
@@ -24,7 +24,7 @@ use crate::client::consumer::Consumer;
 use crate::client::route::Queue;
 use crate::client::{self, Cluster};
 use crate::failure::Failure;
-use crate::{text, time};
+use crate::{stored, text, time};
 
 /// One address of each broker, except those of `without`.
 async fn brokers(cluster: &Cluster, without: &[String]) -> Result<Vec<String>, Failure> {
@@ -271,11 +271,12 @@ pub async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure>
 /// Deletes a group with its offsets, its retries and its dead letters.
 pub async fn delete(cluster: &Cluster, deletion: Deletion) -> Result<Value, Failure> {
     let name = deletion.confirmed()?;
+    let own = stored::own_topics(cluster, &brokers(cluster, &[]).await?, name).await?;
     let header = DeleteSubscriptionGroup { group_name: name.into(), clean_offset: Some(true) };
     for (addr, _) in existing(cluster, name).await? {
         cluster.broker(&addr, &header).await?;
     }
-    for topic in [retry_topic(name), dlq_topic(name)] {
+    for topic in own {
         match cluster.route(&topic).await {
             Err(none) if none.is_code(ResponseCode::TopicNotExist) => {}
             route => topics::remove(cluster, &topic, &route?).await?,

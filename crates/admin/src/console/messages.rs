@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use serde_json::{Value, json};
 use skua_protocol::body::{GroupList, ProducerTable};
 use skua_protocol::names::{TRACE_TOPIC, dlq_topic};
+use skua_protocol::record::{FLAG_COMPRESSED, Message};
 use skua_protocol::request::{GetAllProducerInfo, QueryTopicConsumeByWho};
 use skua_protocol::{Millis, ResponseCode};
 
@@ -15,10 +17,9 @@ use crate::client::Cluster;
 use crate::client::consumer::Consumer;
 use crate::client::route;
 use crate::commands::trace::traces;
-use crate::consume::to_json;
+use crate::consume::{SHOWN_MAX, to_json};
 use crate::failure::Failure;
-use crate::message::plain_body;
-use crate::stored::{ANY_TIME, Found, by_id, indexed, read};
+use crate::stored::{ANY_TIME, Found, by_id, indexed, read_as};
 use crate::text;
 
 /// Most messages on a page.
@@ -27,6 +28,10 @@ const MESSAGES_MAX: usize = 64;
 const QUEUES_AT_ONCE: usize = 4;
 /// Most groups for which the fate of a message is told.
 const GROUPS_MAX: usize = 100;
+/// Longest body in a list by time. Other pages share [`MESSAGES_MAX`] times this among their bodies.
+const LISTED_MAX: usize = 64 << 10;
+/// Most steps in the trace of a message.
+const STEPS_MAX: usize = 1000;
 
 pub async fn find(cluster: &Cluster, topic: &str, asked: &Asked) -> Result<Value, Failure> {
     let mut found = match (&*asked.id, &*asked.key) {
@@ -35,7 +40,32 @@ pub async fn find(cluster: &Cluster, topic: &str, asked: &Asked) -> Result<Value
         (id, _) => by_id(cluster, topic, id).await?,
     };
     cut(&mut found, asked.from.is_some());
-    Ok(found.iter().map(|(broker, message)| to_json(message, broker)).collect())
+    let each = LISTED_MAX * MESSAGES_MAX / found.len().max(1);
+    Ok(found.into_iter().map(|(broker, of)| to_json(&shortened(of, each), &broker)).collect())
+}
+
+/// Cuts a long body, and says so in a property. All parts are copied, because a slice would keep
+/// the broker's whole answer in memory.
+fn shortened(mut message: Message, len_max: usize) -> Message {
+    let plain = message.plain_body(SHOWN_MAX).ok();
+    let body = plain.clone().unwrap_or_else(|| message.body.clone());
+    let mut note = String::new();
+    if body.len().max(message.body.len()) > len_max {
+        if plain.is_some() {
+            message.sys_flag &= !FLAG_COMPRESSED;
+        }
+        let all = body.len();
+        let len = match std::str::from_utf8(&body[..len_max.min(all)]) {
+            Err(half) if half.error_len().is_none() => half.valid_up_to(),
+            _ => len_max.min(all),
+        };
+        message.body = body.slice(..len);
+        note = format!("(body cut)\u{1}{len} of {all} bytes; `skua consume` prints all\u{2}");
+    }
+    message.topic = message.topic.to_string().into();
+    message.body = Bytes::copy_from_slice(&message.body);
+    message.properties = [note.as_bytes(), &message.properties[..]].concat().into();
+    message
 }
 
 fn cut(found: &mut Found, oldest_first: bool) {
@@ -68,7 +98,8 @@ async fn by_time(
     let each = (budget / spans.len().max(1)).clamp(1, MESSAGES_MAX) as i64;
     let reads = spans.into_iter().map(|(queue, span)| async move {
         let first = if from.is_some() { span.start } else { span.start.max(span.end - each) };
-        (queue, read(consumer, queue, first..span.end.min(first + each)).await)
+        let offsets = first..span.end.min(first + each);
+        (queue, read_as(consumer, queue, offsets, |of| shortened(of, LISTED_MAX)).await)
     });
     let mut reads = stream::iter(reads).buffered(QUEUES_AT_ONCE);
     let (mut found, times) = (Vec::new(), from.unwrap_or(0)..=to.unwrap_or(i64::MAX));
@@ -154,9 +185,10 @@ pub async fn fate(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
     // Most clusters have no topic for traces.
     let records =
         indexed(cluster, TRACE_TOPIC, &asked.id, false, ANY_TIME).await.unwrap_or_default();
-    let trace = records.iter().flat_map(|(_, record)| {
-        let body = plain_body(record).unwrap_or_default();
+    let trace = records.iter().take(MESSAGES_MAX).flat_map(|(_, record)| {
+        let mut body = record.plain_body(SHOWN_MAX).unwrap_or_default();
+        body.truncate(SHOWN_MAX);
         traces(&String::from_utf8_lossy(&body), &asked.id, &record.born_host.ip().to_string())
     });
-    Ok(json!({ "groups": groups, "trace": trace.collect::<Vec<_>>() }))
+    Ok(json!({ "groups": groups, "trace": trace.take(STEPS_MAX).collect::<Vec<_>>() }))
 }

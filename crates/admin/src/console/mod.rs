@@ -30,7 +30,7 @@ use skua_protocol::body::ClusterInfo;
 use skua_protocol::request::GetBrokerConfig;
 use skua_remoting::ClientOptions;
 
-use crate::client::{Cluster, route};
+use crate::client::{Answer, Cluster, route};
 use crate::failure::Failure;
 use crate::mqadmin;
 
@@ -92,7 +92,24 @@ impl Console {
 
     /// Succeeds if a broker accepts the visitor's account. Name servers do not check accounts.
     pub fn may_look(&self) -> Result<(), Failure> {
-        crate::block_on(async { accepted(&self.cluster()).await })
+        crate::block_on(async {
+            let config = accepted(&self.cluster()).await?;
+            if config.properties().get("aclEnable").is_none_or(|on| on != "true") {
+                return Ok(());
+            }
+            // A broker that trusts the address of the console accepts every visitor.
+            let nobody =
+                self.watches.cluster(&ClientOptions { hook: None, ..self.options.clone() });
+            match nobody.broker(&config.addr, &GetBrokerConfig {}).await {
+                Err(failure) if is_denied(&failure) => Ok(()),
+                Err(failure) => Err(failure),
+                Ok(_) => Err(Failure::other(format!(
+                    "the console serves nobody, because the broker {} accepts its requests without \
+                     an account: run it on a host that is not in globalWhiteRemoteAddresses",
+                    config.addr
+                ))),
+            }
+        })
     }
 
     /// The data of a page; `None` if there is no such page.
@@ -162,8 +179,9 @@ pub fn is_denied(failure: &Failure) -> bool {
         || matches!(failure, Failure::Refused { remark, .. } if remark.starts_with(ACL_EXCEPTION))
 }
 
-/// Asks all brokers at once, so that a silent one does not delay every page.
-async fn accepted(cluster: &Cluster) -> Result<(), Failure> {
+/// The configuration of the first broker that accepts the account. Asks all brokers at once, so
+/// that a silent one does not delay every page.
+async fn accepted(cluster: &Cluster) -> Result<Answer, Failure> {
     let info = cluster.info().await?;
     let addrs = info.broker_addr_table.values().flat_map(|broker| broker.broker_addrs.values());
     let mut asked: FuturesUnordered<_> =
@@ -171,7 +189,7 @@ async fn accepted(cluster: &Cluster) -> Result<(), Failure> {
     let mut failed = Failure::other("no broker is registered that could be asked");
     while let Some(answer) = asked.next().await {
         match answer {
-            Ok(_) => return Ok(()),
+            Ok(config) => return Ok(config),
             Err(failure) if !is_denied(&failed) => failed = failure,
             Err(_) => {}
         }

@@ -6,7 +6,6 @@ use std::collections::btree_map::Entry;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use skua_protocol::names::dlq_topic;
-use skua_protocol::properties::RETRY_TOPIC;
 use skua_protocol::record::Message;
 
 use crate::client::Cluster;
@@ -104,9 +103,9 @@ pub async fn dead_letters(cluster: &Cluster, place: Place) -> Result<Value, Fail
         let sent = async {
             let topic = stored::first_topic(letter)?;
             let mut message = copy(letter)?;
-            message.properties.insert(RETRY_TOPIC.to_owned(), topic.to_owned());
+            message.properties.extend(stored::retry_properties(&place.group, topic));
             if let Entry::Vacant(free) = producers.entry(topic) {
-                let retries = retries(cluster, &queue.addr, &place.group, topic).await;
+                let retries = retries(cluster, &queue.addr, &place.group, topic).await?;
                 free.insert(Producer::new(cluster, &retries, PRODUCER_GROUP).await?);
             }
             producers[topic].send(&message, None).await

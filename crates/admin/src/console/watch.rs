@@ -144,6 +144,8 @@ async fn may_share(own: &Watch, visitor: &Cluster) -> bool {
     let answers = client::all(nodes.map(|node| visitor.broker(&node.addr, &header))).await;
     let allows = |answer: &Result<_, Failure>| match answer {
         Ok(_) => true,
+        // A denial names the user, and that name may contain the name of the group.
+        Err(failure) if is_denied(failure) => false,
         Err(Failure::Refused { remark, .. }) => remark.contains(&*header.producer_group),
         Err(_) => false,
     };

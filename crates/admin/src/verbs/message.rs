@@ -8,7 +8,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 use skua_protocol::Millis;
 use skua_protocol::names::{DLQ_PREFIX, dlq_topic, is_of_group};
-use skua_protocol::properties::{KEYS, RETRY_TOPIC};
+use skua_protocol::properties::KEYS;
 use skua_protocol::record::Message;
 
 use super::survey::addr;
@@ -293,14 +293,15 @@ async fn resend(tool: &Tool, args: &Resend) -> Result<(), Failure> {
     for (broker, message) in &found {
         let first = if is_of_group(&topic) { stored::first_topic(message)? } else { &topic };
         let mut copy = stored::copy(message)?;
-        copy.properties.extend(group.map(|_| (RETRY_TOPIC.to_owned(), first.to_owned())));
+        copy.properties
+            .extend(group.into_iter().flat_map(|of| stored::retry_properties(of, first)));
         copies.push((copy, first));
         if producers.contains_key(first) {
             continue;
         }
         let at = brokers.iter().find(|of| of.broker_name == *broker).map_or("", addr);
         let to = match group {
-            Some(group) => stored::retries(cluster, at, group, first).await,
+            Some(group) => stored::retries(cluster, at, group, first).await?,
             None => topic.clone(),
         };
         producers.insert(first, Producer::new(cluster, &to, PRODUCER_GROUP).await?);

@@ -14,11 +14,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
-use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -195,7 +195,7 @@ async fn accept(listener: TcpListener, routes: Router) {
                 continue;
             }
         };
-        let (routes, places) = (routes.clone(), open.clone());
+        let (routes, places) = (routes.clone().layer(Extension(addr.ip())), open.clone());
         let mut open = lock(&open);
         if open.len() >= CONNECTIONS_MAX {
             let part = |(&id, (holder, _)): (&u64, &(Holder, AbortHandle))| Part {

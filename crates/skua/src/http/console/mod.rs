@@ -10,18 +10,20 @@
 //! then let that site read the answers. So the console answers only under addresses, `localhost`
 //! and the configured names.
 
-use std::net::{IpAddr, SocketAddr};
+mod places;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use axum::Router;
 use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::digest::{SHA256, digest};
@@ -31,12 +33,10 @@ use skua_admin::console::{Account, Asked, Console, Watches, is_denied};
 use skua_admin::failure::Failure;
 use skua_remoting::ClientOptions;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 
 use crate::security::signing;
+use places::Places;
 
-/// Most requests that call the cluster at the same time. Others wait.
-const CALLS_MAX: usize = 8;
 const BODY_MAX: usize = 64 * 1024;
 /// Pause before a refusal, so that nobody can try many passwords.
 const REFUSAL_TIME: Duration = Duration::from_millis(500);
@@ -53,7 +53,7 @@ const ICON: &str = include_str!("built/icon.svg");
 struct Served {
     watches: Arc<Watches>,
     options: ClientOptions,
-    calls: Arc<Semaphore>,
+    places: Places,
 }
 
 /// Serves the console until the process ends. Returns its address. `options` are the options of the
@@ -84,8 +84,8 @@ pub fn routes(names: Vec<String>, name_servers: Vec<String>, options: ClientOpti
 fn watched_routes(names: Vec<String>, watches: Watches, options: ClientOptions) -> Router {
     let names = Arc::<[String]>::from(names);
     let options = ClientOptions { hook: None, ..options };
-    let calls = Arc::new(Semaphore::new(CALLS_MAX));
-    let served = Arc::new(Served { watches: Arc::new(watches), options, calls });
+    let places = Places::default();
+    let served = Arc::new(Served { watches: Arc::new(watches), options, places });
     Router::new()
         .route("/", get(|| file("text/html; charset=utf-8", PAGE)))
         .route("/console.js", get(|| file("text/javascript; charset=utf-8", SCRIPT)))
@@ -157,23 +157,26 @@ fn credentials(headers: &HeaderMap) -> Result<Option<(Account, Credentials)>, ()
 /// Does `work` with the visitor's account, on a thread that may wait.
 async fn answer(
     served: Arc<Served>,
+    from: Option<Extension<IpAddr>>,
     headers: HeaderMap,
     work: impl FnOnce(&Console) -> Result<Option<Value>, Failure> + Send + 'static,
 ) -> Response {
     let Ok(credentials) = credentials(&headers) else {
         return unknown("the Authorization header is not HTTP Basic".to_owned()).await;
     };
-    // This semaphore is never closed.
-    let Ok(place) = served.calls.clone().acquire_owned().await else {
-        return unknown(String::new()).await;
-    };
     let (account, credentials) = credentials.unzip();
+    let ip = from.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |from| from.0);
+    let place = served.places.take(account.as_ref(), ip).await;
     let options = ClientOptions { hook: signing(credentials), ..served.options.clone() };
     let console = Console { watches: served.watches.clone(), options, account };
     // The work keeps its place even if the visitor hangs up.
     let done = tokio::task::spawn_blocking(move || {
         let _place = place;
-        console.may_look().map(|()| work(&console))
+        let accepted = console.may_look();
+        if let Some(account) = &console.account {
+            served.places.note(account, accepted.is_ok());
+        }
+        accepted.map(|()| work(&console))
     });
     match done.await {
         Ok(Ok(Ok(Some(value)))) => Json(value).into_response(),
@@ -204,17 +207,19 @@ async fn unknown(cause: String) -> Response {
 async fn show(
     State(served): State<Arc<Served>>,
     Path(page): Path<String>,
+    from: Option<Extension<IpAddr>>,
     headers: HeaderMap,
     Query(asked): Query<Asked>,
 ) -> Response {
-    answer(served, headers, move |console| console.show(&page, &asked)).await
+    answer(served, from, headers, move |console| console.show(&page, &asked)).await
 }
 
 async fn act(
     State(served): State<Arc<Served>>,
     Path(action): Path<String>,
+    from: Option<Extension<IpAddr>>,
     headers: HeaderMap,
     Json(body): Json<Value>,
 ) -> Response {
-    answer(served, headers, move |console| console.act(&action, body)).await
+    answer(served, from, headers, move |console| console.act(&action, body)).await
 }
