@@ -57,7 +57,9 @@ pub fn produce_of(target: &[&str], topic: &str, sends: Sends) -> Command {
     let mut command = bench("produce", target, topic);
     let Sends { size, in_flight, batch, topics, queues } = sends;
     command.args(["-i", &in_flight.to_string(), "-s", &size.to_string()]);
-    command.args(["--topics", &topics.to_string()]);
+    if topics > 1 {
+        command.args(["--topics", &topics.to_string()]);
+    }
     if batch > 1 {
         command.args(["--batch", &batch.to_string()]);
     }
