@@ -7,8 +7,6 @@ use std::path::Path;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const CRATES: [&str; 4] = ["crates/broker", "crates/admin", "crates/load", "bench"];
-/// An import that closes a circle and is yet to be removed.
-const KNOWN: (&str, &str) = ("console::subscriptions", "console::figures");
 
 /// The parts of a path, counted from the root of the crate.
 type Name = Vec<String>;
@@ -83,7 +81,6 @@ fn circles(imports: &Imports) -> BTreeSet<(String, String)> {
             }
         }
     }
-    arrows.remove(&(KNOWN.0.to_owned(), KNOWN.1.to_owned()));
     loop {
         let (users, used): (BTreeSet<_>, BTreeSet<_>) = arrows.iter().cloned().unzip();
         if users == used {

@@ -1,6 +1,8 @@
 //! Counts the messages of all topics and groups. It uses only RocketMQ's own requests, so it works
 //! with Java's brokers too.
 
+pub mod subscriptions;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -20,7 +22,7 @@ use skua_protocol::request::{
 };
 
 use super::history::{HOUR_MS, History, Rate, add};
-use super::{is_denied, leading, several, subscriptions};
+use super::{is_denied, leading, several};
 use crate::client::{self, Cluster};
 use crate::failure::Failure;
 use crate::time;

@@ -16,9 +16,9 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Millis, ResponseCode};
 
+use super::figures::subscriptions::{CLIENTS_TIME, filters, running};
 use super::figures::{Group, between};
 use super::lists::group_row;
-use super::subscriptions::{CLIENTS_TIME, filters, running};
 use super::{Asked, Deletion, Seen, changed_meanwhile, leading, several, topics};
 use crate::client::consumer::Consumer;
 use crate::client::route::Queue;

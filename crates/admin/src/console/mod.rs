@@ -13,7 +13,6 @@ mod history;
 mod lists;
 mod messages;
 mod sending;
-mod subscriptions;
 mod topics;
 mod watch;
 

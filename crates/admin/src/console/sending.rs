@@ -49,7 +49,7 @@ pub async fn send(cluster: &Cluster, test: Test) -> Result<Value, Failure> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Place {
+pub struct Selection {
     #[serde(default)]
     topic: String,
     #[serde(default)]
@@ -60,7 +60,7 @@ pub struct Place {
     count: Option<i64>,
 }
 
-impl Place {
+impl Selection {
     /// The queue, and at least one of `count` messages.
     async fn read(
         &self,
@@ -83,7 +83,7 @@ impl Place {
 }
 
 /// Sends a copy of a message to its topic: to the same queue, if that can still be written.
-pub async fn again(cluster: &Cluster, place: Place) -> Result<Value, Failure> {
+pub async fn again(cluster: &Cluster, place: Selection) -> Result<Value, Failure> {
     let (queue, found) = place.read(cluster, &place.topic, 1).await?;
     let producer = Producer::new(cluster, &place.topic, PRODUCER_GROUP).await?;
     let queue = producer.queues().iter().find(|own| **own == queue);
@@ -92,7 +92,7 @@ pub async fn again(cluster: &Cluster, place: Place) -> Result<Value, Failure> {
 
 /// Sends dead letters to a retry topic of their group, because only that group reads it. Clients
 /// see each message under its original topic.
-pub async fn dead_letters(cluster: &Cluster, place: Place) -> Result<Value, Failure> {
+pub async fn dead_letters(cluster: &Cluster, place: Selection) -> Result<Value, Failure> {
     let count = place.count.unwrap_or(1);
     if !(1..=LETTERS_MAX).contains(&count) {
         return Err(Failure::other(format!("count must be 1 to {LETTERS_MAX}, not {count}")));

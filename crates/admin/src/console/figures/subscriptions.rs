@@ -8,9 +8,9 @@ use skua_protocol::body::ConsumerRunningInfo;
 use skua_protocol::names;
 use skua_protocol::request::GetConsumerRunningInfo;
 
-use super::figures::Figures;
-use super::several;
+use super::Figures;
 use crate::client::Cluster;
+use crate::console::several;
 
 /// The same clients are asked again after this time.
 const AGAIN_MS: i64 = 300_000;
