@@ -22,7 +22,7 @@
 //! ```
 //!
 //! The headers are in [`crate::request`]. A broker's handlers are in `skua-broker`,
-//! `request/mod.rs`.
+//! `request/table.rs`.
 
 /// The program that serves a request in RocketMQ. A broker and a name server of Skua serve all of
 /// their requests.
