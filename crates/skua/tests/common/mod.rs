@@ -1,7 +1,9 @@
 //! Servers that are stopped at the end of their test.
 #![allow(dead_code, reason = "not every test needs all of it")]
 
-use std::net::{Ipv4Addr, TcpListener};
+#[path = "../../../../interop/src/ports.rs"]
+mod free_ports;
+
 use std::process::{Child, Command};
 
 /// Stops the server when the test ends or panics.
@@ -15,11 +17,9 @@ impl Drop for Server {
     }
 }
 
-/// Different ports that are free at this moment.
+/// Different free ports, each with the neighbours that a broker needs.
 pub fn ports<const N: usize>() -> [u16; N] {
-    let listeners: [TcpListener; N] =
-        std::array::from_fn(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port"));
-    listeners.map(|listener| listener.local_addr().expect("bound").port())
+    std::array::from_fn(|_| free_ports::free())
 }
 
 /// The binary, without the environment variables that it reads.
