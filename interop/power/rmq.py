@@ -138,7 +138,10 @@ class Client:
     def drain(self, topic, queue=0, offset=0, group="DRAIN"):
         """Returns all messages of a queue from an offset on."""
         out, end = [], self.max_offset(topic, queue)
+        deadline = time.time() + 120
         while offset < end:
+            if time.time() > deadline:
+                raise RuntimeError(f"{topic} ends at {end}, but pulls get nothing from {offset} on")
             code, offset, _, found = self.pull(topic, queue, offset, group)
             out += found
             if not found and code != OFFSET_MOVED:

@@ -165,14 +165,21 @@ impl SlaveTables {
             }
         }
         let end = self.broker.end_of_copy();
+        let were_old = self.broker.has_old_queues();
         if self.may_lack_deletion(versions) {
             self.note_old_queues(true);
         }
-        self.copy_configs(addr, versions).await?;
+        // A master that does not answer may be dead, and then consumers need this slave.
+        let copied = self.copy_configs(addr, versions).await;
+        copied.inspect_err(|_| self.note_old_queues(were_old))?;
         (self.configs, self.topics_at) = (versions, end);
         // Newer tables would have to wait even longer.
         if self.waiting.is_none() {
             let (progress, missing) = self.ask_progress(addr, versions).await?;
+            // The tables may wait for long, but only a new deletion is a reason to hide messages.
+            if progress.has_only_known_deletions() {
+                self.note_old_queues(false);
+            }
             self.waiting = Some(progress);
             self.progress = versions.filter(|_| missing.is_none());
             if let Some(error) = missing.as_ref().filter(|_| !self.lacks_held) {
@@ -485,6 +492,15 @@ impl SlaveTables {
 }
 
 impl CopiedProgress {
+    /// True if the master has named its deleted topics, and this slave has emptied all of them.
+    fn has_only_known_deletions(&self) -> bool {
+        self.tables.iter().any(|table| {
+            let Table::Deleted(deleted) = table else { return false };
+            let known = self.broker.deleted_topics.all();
+            deleted.iter().all(|(topic, end)| known.get(topic) == Some(end))
+        })
+    }
+
     /// Applies the master's progress to this broker. Returns whether the tables included the queues
     /// whose messages have all expired. May write to the disk.
     pub fn apply(self, now: Millis) -> Result<bool, CopyError> {
