@@ -199,7 +199,7 @@ impl Asking<'_> {
         self.silent.set(false);
         let mut all: HashMap<_, _> =
             all.into_iter().flat_map(|all| all.consume_stats_list).flatten().collect();
-        // That answer counts the queues that can be written, but groups read the readable ones.
+        // The broker counts only write queues in its answer, but groups use the read queues.
         let is_even = |topic: &TopicConfig| topic.read_queue_nums == topic.write_queue_nums;
         all.retain(|_, stats| {
             let mut queues = stats.iter().flat_map(|stats| stats.offset_table.keys());
