@@ -5,7 +5,7 @@ case ${NODE_ROLE:-${1-}} in
   nameserver) program=mqnamesrv ;;
   broker) program=mqbroker ;;
   controller)
-    echo 'Skua has no controller. Its brokers can elect their master without one: see docs/failover.md' >&2
+    echo 'Skua has no controller. Its brokers can elect their master without one: see docs/run/failover.md' >&2
     exit 1
     ;;
   *)

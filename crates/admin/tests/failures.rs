@@ -1,5 +1,5 @@
 //! Checks how commands fail: the exit status, and one line on the error output with cause and address.
-//! With `UPDATE=1` the table writes `docs/mqadmin-failures.md`.
+//! With `UPDATE=1` the table writes `docs/inside/mqadmin-failures.md`.
 
 mod fake;
 
@@ -207,12 +207,12 @@ fn a_failure_is_one_line_with_cause_and_address() {
     let spaced = ["updateTopic", "-b", &fake.addr, "-t", "bad topic"];
     assert!(fake.run(&spaced).err.contains("CODE: 29  DESC: The specified topic: bad topic"));
 
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/mqadmin-failures.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/inside/mqadmin-failures.md");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &page).expect("the page can be written");
     }
     let found = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(found == page, "docs/mqadmin-failures.md is stale: run this test with UPDATE=1");
+    assert!(found == page, "docs/inside/mqadmin-failures.md is stale: run this test with UPDATE=1");
 }
 
 const HEAD: &str = "\

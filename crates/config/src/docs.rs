@@ -1,4 +1,4 @@
-//! Makes `docs/configuration.md` from the table of keys.
+//! Makes `docs/reference/configuration.md` from the table of keys.
 
 use crate::table::{ByRequest, Effect, Key, NoEffect, classes};
 

@@ -156,10 +156,10 @@ fn listings_have_the_keys_that_javas_have() {
 #[test]
 fn the_page_of_keys_is_up_to_date() {
     let page = docs::page();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &page).expect("the page can be written");
     }
     let found = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(found == page, "docs/configuration.md is stale: run this test with UPDATE=1");
+    assert!(found == page, "docs/reference/configuration.md is stale: run this test with UPDATE=1");
 }

@@ -2,7 +2,7 @@
 //!
 //! Each row has the number, Java's name, the program that serves the request, whether the request
 //! changes anything there, and the right that the sender needs. Access control, mqadmin's dry run
-//! and the table in `docs/compatibility.md` use these rows. A row that lacks one of these values
+//! and the table in `docs/reference/compatibility.md` use these rows. A row that lacks one of these values
 //! does not compile. `FromBrokers` at the end marks the requests that brokers send with their own
 //! account. That account may send no other requests.
 //!

@@ -14,7 +14,7 @@ use tokio::io::AsyncWrite;
 const BODY_BY_REFERENCE_LEN_MIN: usize = 4096;
 /// Large answers are written before the next request is served if there are this many, with this
 /// many bytes in total. Writing each large answer at once costs more calls than it gains
-/// (`docs/performance.md`).
+/// (`docs/inside/performance.md`).
 const LARGE_AHEAD: usize = 2;
 const LARGE_AHEAD_LEN: usize = 24 * 1024;
 /// Most buffers of one system call.

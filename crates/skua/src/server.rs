@@ -405,7 +405,7 @@ fn warn_of_openness(settings: &Settings, file: &str) {
     }
     tracing::warn!(
         "everybody who reaches {host}:{port} can use this server, because nobody is checked: {remedy}, or \
-         set bindAddress=127.0.0.1 in {file} (docs/security.md)",
+         set bindAddress=127.0.0.1 in {file} (docs/run/security.md)",
         port = settings.server.listen_port
     );
 }

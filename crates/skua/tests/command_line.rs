@@ -1,4 +1,4 @@
-//! The commands of `docs/command-line.md`, against running servers.
+//! The commands of `docs/reference/command-line.md`, against running servers.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! Checks the table of request codes in docs/compatibility.md. With UPDATE=1 the test writes the
+//! Checks the table of request codes in docs/reference/compatibility.md. With UPDATE=1 the test writes the
 //! table; the last column is written by hand and kept.
 
 use std::collections::BTreeMap;
@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use skua_protocol::RequestCode;
 use skua_protocol::request_code::Server;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/compatibility.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/compatibility.md");
 const HEAD: &str = "| code | name | served by | notes |\n|---|---|---|---|\n";
 const END: &str = "\n<!-- end of the request codes -->";
 
 #[test]
 fn the_table_of_request_codes_says_what_is_served() {
-    let page = std::fs::read_to_string(PAGE).expect("docs/compatibility.md");
+    let page = std::fs::read_to_string(PAGE).expect("docs/reference/compatibility.md");
     let start = page.find(HEAD).expect("the table's head") + HEAD.len();
     let end = page.find(END).expect("the table's end");
     let notes: BTreeMap<&str, &str> = page[start..end]
@@ -38,6 +38,9 @@ fn the_table_of_request_codes_says_what_is_served() {
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(PAGE, &expected).expect("the page can be written");
     }
-    let found = std::fs::read_to_string(PAGE).expect("docs/compatibility.md");
-    assert!(found == expected, "docs/compatibility.md is stale: run this test with UPDATE=1");
+    let found = std::fs::read_to_string(PAGE).expect("docs/reference/compatibility.md");
+    assert!(
+        found == expected,
+        "docs/reference/compatibility.md is stale: run this test with UPDATE=1"
+    );
 }

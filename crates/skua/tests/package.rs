@@ -92,7 +92,7 @@ fn the_package_is_installed_started_by_its_units_and_removed() {
         "usr/share/skua/config/2m-2s-sync/broker-a-s.conf",
         "usr/share/skua/grafana/skua.json",
         "usr/share/bash-completion/completions/skua",
-        "usr/share/doc/skua/docs/quick-start.md",
+        "usr/share/doc/skua/docs/start/first-message.md",
         "var/log/skua",
     ] {
         assert!(root.join(file).exists(), "{file}");

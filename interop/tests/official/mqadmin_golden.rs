@@ -1,6 +1,6 @@
 //! Runs the same command lines with Java's mqadmin and with Skua's, on a Java cluster and on a Skua
 //! cluster. The outputs must be the same except for times. Normal runs compare a few common lines;
-//! `MQADMIN_ALL=1` compares all. `UPDATE=1` writes the results to `docs/mqadmin-matrix.md`.
+//! `MQADMIN_ALL=1` compares all. `UPDATE=1` writes the results to `docs/inside/mqadmin-matrix.md`.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -11,7 +11,7 @@ use skua_interop::golden::{
 };
 use skua_interop::{Admin, CommandOutput, Kind};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/mqadmin-matrix.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/inside/mqadmin-matrix.md");
 
 /// The result of a command with one tool and one server, in one or two words.
 fn ended(tool: &str, told: &CommandOutput) -> String {
@@ -109,7 +109,7 @@ fn both_tools_print_the_same_on_both_clusters() {
         std::fs::write(PAGE, &page).expect("the page can be written");
     }
     let found = std::fs::read_to_string(Path::new(PAGE)).unwrap_or_default();
-    assert!(found == page, "docs/mqadmin-matrix.md is stale: run this test with UPDATE=1");
+    assert!(found == page, "docs/inside/mqadmin-matrix.md is stale: run this test with UPDATE=1");
 }
 
 fn page(rows: &[(&'static str, Vec<String>, bool)]) -> String {

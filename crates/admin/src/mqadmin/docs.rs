@@ -1,4 +1,4 @@
-//! Writes `docs/mqadmin.md` from the table of commands.
+//! Writes `docs/reference/mqadmin.md` from the table of commands.
 
 use std::fmt::Write;
 
@@ -136,11 +136,11 @@ mod tests {
     #[test]
     fn the_page_of_commands_is_up_to_date() {
         let page = page();
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/mqadmin.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/mqadmin.md");
         if std::env::var_os("UPDATE").is_some() {
             std::fs::write(path, &page).expect("the page can be written");
         }
         let found = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(found == page, "docs/mqadmin.md is stale: run this test with UPDATE=1");
+        assert!(found == page, "docs/reference/mqadmin.md is stale: run this test with UPDATE=1");
     }
 }

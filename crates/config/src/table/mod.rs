@@ -11,7 +11,7 @@
 //! request ([`ByRequest`]): `open`, `guarded` or `file`. If a row has a field, code reads that
 //! field. A row without a field is known, checked and listed, but has no effect. To give such a key
 //! an effect, add a field and change the first word. The structs, the reading of files, listings, changes at
-//! run time, warnings and `docs/configuration.md` are made from these rows.
+//! run time, warnings and `docs/reference/configuration.md` are made from these rows.
 
 mod auth;
 mod broker;

@@ -57,7 +57,7 @@ pub fn open_door(
     if auth.authentication_enabled && of_java.exists() && has_only_configured()? {
         tracing::error!(
             "the users and rules that RocketMQ stored here are not read, so clients are refused: copy \
-             them from another broker with mqadmin copyUser and copyAcl (docs/moving.md)"
+             them from another broker with mqadmin copyUser and copyAcl (docs/start/from-rocketmq.md)"
         );
     }
     if auth.authorization_enabled && !auth.authentication_enabled {

@@ -160,7 +160,7 @@ impl CommitLog {
     ///
     /// The first access to a mapped page would otherwise make the kernel read ahead (2 MiB and
     /// more), and a virtual machine then often has to request that memory from its host. Writing
-    /// zeros costs a fifth (`docs/performance.md`). Also, the file system then has less metadata to
+    /// zeros costs a fifth (`docs/inside/performance.md`). Also, the file system then has less metadata to
     /// change when a record is flushed.
     fn make_pages(&self, next: u64) -> DiskResult<bool> {
         let Some((base, range)) = self.window_range(next) else { return Ok(false) };

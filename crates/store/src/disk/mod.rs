@@ -252,7 +252,7 @@ pub enum WriteBy {
     /// page read-only again and interrupts all processors for that.
     Mapping,
     /// Through a system call for each write; pages are mapped only for readers. This is cheaper if
-    /// each append is flushed (`docs/performance.md`).
+    /// each append is flushed (`docs/inside/performance.md`).
     Call,
 }
 

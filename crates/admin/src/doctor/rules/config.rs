@@ -29,7 +29,7 @@ fn of_file(file: &ConfigFile, out: &mut Vec<Finding>) {
     match Settings::load(Role::Broker, &properties, &[], &Environment::default()) {
         Ok((_, warnings)) => {
             for warning in warnings {
-                let advice = "see docs/configuration.md for every key and what it does";
+                let advice = "see docs/reference/configuration.md for every key and what it does";
                 let (level, code) = match warning.needless_key() {
                     Some(_) => (Level::Note, "config-inert"),
                     None => (Level::Warning, "config-key"),
@@ -55,7 +55,7 @@ fn of_broker(key: &impl std::fmt::Display, answer: &Answer, out: &mut Vec<Findin
         let same = || rows().filter(|row| row.name == name);
         if same().next().is_none() {
             let what = format!("{name}={value}: a broker has no such key");
-            let advice = "it is misspelt, or belongs to another program: see docs/configuration.md";
+            let advice = "it is misspelt, or belongs to another program: see docs/reference/configuration.md";
             out.tell(Level::Warning, "config-key", key, what, advice);
         } else if same().all(|row| matches!(row.effect, Effect::Inert(_)))
             && let Some(Effect::Inert(reason)) = same().next().map(|row| row.effect)
@@ -66,7 +66,7 @@ fn of_broker(key: &impl std::fmt::Display, answer: &Answer, out: &mut Vec<Findin
             })
         {
             let what = format!("{name}={value} has no effect: {reason}");
-            let advice = "Skua ignores this key: see docs/configuration.md";
+            let advice = "Skua ignores this key: see docs/reference/configuration.md";
             out.tell(Level::Note, "config-inert", key, what, advice);
         }
     }
