@@ -24,15 +24,13 @@
 //! The headers are in [`crate::request`]. A broker's handlers are in `skua-broker`,
 //! `request/table.rs`.
 
-/// The program that serves a request in RocketMQ. A broker and a name server of Skua serve all of
-/// their requests.
+/// The program that serves a request in RocketMQ. The servers of Skua serve all of their requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Server {
     Broker,
     NameServer,
     /// A client, which gets the request from a broker.
     Client,
-    /// The controller, or a broker that the controller manages. Skua has no controller.
     Controller,
     /// A container that runs several brokers in one process. Skua has none.
     Container,
@@ -418,42 +416,45 @@ requests! {
     ResetMasterFlushOffset = 908, "RESET_MASTER_FLUSH_OFFSET", Broker, Changes, Cluster(&[Update]), FromBrokers;
     /// Change the set of in-sync replicas.
     ControllerAlterSyncStateSet = 1001, "CONTROLLER_ALTER_SYNC_STATE_SET", Controller, Changes,
-        Known;
+        Cluster(&[Update]), FromBrokers;
     /// Elect a master.
-    ControllerElectMaster = 1002, "CONTROLLER_ELECT_MASTER", Controller, Changes, Known;
+    ControllerElectMaster = 1002, "CONTROLLER_ELECT_MASTER", Controller, Changes,
+        Cluster(&[Update]), FromBrokers;
     /// A broker registers at the controller.
-    ControllerRegisterBroker = 1003, "CONTROLLER_REGISTER_BROKER", Controller, Changes, Known;
+    ControllerRegisterBroker = 1003, "CONTROLLER_REGISTER_BROKER", Controller, Changes,
+        Cluster(&[Update]), FromBrokers;
     /// Master of a broker name.
-    ControllerGetReplicaInfo = 1004, "CONTROLLER_GET_REPLICA_INFO", Controller, Reads, Known;
+    ControllerGetReplicaInfo = 1004, "CONTROLLER_GET_REPLICA_INFO", Controller, Reads, Known, FromBrokers;
     /// State of the controller group.
-    ControllerGetMetadataInfo = 1005, "CONTROLLER_GET_METADATA_INFO", Controller, Reads, Known;
+    ControllerGetMetadataInfo = 1005, "CONTROLLER_GET_METADATA_INFO", Controller, Reads, Known, FromBrokers;
     /// In-sync replicas of broker names.
-    ControllerGetSyncStateData = 1006, "CONTROLLER_GET_SYNC_STATE_DATA", Controller, Reads, Known;
+    ControllerGetSyncStateData = 1006, "CONTROLLER_GET_SYNC_STATE_DATA", Controller, Reads, Known, FromBrokers;
     /// Epochs of a broker's log.
     GetBrokerEpochCache = 1007, "GET_BROKER_EPOCH_CACHE", Controller, Reads, Known;
     /// Controller tells a broker its role.
-    NotifyBrokerRoleChanged = 1008, "NOTIFY_BROKER_ROLE_CHANGED", Controller, Changes, Cluster(&[Update]);
+    NotifyBrokerRoleChanged = 1008, "NOTIFY_BROKER_ROLE_CHANGED", Controller, Changes, Cluster(&[Update]), FromBrokers;
     /// Change controller configuration while running.
-    UpdateControllerConfig = 1009, "UPDATE_CONTROLLER_CONFIG", Controller, Changes, Known;
+    UpdateControllerConfig = 1009, "UPDATE_CONTROLLER_CONFIG", Controller, Changes, Cluster(&[Update]);
     /// Controller configuration as properties text.
-    GetControllerConfig = 1010, "GET_CONTROLLER_CONFIG", Controller, Reads, Known;
+    GetControllerConfig = 1010, "GET_CONTROLLER_CONFIG", Controller, Reads, Cluster(&[Get]);
     /// Remove replicas of a broker name.
-    CleanBrokerData = 1011, "CLEAN_BROKER_DATA", Controller, Changes, Known;
+    CleanBrokerData = 1011, "CLEAN_BROKER_DATA", Controller, Changes, Cluster(&[Update]);
     /// Ask the controller for a free broker id.
-    ControllerGetNextBrokerId = 1012, "CONTROLLER_GET_NEXT_BROKER_ID", Controller, Reads, Known;
+    ControllerGetNextBrokerId = 1012, "CONTROLLER_GET_NEXT_BROKER_ID", Controller, Reads, Known, FromBrokers;
     /// Claim a broker id.
-    ControllerApplyBrokerId = 1013, "CONTROLLER_APPLY_BROKER_ID", Controller, Changes, Known;
+    ControllerApplyBrokerId = 1013, "CONTROLLER_APPLY_BROKER_ID", Controller, Changes,
+        Cluster(&[Update]), FromBrokers;
     /// Internal to the controller's Raft log.
-    BrokerCloseChannelRequest = 1014, "BROKER_CLOSE_CHANNEL_REQUEST", Controller, Changes, Known;
+    BrokerCloseChannelRequest = 1014, "BROKER_CLOSE_CHANNEL_REQUEST", Nobody, Changes, Known;
     /// Internal to the controller's Raft log.
-    CheckNotActiveBrokerRequest = 1015, "CHECK_NOT_ACTIVE_BROKER_REQUEST", Controller, Changes,
+    CheckNotActiveBrokerRequest = 1015, "CHECK_NOT_ACTIVE_BROKER_REQUEST", Nobody, Changes,
         Known;
     /// Internal to the controller's Raft log.
-    GetBrokerLiveInfoRequest = 1016, "GET_BROKER_LIVE_INFO_REQUEST", Controller, Changes, Known;
+    GetBrokerLiveInfoRequest = 1016, "GET_BROKER_LIVE_INFO_REQUEST", Nobody, Changes, Known;
     /// Internal to the controller's Raft log.
-    GetSyncStateDataRequest = 1017, "GET_SYNC_STATE_DATA_REQUEST", Controller, Changes, Known;
+    GetSyncStateDataRequest = 1017, "GET_SYNC_STATE_DATA_REQUEST", Nobody, Changes, Known;
     /// Internal to the controller's Raft log.
-    RaftBrokerHeartBeatEventRequest = 1018, "RAFT_BROKER_HEART_BEAT_EVENT_REQUEST", Controller, Changes,
+    RaftBrokerHeartBeatEventRequest = 1018, "RAFT_BROKER_HEART_BEAT_EVENT_REQUEST", Nobody, Changes,
         Known;
     /// Limit how fast a group reads old messages.
     UpdateColdDataFlowCtrConfig = 2001, "UPDATE_COLD_DATA_FLOW_CTR_CONFIG", Broker, Changes,
