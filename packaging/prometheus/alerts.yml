@@ -65,7 +65,7 @@ groups:
           severity: critical
         annotations:
           summary: "No slave of {{ $labels.node_id }} is in sync"
-          description: "If the master is lost now, messages are lost. See docs/run/masters-and-slaves.md."
+          description: "If the master is lost now, messages are lost. See docs/help/slave-does-not-follow.md."
       - alert: SkuaReplicationLag
         expr: "skua_replication_lag_bytes > 67108864"
         for: 5m
@@ -81,7 +81,7 @@ groups:
           severity: critical
         annotations:
           summary: "A slave of {{ $labels.node_id }} has other messages than its master"
-          description: "It does not count as a copy. See docs/run/masters-and-slaves.md."
+          description: "It does not count as a copy. See docs/help/slave-does-not-follow.md."
       - alert: SkuaGroupLags
         expr: "sum by (cluster, consumer_group) (rocketmq_consumer_lag_messages) > 100000"
         for: 10m
@@ -153,7 +153,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.node_id }} knows no leader of its group"
-          description: "Producers cannot send. See docs/run/failover.md and skua raft status."
+          description: "Producers cannot send. See docs/help/no-leader.md and skua raft status."
       - alert: SkuaGroupMemberLags
         expr: "skua_raft_lag_bytes > 268435456"
         for: 5m

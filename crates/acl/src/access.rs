@@ -3,7 +3,7 @@
 //! module reads the names of topics and groups from the request.
 //!
 //! Java: the annotations of request headers and `DefaultAuthorizationContextBuilder`. Some requests
-//! need a right here that Java does not ask for. `docs/run/security.md` lists the right of each kind of
+//! need a right here that Java does not ask for. `docs/reference/rights.md` has the right of each
 //! request.
 //!
 //! An offset, an id or a key in a request can lead to a record of another topic. [`of_record`]

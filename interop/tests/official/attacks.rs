@@ -1,5 +1,5 @@
 //! Attacks on running servers. They are Python scripts in `interop/attacks`. The first lines of
-//! each script describe the attack, and `docs/run/security.md` describes the result.
+//! each script describe the attack, and `docs/inside/attacks.md` describes the result.
 
 use std::path::Path;
 use std::process::Command;

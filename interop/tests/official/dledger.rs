@@ -161,7 +161,7 @@ fn a_java_dledger_broker_becomes_a_store_of_skua() {
     scan(&mut driver, "scan-1");
 }
 
-/// The procedure from `docs/run/failover.md`: one member starts with a copy of the Java broker's
+/// The procedure from `docs/run/change-members.md`: one member starts with a copy of the Java broker's
 /// directory and two start empty. At the end, all three must have everything.
 #[test]
 fn a_group_of_three_begins_with_what_a_java_dledger_broker_had() {

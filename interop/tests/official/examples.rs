@@ -1,4 +1,4 @@
-//! The programs in `examples/`, which `docs/start/grpc.md` also shows.
+//! The programs in `examples/`, which `docs/start/examples.md` also shows.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use skua_interop::{Cluster, Process, Scene, grpc_drivers};
 
-const PAGE: &str = include_str!("../../../docs/start/grpc.md");
+const PAGE: &str = include_str!("../../../docs/start/examples.md");
 const PROGRAMS: [(&str, [&str; 2]); 5] = [
     ("Java", ["java/Send.java", "java/Receive.java"]),
     ("Go", ["go/send/main.go", "go/receive/main.go"]),
@@ -61,7 +61,7 @@ fn each_producer_reaches_its_consumer() {
         let wanted = ["sent ".to_owned(), format!("hello from {language}")];
         for (name, wanted) in programs.into_iter().zip(wanted) {
             let (text, path) = copy(&examples, name);
-            assert!(PAGE.contains(&text), "docs/start/grpc.md does not show examples/{name}");
+            assert!(PAGE.contains(&text), "docs/start/examples.md does not show examples/{name}");
             let mut command = command(language, &path, &clients);
             let mut program = Process::start(&mut command, path.with_extension("log"));
             let status = program.wait(Duration::from_secs(600));

@@ -31,7 +31,7 @@ pub(super) fn examine(facts: &Facts, bounds: &Bounds, out: &mut Vec<Finding>) {
         };
         for reason in &answer.not_ready {
             let advice =
-                "see docs/run/monitoring.md, and the broker's log for the first occurrence";
+                "see docs/help/sends-fail.md, and the broker's log for the first occurrence";
             out.tell(Level::Critical, "not-ready", key, reason, advice);
         }
         if let Some(perm) = answer.setting("brokerPermission").filter(|perm| *perm != "6") {
