@@ -9,25 +9,31 @@
 //! The slave appends only whole, checked records, each at the offset that it has in the master's
 //! log. So the slave's log is always a prefix of the master's log; if it cannot be, the connection
 //! ends with a reason.
+//!
+//! In controller mode the links also carry [`Epochs`], and the master keeps a [`SyncSet`].
 
 mod divergence;
 pub mod entry;
+mod epochs;
 mod link_error;
 mod master;
 mod reconnect;
 mod refill;
 mod replicas;
 mod slave;
+mod sync_set;
 pub mod wire;
 
 pub use divergence::{Divergence, DivergenceSearch, Probe, ProbeAct, ProbeResult};
 pub use entry::{Admits, Key, Nonce};
+pub use epochs::{EpochStart, Epochs};
 pub use link_error::LinkError;
 pub use master::{MasterAct, MasterLink, MasterRules};
 pub use reconnect::ReconnectPause;
 pub use refill::RefillRule;
 pub use replicas::{Acked, Copies, DuplicateId, Progress, Replica, ReplicaView, Replicas};
-pub use slave::{Piece, SlaveAct, SlaveLink, SlaveRules};
+pub use slave::{EpochRules, Piece, SlaveAct, SlaveLink, SlaveRules};
+pub use sync_set::{SyncRules, SyncSet};
 pub use wire::Versions;
 
 /// The part of the commit log that a broker has: its first offset, and the offset after its last
@@ -36,6 +42,13 @@ pub use wire::Versions;
 pub struct Span {
     pub min: u64,
     pub end: u64,
+}
+
+impl Span {
+    /// The offset at which the last file starts.
+    fn last_file(self, file_size: u64) -> u64 {
+        (self.end - self.end % file_size).max(self.min)
+    }
 }
 
 /// The number of bytes at the end of a slave's log that the master compares with its own log.

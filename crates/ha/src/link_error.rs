@@ -9,6 +9,14 @@ pub enum LinkError {
     Longer { slave: u64, master: u64 },
     #[error("the logs differ before offset {end}: the slave has diverged")]
     Different { end: u64 },
+    #[error(
+        "the epochs show that the master does not have the slave's records from offset {at} on"
+    )]
+    Parted { at: u64 },
+    #[error("the master has epoch {master}, but the controller has begun epoch {known}")]
+    OldMaster { master: i32, known: i32 },
+    #[error("a frame is unexpected; enableControllerMode must be the same at master and slave")]
+    OtherMode,
     /// The next connection waits longer for the hello, which avoids this error.
     #[error("the master's hello came too late")]
     LateHello,
@@ -64,6 +72,6 @@ impl LinkError {
     pub fn is_divergence(&self) -> bool {
         matches!(self, Self::Longer { .. } | Self::Different { .. } | Self::TooFarBehind { .. })
             || matches!(self, Self::OtherOffset { .. } | Self::OtherPlace { .. })
-            || matches!(self, Self::NoRecord { .. })
+            || matches!(self, Self::NoRecord { .. } | Self::Parted { .. })
     }
 }

@@ -1,5 +1,7 @@
 //! The master's end of a connection to a slave (Java: `DefaultHAConnection`).
 
+mod with_epochs;
+
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
@@ -7,10 +9,11 @@ use skua_protocol::Millis;
 
 use crate::entry::Admits;
 use crate::wire::{
-    self, HEADER_LEN, Hello, INTRODUCTION, INTRODUCTION_WORDS, Introduction, KNOCK_WORDS, PROOF,
-    Versions,
+    self, ASK_EPOCHS, ASK_EPOCHS_AS_LEARNER, Hello, INTRODUCTION, INTRODUCTION_WORDS, Introduction,
+    KNOCK_WORDS, PROOF, Versions,
 };
 use crate::{LinkError, Span, TAIL_LEN};
+use with_epochs::WithEpochs;
 
 #[derive(Clone, Debug)]
 pub struct MasterRules {
@@ -37,7 +40,7 @@ pub enum MasterAct {
     Write(Bytes),
     /// Write this header, then `len` bytes of the log from `offset` on.
     Transfer {
-        header: [u8; HEADER_LEN],
+        header: Bytes,
         offset: u64,
         len: usize,
     },
@@ -59,7 +62,7 @@ enum Stage {
     Silent {
         knocks: usize,
     },
-    /// A Skua slave has knocked and must introduce itself.
+    /// A Skua slave has knocked and must introduce itself, or a Java slave has got the epochs.
     Greeted,
     /// The slave has introduced itself, and the end of its log is being compared.
     Compared(Introduction),
@@ -100,6 +103,8 @@ pub struct MasterLink {
     under_way: VecDeque<(u64, Millis)>,
     lag_ms: i64,
     error: Option<LinkError>,
+    /// `None` outside of controller mode.
+    with_epochs: Option<WithEpochs>,
 }
 
 /// Milliseconds in which a slave has to prove its account, if it needs one.
@@ -134,6 +139,7 @@ impl MasterLink {
             under_way: VecDeque::new(),
             lag_ms: 0,
             error: None,
+            with_epochs: None,
         }
     }
 
@@ -158,7 +164,7 @@ impl MasterLink {
         self.requested
     }
 
-    /// The slave's broker id. Only Skua slaves send it.
+    /// The slave's broker id. Java's slaves send it only in controller mode.
     pub fn broker_id(&self) -> Option<i64> {
         self.broker_id
     }
@@ -173,7 +179,7 @@ impl MasterLink {
     /// Sends the versions of the master's tables, if the slave understands them and they have
     /// changed.
     pub fn versions(&mut self, versions: Versions) {
-        let listens = self.broker_id.is_some() && self.stage == Stage::Running;
+        let listens = self.is_skua && self.broker_id.is_some() && self.stage == Stage::Running;
         if listens && self.told != Some(versions) {
             self.told = Some(versions);
             self.out.push_back(wire::versions(&versions));
@@ -200,6 +206,10 @@ impl MasterLink {
             return;
         }
         self.input.extend_from_slice(bytes);
+        if self.reads_auto_switch() {
+            self.error = self.read_auto_switch(log, now).err();
+            return;
+        }
         while self.input.len() >= wire::REPORT_LEN {
             let word = self.input.split_to(wire::REPORT_LEN);
             let word = i64::from_be_bytes(word[..].try_into().expect("split at 8"));
@@ -228,9 +238,10 @@ impl MasterLink {
             return if self.is_admitted { Ok(()) } else { Err(LinkError::Stranger) };
         }
         match (self.stage, word) {
-            (Stage::Silent { .. } | Stage::Greeted, 0.. | INTRODUCTION) if !self.is_admitted => {
-                Err(LinkError::Stranger)
-            }
+            (
+                Stage::Silent { .. } | Stage::Greeted,
+                0.. | INTRODUCTION | ASK_EPOCHS | ASK_EPOCHS_AS_LEARNER,
+            ) if !self.is_admitted => Err(LinkError::Stranger),
             (Stage::Greeted, PROOF) => {
                 self.proof = Some(Vec::with_capacity(4));
                 Ok(())
@@ -246,11 +257,14 @@ impl MasterLink {
                 }
                 Ok(())
             }
+            (Stage::Greeted, ASK_EPOCHS) => self.send_epochs(false),
+            (Stage::Greeted, ASK_EPOCHS_AS_LEARNER) => self.send_epochs(true),
             (Stage::Greeted, INTRODUCTION) => {
                 self.introduction = Some(Vec::with_capacity(INTRODUCTION_WORDS));
                 Ok(())
             }
-            (Stage::Silent { .. } | Stage::Greeted, 0..) => self.request(word as u64, log),
+            // Java: an empty slave gets only the last file.
+            (Stage::Silent { .. } | Stage::Greeted, 0..) => self.request(word as u64, log, true),
             (Stage::Running, 0..) => self.report(word as u64, now),
             // An offset says nothing new before anything was sent. As in Java, -1 is not a request.
             (Stage::Compared(_), 0..) | (_, -1) => Ok(()),
@@ -259,15 +273,14 @@ impl MasterLink {
     }
 
     /// Takes a request in the form that Java's slaves use.
-    fn request(&mut self, offset: u64, log: Span) -> Result<(), LinkError> {
+    fn request(&mut self, offset: u64, log: Span, from_last_file: bool) -> Result<(), LinkError> {
         if offset > log.end {
             return Err(LinkError::Longer { slave: offset, master: log.end });
         }
-        self.next = if offset == 0 {
-            // Java: an empty slave gets only the last file.
-            (log.end - log.end % self.rules.file_size).max(log.min)
-        } else {
-            offset
+        self.next = match offset {
+            0 if from_last_file => log.last_file(self.rules.file_size),
+            0 => log.min,
+            _ => offset,
         };
         self.reported = Some(offset);
         if offset > 0 && offset <= self.trusted {
@@ -391,11 +404,16 @@ impl MasterLink {
             self.error = Some(error);
             return self.act(log, now);
         }
+        if let Some(frame) = self.confirmation() {
+            self.written_at = now;
+            return MasterAct::Write(frame);
+        }
         let mut again = give_up;
         if self.next < log.end {
             let file_end = (self.next / self.rules.file_size + 1) * self.rules.file_size;
             let (room, next_second) = self.room(now);
-            let len = self.rules.batch.min(log.end - self.next).min(file_end - self.next).min(room);
+            let end = log.end.min(file_end).min(self.epoch_end());
+            let len = self.rules.batch.min(end - self.next).min(room);
             if len > 0 {
                 return self.transfer(len, now);
             }
@@ -404,22 +422,21 @@ impl MasterLink {
         let beat = self.written_at.plus(self.rules.heartbeat_ms);
         if now >= beat {
             self.written_at = now;
-            return MasterAct::Write(Bytes::copy_from_slice(&wire::header(self.next, 0)));
+            return MasterAct::Write(self.header(0));
         }
         MasterAct::Wait(again.min(beat))
     }
 
     fn transfer(&mut self, len: u64, now: Millis) -> MasterAct {
-        let offset = self.next;
+        // The length fits into an `i32`, because `batch` does.
+        let (offset, header) = (self.next, self.header(len as usize));
         self.next += len;
         self.second.1 += len;
         self.written_at = now;
         if self.under_way.len() < UNDER_WAY_MAX {
             self.under_way.push_back((self.next, now));
         }
-        // The length fits into an `i32`, because `batch` does.
-        let len = len as usize;
-        MasterAct::Transfer { header: wire::header(offset, len), offset, len }
+        MasterAct::Transfer { header, offset, len: len as usize }
     }
 
     /// The bytes that may still be sent in this second, and the start of the next second.

@@ -1,5 +1,7 @@
 //! The slave's end of a connection to its master (Java: `DefaultHAClient`).
 
+mod with_epochs;
+
 use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -7,11 +9,14 @@ use skua_protocol::Millis;
 use skua_protocol::record::{Peek, Record, RecordError, next};
 
 use crate::entry::Key;
+use crate::wire::auto_switch::FromSlave;
 use crate::wire::{
-    self, CONTROL_MAX, CONTROL_OFFSET, Control, FRAME_MAX, HEADER_LEN, Hello, Introduction,
-    Versions,
+    self, ASK_EPOCHS, ASK_EPOCHS_AS_LEARNER, CONTROL_MAX, CONTROL_OFFSET, Control, FRAME_MAX,
+    HEADER_LEN, Hello, Introduction, Versions,
 };
-use crate::{LinkError, Span, TAIL_LEN};
+use crate::{Epochs, LinkError, Span, TAIL_LEN};
+
+pub use with_epochs::EpochRules;
 
 #[derive(Clone, Copy, Debug)]
 pub struct SlaveRules {
@@ -62,6 +67,8 @@ enum Stage {
     Knocked {
         until: Millis,
     },
+    /// The slave waits for the master's epochs. Only a Skua master has sent a hello before.
+    AskedForEpochs(Option<Hello>),
     /// The hello has come. The end of the slave's own log is being read.
     Greeted(Hello),
     Running,
@@ -96,6 +103,10 @@ pub struct SlaveLink {
     /// The part of the log that a Skua master of this group has.
     master: Option<Span>,
     error: Option<LinkError>,
+    /// `None` outside of controller mode.
+    epoch_rules: Option<EpochRules>,
+    master_epochs: Option<Epochs>,
+    confirmed: Option<u64>,
 }
 
 impl SlaveLink {
@@ -119,6 +130,9 @@ impl SlaveLink {
             accepted: false,
             master: None,
             error: None,
+            epoch_rules: None,
+            master_epochs: None,
+            confirmed: None,
             rules,
             own,
         }
@@ -190,6 +204,12 @@ impl SlaveLink {
                 self.wanted = self.wanted.map(|wanted| wanted + here as u64);
                 continue;
             }
+            if self.speaks_auto_switch() {
+                if self.read_auto_switch()? {
+                    continue;
+                }
+                return Ok(());
+            }
             let Some(header) = self.input.first_chunk::<HEADER_LEN>() else { return Ok(()) };
             let (offset, size) = header.split_at(8);
             let offset = i64::from_be_bytes(offset.try_into().expect("8 of 12 bytes"));
@@ -251,17 +271,18 @@ impl SlaveLink {
                     return Err(LinkError::FileSize { slave, master });
                 }
                 self.master = Some(hello.log);
-                if self.own.end > hello.log.end {
-                    self.introduce(self.own.end, self.own.end, 0);
-                    let (slave, master) = (self.own.end, hello.log.end);
-                    return Err(LinkError::Longer { slave, master });
-                }
-                if self.own.end > 0 && self.own.end < hello.log.min {
-                    self.introduce(self.own.end, self.own.end, 0);
-                    let (end, min) = (self.own.end, hello.log.min);
-                    return Err(LinkError::TooFarBehind { end, min });
-                }
-                self.stage = Stage::Greeted(hello);
+                let Some(rules) = &self.epoch_rules else { return self.compare_ends(hello) };
+                let word = if rules.is_learner { ASK_EPOCHS_AS_LEARNER } else { ASK_EPOCHS };
+                self.out.push_back(Bytes::copy_from_slice(&word.to_be_bytes()));
+                self.stage = Stage::AskedForEpochs(Some(hello));
+                Ok(())
+            }
+            (Control::Epochs(epochs), Stage::AskedForEpochs(Some(hello))) => {
+                self.compare_epochs(epochs, hello.log.end)?;
+                self.compare_ends(hello)
+            }
+            (Control::Confirmed(offset), Stage::Running) => {
+                (self.accepted, self.confirmed) = (true, Some(offset));
                 Ok(())
             }
             (Control::Refusal(why), _) => {
@@ -278,8 +299,24 @@ impl SlaveLink {
             // The slave has already asked in the way of Java's slaves, so the logs were not
             // compared.
             (Control::Hello(_), Stage::Running) if !self.is_skua => Err(LinkError::LateHello),
-            (Control::Hello(_) | Control::Unknown, _) => Ok(()),
+            _ => Ok(()),
         }
+    }
+
+    /// Checks that the slave's log ends inside the log of a Skua master.
+    fn compare_ends(&mut self, hello: Hello) -> Result<(), LinkError> {
+        if self.own.end > hello.log.end {
+            self.introduce(self.own.end, self.own.end, 0);
+            let (slave, master) = (self.own.end, hello.log.end);
+            return Err(LinkError::Longer { slave, master });
+        }
+        if self.own.end > 0 && self.own.end < hello.log.min {
+            self.introduce(self.own.end, self.own.end, 0);
+            let (end, min) = (self.own.end, hello.log.min);
+            return Err(LinkError::TooFarBehind { end, min });
+        }
+        self.stage = Stage::Greeted(hello);
+        Ok(())
     }
 
     /// Counts the bytes of `log` that are whole, valid records.
@@ -356,7 +393,12 @@ impl SlaveLink {
         let Stage::Greeted(hello) = self.stage else { return };
         // An empty slave is filled from the master's first file. A Java master would send only its
         // last file.
-        let begin = if self.own.end == 0 { hello.log.min } else { self.own.end };
+        let from_last_file = self.epoch_rules.as_ref().is_some_and(|rules| rules.from_last_file);
+        let begin = match self.own.end {
+            0 if from_last_file => hello.log.last_file(self.rules.file_size),
+            0 => hello.log.min,
+            end => end,
+        };
         self.introduce(begin, from, crc);
         if self.own.end == 0 {
             self.log_at = begin;
@@ -397,6 +439,8 @@ impl SlaveLink {
         }
         let give_up = self.read_at.plus(self.rules.housekeeping_ms + 1);
         match self.stage {
+            Stage::AskedForEpochs(_) => return SlaveAct::Wait(give_up),
+            Stage::Knocked { .. } if self.epoch_rules.is_some() => return SlaveAct::Wait(give_up),
             Stage::Knocked { until } if now < until => return SlaveAct::Wait(until.min(give_up)),
             Stage::Knocked { .. } => {
                 self.stage = Stage::Running;
@@ -418,7 +462,10 @@ impl SlaveLink {
         if is_due {
             self.reported = Some(held);
             self.written_at = now;
-            return SlaveAct::Write(Bytes::copy_from_slice(&wire::report(held)));
+            return SlaveAct::Write(match self.speaks_auto_switch() {
+                true => FromSlave::Report(held as i64).encode(),
+                false => Bytes::copy_from_slice(&wire::report(held)),
+            });
         }
         SlaveAct::Wait(beat.min(give_up))
     }

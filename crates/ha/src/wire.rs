@@ -23,11 +23,16 @@
 //! ```text
 //! slave, words: PROOF | 4 words of the answer
 //! ```
+//! In controller mode the slave then sends the word `ASK_EPOCHS`. The master sends two more kinds of
+//! frames: 4 its epochs, 5 its confirm offset. Java's brokers use other frames in this mode; those
+//! are in `auto_switch.rs`.
 
-use bytes::{BufMut, Bytes, BytesMut};
+pub(crate) mod auto_switch;
 
-use crate::Span;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
 use crate::entry::Nonce;
+use crate::{EpochStart, Epochs, Span};
 
 /// Bytes of one report from a slave.
 pub const REPORT_LEN: usize = 8;
@@ -45,12 +50,20 @@ pub(crate) const INTRODUCTION: i64 = i64::MIN + 0x53_4b55_4102;
 pub(crate) const INTRODUCTION_WORDS: usize = 8;
 /// The word that starts a slave's answer to the master's nonce. Four words follow.
 pub(crate) const PROOF: i64 = i64::MIN + 0x53_4b55_4103;
+/// The word by which a slave in controller mode asks for the master's epochs.
+pub(crate) const ASK_EPOCHS: i64 = i64::MIN + 0x53_4b55_4110;
+/// Like [`ASK_EPOCHS`], from a slave that must not join the sync-state set.
+pub(crate) const ASK_EPOCHS_AS_LEARNER: i64 = ASK_EPOCHS + 1;
+/// Bytes of an epoch and its start.
+const EPOCH_LEN: usize = 12;
 /// The most bytes of a frame at [`CONTROL_OFFSET`].
-pub(crate) const CONTROL_MAX: usize = 4096;
+pub(crate) const CONTROL_MAX: usize = 16 << 10;
 
 const HELLO: u8 = 1;
 const REFUSAL: u8 = 2;
 const VERSIONS: u8 = 3;
+const EPOCHS: u8 = 4;
+const CONFIRMED: u8 = 5;
 
 /// The first frame of a master to a Skua slave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +103,8 @@ pub(crate) enum Control {
     Hello(Hello),
     Refusal(String),
     Versions(Versions),
+    Epochs(Epochs),
+    Confirmed(u64),
     /// A kind from a later version of Skua.
     Unknown,
 }
@@ -134,6 +149,28 @@ pub(crate) fn versions(versions: &Versions) -> Bytes {
     numbers(VERSIONS, &[topics, groups, offsets, delays, others])
 }
 
+pub(crate) fn confirmed(offset: u64) -> Bytes {
+    numbers(CONFIRMED, &[offset])
+}
+
+pub(crate) fn epochs(epochs: &Epochs) -> Bytes {
+    let mut content = vec![EPOCHS];
+    put_epochs(&mut content, epochs.entries());
+    control_frame(&content)
+}
+
+fn put_epochs(frame: &mut Vec<u8>, entries: &[EpochStart]) {
+    for entry in entries {
+        frame.put_i32(entry.epoch);
+        frame.put_u64(entry.start);
+    }
+}
+
+fn read_epochs(bytes: &[u8]) -> Epochs {
+    let entry = |mut entry: &[u8]| EpochStart { epoch: entry.get_i32(), start: entry.get_u64() };
+    bytes.chunks_exact(EPOCH_LEN).map(entry).collect()
+}
+
 pub(crate) fn refusal(text: &str) -> Bytes {
     let mut content = vec![REFUSAL];
     content.extend(text.bytes().take(CONTROL_MAX - 1));
@@ -161,6 +198,8 @@ pub(crate) fn read_control(content: &[u8]) -> Control {
     match *kind {
         HELLO => hello().unwrap_or(Control::Unknown),
         VERSIONS => versions().unwrap_or(Control::Unknown),
+        EPOCHS => Control::Epochs(read_epochs(rest)),
+        CONFIRMED => word(0).map_or(Control::Unknown, Control::Confirmed),
         REFUSAL => Control::Refusal(String::from_utf8_lossy(rest).into_owned()),
         _ => Control::Unknown,
     }

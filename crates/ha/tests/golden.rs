@@ -1,11 +1,33 @@
 //! Compares both ends with streams that were recorded between a Java 5.5.0 master and its Java
 //! slave (`fixtures/`: `m2s` from the master, `s2m` from the slave; commit log files of 1 MiB).
 
+mod controller_mode;
+
 use skua_ha::{Admits, MasterAct, MasterLink, MasterRules, SlaveAct, SlaveLink, SlaveRules, Span};
 use skua_protocol::Millis;
 
 const FILE: u64 = 1 << 20;
 const NOW: Millis = Millis(1_700_000_000_000);
+const SLAVE: SlaveRules = SlaveRules {
+    heartbeat_ms: 5000,
+    housekeeping_ms: 20_000,
+    knock_ms: 0,
+    group: 1,
+    broker_id: 1,
+    file_size: FILE,
+    check_crc: true,
+    record_max: FILE as usize,
+    key: None,
+};
+const MASTER: MasterRules = MasterRules {
+    batch: 32 << 10,
+    heartbeat_ms: 5000,
+    housekeeping_ms: 20_000,
+    bytes_per_second: None,
+    group: 1,
+    file_size: FILE,
+    admits: Admits::Anyone,
+};
 
 fn fixture(name: &str) -> Vec<u8> {
     let path = format!("{}/tests/fixtures/{name}.bin", env!("CARGO_MANIFEST_DIR"));
@@ -47,18 +69,7 @@ fn log() -> Vec<u8> {
 
 /// Plays a recording to a slave that has `own` bytes. Returns what it appends and what it reports.
 fn slave(own: u64, name: &str) -> (Vec<u8>, Vec<u64>) {
-    let rules = SlaveRules {
-        heartbeat_ms: 5000,
-        housekeeping_ms: 20_000,
-        knock_ms: 0,
-        group: 1,
-        broker_id: 1,
-        file_size: FILE,
-        check_crc: true,
-        record_max: FILE as usize,
-        key: None,
-    };
-    let mut link = SlaveLink::new(rules, Span { min: 0, end: own }, NOW);
+    let mut link = SlaveLink::new(SLAVE, Span { min: 0, end: own }, NOW);
     let (mut appended, mut said) = (Vec::new(), Vec::new());
     let mut held = own;
     let mut run = |link: &mut SlaveLink, bytes: &[u8]| {
@@ -108,16 +119,7 @@ fn a_slave_appends_what_javas_does_and_reports_the_same() {
 fn a_master_sends_a_java_slave_the_same_frames() {
     let log = log();
     for (name, end) in [("1-empty-slave", 3263), ("5-behind", 6897), ("7-behind", 56_017)] {
-        let rules = MasterRules {
-            batch: 32 << 10,
-            heartbeat_ms: 5000,
-            housekeeping_ms: 20_000,
-            bytes_per_second: None,
-            group: 1,
-            file_size: FILE,
-            admits: Admits::Anyone,
-        };
-        let mut link = MasterLink::new(rules, 0, NOW);
+        let mut link = MasterLink::new(MASTER, 0, NOW);
         let span = Span { min: 0, end };
         let mut sent = Vec::new();
         for word in fixture(&format!("{name}.s2m")).chunks(8) {
@@ -143,16 +145,7 @@ fn a_master_sends_a_java_slave_the_same_frames() {
 #[test]
 fn an_empty_java_slave_gets_the_last_file() {
     let end = FILE + 20_454;
-    let rules = MasterRules {
-        batch: 32 << 10,
-        heartbeat_ms: 5000,
-        housekeeping_ms: 20_000,
-        bytes_per_second: None,
-        group: 1,
-        file_size: FILE,
-        admits: Admits::Anyone,
-    };
-    let mut link = MasterLink::new(rules, 0, NOW);
+    let mut link = MasterLink::new(MASTER, 0, NOW);
     link.received(&0u64.to_be_bytes(), Span { min: 0, end }, NOW);
     let act = link.act(Span { min: 0, end }, NOW);
     assert!(matches!(act, MasterAct::Transfer { offset: FILE, len: 20_454, .. }), "{act:?}");

@@ -3,7 +3,6 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
 use skua_ha::{Admits, MasterAct, MasterLink, MasterRules, Progress, Span, checksum};
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Store;
@@ -164,7 +163,7 @@ pub(super) async fn serve(
                         master.notes.slave_has_more.set(Some(!syncs(&process)));
                     }
                     let Ok(bytes) = store.log_bytes(PhysicalOffset(offset), len) else { return };
-                    writer.write(Bytes::copy_from_slice(&header));
+                    writer.write(header);
                     writer.write(bytes);
                 }
                 MasterAct::Tail { from, to } => {
