@@ -70,27 +70,32 @@ impl<'a> Context<'a> {
 
     /// Writes an answer: as text, or with `--json` as one line of JSON.
     pub fn print(&self, report: &impl Report) -> Result<(), Failure> {
+        self.show(report, report)
+    }
+
+    /// As [`Context::print`], for an answer that has no type of its own. `text` includes line ends.
+    pub fn show(&self, json: impl Serialize, text: impl Display) -> Result<(), Failure> {
         // A dry run changes nothing, so a command must not print that it succeeded.
         if self.cluster.rehearsal().is_some_and(|rehearsal| !rehearsal.is_empty()) {
             return Ok(());
         }
-        self.write(report)
+        self.write(json, text)
     }
 
     /// Prints the requests that a dry run did not send.
     pub fn print_rehearsal(&self) -> Result<(), Failure> {
         let held = self.cluster.rehearsal().map(Rehearsal::take).unwrap_or_default();
-        held.iter().try_for_each(|request| self.write(request))
+        held.iter().try_for_each(|request| self.write(request, request))
     }
 
-    fn write(&self, report: &impl Report) -> Result<(), Failure> {
+    fn write(&self, json: impl Serialize, text: impl Display) -> Result<(), Failure> {
         let mut out = self.out.borrow_mut();
         let written = if self.json {
-            let text = serde_json::to_string(report)
+            let text = serde_json::to_string(&json)
                 .map_err(|cause| Failure::other(format!("cannot write JSON: {cause}")))?;
             writeln!(out, "{text}")
         } else {
-            write!(out, "{report}")
+            write!(out, "{text}")
         };
         written.and_then(|()| out.flush()).map_err(Failure::Output)
     }

@@ -15,6 +15,7 @@ pub mod doctor;
 pub mod failure;
 mod message;
 pub mod mqadmin;
+mod offsets;
 mod options;
 pub mod produce;
 pub mod raft;
@@ -24,6 +25,7 @@ pub mod switch;
 mod terminal;
 mod text;
 mod time;
+mod topics;
 pub mod verbs;
 
 use std::future::Future;

@@ -36,7 +36,11 @@ pub const fn required(short: &'static str, long: &'static str, help: &'static st
 
 /// An option without a value.
 pub const fn flag(short: &'static str, long: &'static str, help: &'static str) -> Entry {
-    Entry::One(Opt { short, long, takes_value: false, required: false, help })
+    Entry::One(switch(short, long, help))
+}
+
+const fn switch(short: &'static str, long: &'static str, help: &'static str) -> Opt {
+    Opt { short, long, takes_value: false, required: false, help }
 }
 
 /// A member of [`Entry::OneOf`] or [`Entry::AnyOf`].
@@ -48,20 +52,8 @@ const HELP: Entry = flag("h", "help", "Print help");
 /// The options that only Skua has; every command accepts them. Their names must be written in full,
 /// so that every abbreviation of Java's options keeps its meaning.
 pub const OWN: [Opt; 3] = [
-    Opt {
-        short: "",
-        long: "json",
-        takes_value: false,
-        required: false,
-        help: "Print the answer as JSON, one value a line",
-    },
-    Opt {
-        short: "",
-        long: "dry-run",
-        takes_value: false,
-        required: false,
-        help: "Change nothing; print the requests that would change something",
-    },
+    switch("", "json", "Print the answer as JSON, one value a line"),
+    switch("", "dry-run", "Change nothing; print the requests that would change something"),
     alternative("", "timeout", "Longest wait for one answer of a server, in seconds (5)"),
 ];
 
@@ -173,11 +165,7 @@ impl Syntax {
     pub fn parse(&self, args: &[String]) -> Result<Given, UsageError> {
         let mut given = Given::default();
         let mut waiting: Option<Opt> = None;
-        let mut only_words = false;
         for token in args {
-            if only_words {
-                continue;
-            }
             if let Some(opt) = waiting
                 && !self.is_option(token)
             {
@@ -189,7 +177,7 @@ impl Syntax {
                 return Err(UsageError::MissingValue(opt.key()));
             }
             if token == "--" {
-                only_words = true;
+                break;
             } else if let Some((opt, value)) = Self::own(token) {
                 waiting = self.select(opt, value, &mut given)?;
             } else if let Some(name) = token.strip_prefix("--") {
@@ -286,16 +274,8 @@ impl Syntax {
                 return Err(UsageError::AlreadySelected { given: opt.key(), before: before.key() });
             }
         }
-        match value {
-            Some(value) => {
-                given.values.insert(opt.key(), Some(without_quotes(value)));
-                Ok(None)
-            }
-            None => {
-                given.values.insert(opt.key(), None);
-                Ok(opt.takes_value.then_some(opt))
-            }
-        }
+        given.values.insert(opt.key(), value.map(without_quotes));
+        Ok((opt.takes_value && value.is_none()).then_some(opt))
     }
 
     /// True if a word is an option. Other words can be values, such as `-1` and `-key`.

@@ -2,30 +2,26 @@
 
 use std::ops::Range;
 
-use skua_protocol::body::{ConsumeType, ConsumerConnection, GroupList, SubscriptionGroupTable};
+use skua_protocol::body::ConsumeType;
 use skua_protocol::message_id::parse_offset_id;
 use skua_protocol::names::{dlq_topic, retry_topic};
 use skua_protocol::properties::{DLQ_ORIGIN_TOPIC, ORIGIN_GROUP, RETRY_TOPIC};
 use skua_protocol::record::Message;
-use skua_protocol::request::{
-    GetAllSubscriptionGroupConfig, GetBrokerConfig, GetConsumerConnectionList, QueryMessage,
-    QueryTopicConsumeByWho,
-};
-use skua_protocol::{Command, ResponseCode};
+use skua_protocol::request::QueryMessage;
 
 use crate::client::Cluster;
 use crate::client::consumer::{Consumer, PullStatus};
 use crate::client::producer::NewMessage;
 use crate::client::route::{self, Queue};
-use crate::commands::message::by_offset_id;
-use crate::failure::{Failure, Role};
+use crate::commands::message::{by_offset_id, search};
+use crate::failure::Failure;
 use crate::message::{plain_body, properties};
 
 /// Most messages that one broker finds for a key.
 pub const BY_KEY_MAX: usize = 64;
 pub const ANY_TIME: Range<i64> = 0..i64::MAX;
 pub const PRODUCER_GROUP: &str = "CLIENT_INNER_PRODUCER";
-/// Properties that belong to the first journey of a message. Those of timers do too.
+/// Properties that a copy does not get, in addition to those of timers.
 const NOT_COPIED: [&str; 13] = [
     "UNIQ_KEY",
     "WAIT",
@@ -85,23 +81,7 @@ pub async fn indexed(
         unique_key_query: Some(is_id),
         ..Default::default()
     };
-    let mut found = Vec::new();
-    for broker in cluster.route(topic).await?.broker_datas {
-        let Some(addr) = route::any_addr(&broker) else { continue };
-        let messages =
-            match cluster.call(addr, Command::request(&header)).await?.accepted(Role::Broker) {
-                Err(none) if none.is_code(ResponseCode::QueryNotFound) => continue,
-                answer => answer?.messages()?,
-            };
-        // The index holds only hashes of keys, and two keys may have the same hash.
-        let wanted = messages.into_iter().filter(|message| {
-            let has_key = message.properties().keys().any(|own| own == key);
-            *message.topic == *topic
-                && if is_id { message.unique_id() == Some(key) } else { has_key }
-        });
-        found.extend(wanted.map(|message| (broker.broker_name.clone(), message)));
-    }
-    Ok(found)
+    search(cluster, topic, &header).await
 }
 
 /// The messages at these offsets that still exist.
@@ -154,11 +134,6 @@ pub fn retry_properties(group: &str, topic: &str) -> [(String, String); 2] {
     [(RETRY_TOPIC.to_owned(), topic.to_owned()), (ORIGIN_GROUP.to_owned(), group.to_owned())]
 }
 
-async fn readers(cluster: &Cluster, addr: &str, topic: &str) -> Result<Vec<String>, Failure> {
-    let answer = cluster.broker(addr, &QueryTopicConsumeByWho { topic: topic.into() }).await?;
-    Ok(answer.json::<GroupList>()?.group_list)
-}
-
 /// The topics to delete with a group. The retry topic of `pay_eu` stays if `pay` reads it, because
 /// it then has the retries of `pay` for the topic `eu` too.
 pub async fn own_topics(
@@ -170,7 +145,7 @@ pub async fn own_topics(
     let shares = |reader: &String| group.starts_with(&format!("{reader}_"));
     if group.contains('_') {
         for addr in addrs {
-            if readers(cluster, addr, &retries).await?.iter().any(shares) {
+            if cluster.readers(addr, &retries).await?.iter().any(shares) {
                 return Ok(vec![dlq_topic(group)]);
             }
         }
@@ -187,17 +162,15 @@ pub async fn retries(
     topic: &str,
 ) -> Result<String, Failure> {
     let usual = retry_topic(group);
-    let answer =
-        cluster.broker(addr, &GetConsumerConnectionList { consumer_group: group.into() }).await;
-    let clients: ConsumerConnection = answer.and_then(|answer| answer.json()).unwrap_or_default();
+    let clients = cluster.consumers(addr, group).await.unwrap_or_default();
     let pops = clients.consume_type == ConsumeType::Pop;
     if !pops && clients.subscription_table.contains_key(&usual) {
         return Ok(usual);
     }
     let reads = async |topic: &str| {
-        readers(cluster, addr, topic).await.is_ok_and(|all| all.iter().any(|of| of == group))
+        cluster.readers(addr, topic).await.is_ok_and(|all| all.iter().any(|of| of == group))
     };
-    let config = cluster.broker(addr, &GetBrokerConfig {}).await?.properties();
+    let config = cluster.broker_config(addr).await?;
     let popped = match config.get("enableRetryTopicV2").is_some_and(|on| on == "true") {
         true => format!("{usual}+{topic}"),
         false => format!("{usual}_{topic}"),
@@ -208,8 +181,7 @@ pub async fn retries(
     if !pops && !is_read && (reads(&usual).await || !reads(topic).await) {
         return Ok(usual);
     }
-    let groups = cluster.broker(addr, &GetAllSubscriptionGroupConfig::default()).await?;
-    let groups = groups.json::<SubscriptionGroupTable>()?.subscription_group_table;
+    let groups = cluster.groups(addr).await?.subscription_group_table;
     let why = if groups.get(group).is_some_and(|of| of.consume_message_orderly) {
         "a group that pops in order (FIFO) reads no retries".to_owned()
     } else if is_read || (pops && cluster.route(&popped).await.is_ok()) {

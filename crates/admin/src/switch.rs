@@ -51,13 +51,10 @@ struct Moved {
 
 pub fn run(args: &Args) -> ExitCode {
     match crate::block_on(switch(args)) {
-        Ok(moved) if args.json => match serde_json::to_string(&moved) {
-            Ok(text) => {
-                crate::say(&format!("{text}\n"));
-                ExitCode::SUCCESS
-            }
-            Err(cause) => crate::fail("cluster switch", &cause.to_string(), 1),
-        },
+        Ok(moved) if args.json => {
+            crate::say(&(skua_protocol::json::to_string(&moved) + "\n"));
+            ExitCode::SUCCESS
+        }
         Ok(Moved { broker, from, to, slave_id, waited_millis, .. }) => {
             crate::say(&format!(
                 "{broker}: {to} is the master now, {from} its slave with broker id {slave_id}; \

@@ -53,6 +53,11 @@ pub fn java_queue(topic: &str, broker_name: &str, id: i32) -> String {
     format!("MessageQueue [topic={topic}, brokerName={broker_name}, queueId={id}]")
 }
 
+/// One line for each item.
+pub fn lines<T: Display>(items: impl IntoIterator<Item = T>) -> String {
+    items.into_iter().map(|item| item.to_string() + "\n").collect()
+}
+
 /// A Java list's text: `[a, b]`.
 pub fn java_list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();

@@ -31,7 +31,7 @@ impl Identity {
     }
 }
 
-/// Milliseconds since the start of the month, in UTC. Those of 31 days fit.
+/// Milliseconds since the start of the month, in UTC. A `u32` holds 31 days.
 pub fn since_month_start(now: Millis) -> u32 {
     const DAY_MS: i64 = 24 * 60 * 60 * 1000;
     (i64::from(now.utc().day() - 1) * DAY_MS + now.0.rem_euclid(DAY_MS)) as u32

@@ -1,7 +1,7 @@
 //! One client: its settings, its telemetry stream, and the messages that it works on.
 //!
-//! To the broker a client is a [`Peer`], as a connection of the remoting protocol is. What the broker
-//! sends to it goes over the client's telemetry stream.
+//! To the broker a client is a [`Peer`], as a connection of the remoting protocol is. The broker's
+//! requests go over the client's telemetry stream.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -44,7 +44,7 @@ pub const COMMANDS_MAX: usize = 256;
 const COMMAND_BYTES_MAX: usize = 8 << 20;
 /// Calls to one client that wait for its answer.
 const CALLS_MAX: usize = 64;
-/// Messages of one push consumer that come back as soon as it is gone. Those above this number come
+/// Messages of one push consumer that come back as soon as it is gone. Further messages come
 /// back when their invisible time is over.
 pub const HELD_MAX: usize = 65_536;
 
@@ -357,8 +357,8 @@ impl Client {
         std::mem::take(&mut self.state().held).into_values().collect()
     }
 
-    /// Messages whose invisible time ends within `ahead_ms`, to be prolonged. Those that the client
-    /// has had for too long are forgotten.
+    /// Messages whose invisible time ends within `ahead_ms`, to be prolonged. Forgets messages
+    /// that the client has had for too long.
     pub fn ending(&self, now: Millis, ahead_ms: i64) -> Vec<(Box<str>, Held)> {
         let mut state = self.state();
         state.held.retain(|_, held| held.until > now);

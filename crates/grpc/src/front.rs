@@ -246,8 +246,8 @@ impl Front {
         }
         let named = queue.and_then(|queue| queue.broker.as_ref()).map(|broker| &*broker.name);
         named.filter(|name| !name.is_empty()).ok_or_else(|| {
-            let text = "the message queue does not name its broker; accepted: a queue of QueryRoute \
-                        or QueryAssignment";
+            let text = "the message queue does not name its broker; accepted: a queue of \
+                        QueryRoute or QueryAssignment";
             Refusal::new(Code::BadRequest, text)
         })
     }

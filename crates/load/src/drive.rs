@@ -1,7 +1,7 @@
 //! The load generator: keeps a number of jobs in flight on several connections, all on one thread.
 //!
-//! A job is one request, or several in a row that belong together. What the jobs are is up to an
-//! implementation of [`Jobs`]; clock, schedule, tally and report are the same for all.
+//! A job is one request, or several in a row that belong together. An implementation of [`Jobs`]
+//! makes the jobs. Clock, schedule, tally and report are the same for all.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -158,7 +158,9 @@ async fn measure_produce(args: &Produce) -> Result<Report, BenchError> {
 async fn measure_consume(args: &Consume) -> Result<Report, BenchError> {
     let Common { topic, broker, queues, .. } = &args.common;
     let (cluster, broker) = (args.common.cluster(), broker.as_deref());
-    let target = Target::find(&cluster, topic, broker, *queues, route::readable).await?;
+    let topics = std::slice::from_ref(topic);
+    let target =
+        Target::find_all(&cluster, topics, broker, *queues, route::readable).await?.remove(0);
     match &args.grpc {
         Some(endpoint) => grpc::consume(endpoint, args, &target).await,
         None if args.pop => pop::run(args, &target).await,

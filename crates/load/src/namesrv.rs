@@ -44,7 +44,9 @@ impl Namesrv {
 pub async fn register(args: &Namesrv) -> Result<(Report, Vec<Connection>), BenchError> {
     let mut brokers = Vec::with_capacity(args.brokers as usize);
     for number in 0..args.brokers {
-        let jobs = Registrations { template: registration(args, number)?, version: FIRST_VERSION };
+        let mut versions = FIRST_VERSION..;
+        let next = move || versions.next().unwrap_or_default();
+        let jobs = Numbered::<_, 10> { template: registration(args, number)?, next };
         let connection = Connection::open(&args.namesrv, seconds(args.timeout)).await?;
         brokers.push(Share { connection, jobs, slots: 1 });
     }
@@ -59,7 +61,9 @@ pub async fn routes(args: &Namesrv) -> Result<Report, BenchError> {
         let header = GetRouteInfoByTopic { topic: topic(TOPIC_MARK).into(), ..Default::default() };
         let request = Command::raw_request(RequestCode::GetRouteInfoByTopic, header.to_fields());
         let template = Template::new(request, &[TOPIC_MARK])?;
-        let jobs = Routes { template, topics: u64::from(args.topics), state: index.into() };
+        let (topics, mut state) = (u64::from(args.topics), u64::from(index));
+        let next = move || (crate::numbers::random(&mut state) >> 33) % topics;
+        let jobs = Numbered::<_, { TOPIC_MARK.len() }> { template, next };
         let connection = Connection::open(&args.namesrv, seconds(args.timeout)).await?;
         clients.push(Share { connection, jobs, slots });
     }
@@ -103,57 +107,20 @@ fn registration(args: &Namesrv, number: u32) -> Result<Template, BenchError> {
     Ok(Template::new(request, &[&VERSION_MARK.to_string()])?)
 }
 
-fn step(answer: &Answer<'_>) -> Step {
-    match answer.code == ResponseCode::Success as i32 {
-        true => Step::Done { messages: 1, bytes: answer.body.len() as u64 },
-        false => Step::Refused { messages: 1 },
-    }
-}
-
-/// The registrations of one broker.
-struct Registrations {
+/// Requests that differ only in a number of `DIGITS` digits.
+struct Numbered<F, const DIGITS: usize> {
     template: Template,
-    version: u64,
+    next: F,
 }
 
-impl Jobs for Registrations {
+impl<F: FnMut() -> u64, const DIGITS: usize> Jobs for Numbered<F, DIGITS> {
     fn messages(&self) -> u64 {
         1
     }
 
     fn begin(&mut self, slot: u32, _: i128, out: &mut Vec<u8>) {
-        let mut version = [0; 10];
-        digits(self.version, &mut version);
-        self.version += 1;
-        self.template.write(slot, &[&version], out);
-    }
-
-    fn answered(
-        &mut self,
-        _: u32,
-        answer: &Answer<'_>,
-        _: Option<&mut Tally>,
-        _: &mut Vec<u8>,
-    ) -> Step {
-        step(answer)
-    }
-}
-
-/// Requests for the routes of random topics.
-struct Routes {
-    template: Template,
-    topics: u64,
-    state: u64,
-}
-
-impl Jobs for Routes {
-    fn messages(&self) -> u64 {
-        1
-    }
-
-    fn begin(&mut self, slot: u32, _: i128, out: &mut Vec<u8>) {
-        let mut number = [0; TOPIC_MARK.len()];
-        digits((crate::numbers::random(&mut self.state) >> 33) % self.topics, &mut number);
+        let mut number = [0; DIGITS];
+        digits((self.next)(), &mut number);
         self.template.write(slot, &[&number], out);
     }
 
@@ -164,6 +131,9 @@ impl Jobs for Routes {
         _: Option<&mut Tally>,
         _: &mut Vec<u8>,
     ) -> Step {
-        step(answer)
+        match answer.code == ResponseCode::Success as i32 {
+            true => Step::Done { messages: 1, bytes: answer.body.len() as u64 },
+            false => Step::Refused { messages: 1 },
+        }
     }
 }

@@ -159,15 +159,9 @@ fn commit(args: &Produce) -> Result<Template, BenchError> {
 
 /// Printable bytes without early repetition. If there is room, they begin with [`moment::MARK`].
 fn payload(size: usize) -> Vec<u8> {
-    let mut state = 0x9E37_79B9_7F4A_7C15_u64;
-    let mut body: Vec<u8> = (0..size)
-        .map(|_| {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            b' ' + (state % 95) as u8
-        })
-        .collect();
+    let mut state = 1;
+    let letter = |_| b' ' + ((crate::numbers::random(&mut state) >> 33) % 95) as u8;
+    let mut body: Vec<u8> = (0..size).map(letter).collect();
     if let Some(start) = body.get_mut(..moment::MARK.len()) {
         start.copy_from_slice(moment::MARK.as_bytes());
     }

@@ -7,8 +7,7 @@ use skua_admin::failure::Failure;
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicConfigList};
 use skua_protocol::json;
-use skua_protocol::names::AUTO_CREATE_TOPIC;
-use skua_protocol::request::{UpdateAndCreateTopic, UpdateAndCreateTopicList};
+use skua_protocol::request::UpdateAndCreateTopicList;
 
 /// Routes that are requested at the same time.
 const AT_ONCE: usize = 64;
@@ -24,21 +23,8 @@ pub struct Target {
 }
 
 impl Target {
-    /// The queues of `topic` that `choose` selects. With the address of a `broker` no name server
-    /// is needed; the topic is then created there with `queues` queues.
-    pub async fn find(
-        cluster: &Cluster,
-        topic: &str,
-        broker: Option<&str>,
-        queues: i32,
-        choose: fn(&RouteData) -> Vec<Queue>,
-    ) -> Result<Self, Failure> {
-        let topics = [topic.to_owned()];
-        let mut found = Self::find_all(cluster, &topics, broker, queues, choose).await?;
-        found.pop().ok_or_else(|| Failure::other("no topic"))
-    }
-
-    /// [`Target::find`] for many topics. Missing ones are created with few requests.
+    /// The queues of each topic that `choose` selects. Missing topics are created with `queues`
+    /// queues. With the address of a `broker`, no name server is needed.
     pub async fn find_all(
         cluster: &Cluster,
         topics: &[String],
@@ -90,20 +76,6 @@ impl Target {
     }
 }
 
-async fn create(cluster: &Cluster, addr: &str, topic: &str, queues: i32) -> Result<(), Failure> {
-    let header = UpdateAndCreateTopic {
-        topic: topic.into(),
-        default_topic: AUTO_CREATE_TOPIC.into(),
-        read_queue_nums: queues,
-        write_queue_nums: queues,
-        perm: PERM_READ | PERM_WRITE,
-        topic_filter_type: "SINGLE_TAG".into(),
-        topic_sys_flag: Some(0),
-        ..Default::default()
-    };
-    cluster.broker(addr, &header).await.map(drop)
-}
-
 /// Creates topics. Many go in lists, because a broker writes all its topics to a file after each
 /// request, which would take minutes for thousands of requests.
 async fn create_all(
@@ -112,17 +84,11 @@ async fn create_all(
     topics: &[String],
     queues: i32,
 ) -> Result<(), Failure> {
+    let config = |topic: &String| TopicConfig::new(topic, queues, PERM_READ | PERM_WRITE);
     if let [topic] = topics {
-        return create(cluster, addr, topic, queues).await;
+        return cluster.put_topic(addr, &config(topic)).await;
     }
     for topics in topics.chunks(IN_A_LIST) {
-        let config = |topic: &String| TopicConfig {
-            topic_name: topic.clone(),
-            read_queue_nums: queues.into(),
-            write_queue_nums: queues.into(),
-            perm: PERM_READ | PERM_WRITE,
-            ..TopicConfig::default()
-        };
         let list = TopicConfigList { topic_config_list: topics.iter().map(config).collect() };
         let body = json::to_vec(&list);
         cluster.broker_with(addr, &UpdateAndCreateTopicList {}, body).await?;

@@ -9,7 +9,9 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::hash::Hash;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use crate::sync::lock;
 
 /// The client that uses a resource: its user if it signs its requests, otherwise its address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -96,13 +98,9 @@ struct Counts {
 }
 
 impl Shares {
-    fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns true if `holder` may take `more` parts of `whole`.
     pub fn has_room(&self, whole: u64, holder: &Holder, more: u64) -> bool {
-        let counts = self.counts();
+        let counts = lock(&self.0);
         let own = counts.by_holder.get(holder).copied().unwrap_or(0);
         more.checked_sub(1).is_none_or(|rest| may_take(whole, counts.taken + rest, own + rest))
     }
@@ -129,7 +127,7 @@ impl Share {
 
     pub fn set(&mut self, amount: u64) {
         let before = std::mem::replace(&mut self.amount, amount);
-        let mut counts = self.of.counts();
+        let mut counts = lock(&self.of.0);
         counts.taken = counts.taken - before + amount;
         let own = counts.by_holder.entry(self.holder.clone()).or_default();
         *own = *own - before + amount;

@@ -226,6 +226,39 @@ fn the_console_shows_a_cluster_finds_messages_and_makes_changes() {
 
 /// The build of the page notes the hashes of all that it read and wrote.
 #[test]
+fn the_console_the_command_line_and_the_doctor_agree() {
+    let place = ConsoleScene::start("useServerSideResetOffset=false");
+    place.wait(None);
+    let run = |line: &str| place.run(&line.split(' ').collect::<Vec<_>>());
+    let printed = |line: &str| {
+        let ran = skua().args(line.split(' ')).args(["-n", &place.namesrv]).output().expect("ran");
+        String::from_utf8_lossy(&ran.stdout).into_owned()
+    };
+    run("mqadmin updateTopic -c DefaultCluster -t Orders -r 2 -w 2 -o true");
+    run("mqadmin updateSubGroup -c DefaultCluster -g billing");
+    run("mqadmin sendMessage -t Orders -p one -b broker-a -i 1");
+    run("group reset-offset billing -t Orders --to beginning --yes");
+
+    // The message is now in a queue that is only read.
+    let old = &place.get("topic?name=Orders")["settings"];
+    let change = json!({"name": "Orders", "write": 1, "old": old});
+    assert_eq!(place.post("change-topic", OWN, &change).0, 200);
+    let order = "mqadmin updateOrderConf -t Orders -m get";
+    assert!(printed(order).contains("[broker-a:1]"), "producers still use the second queue");
+    assert!(printed("group list billing --json").contains(r#""lag":1"#));
+    assert!(printed("doctor").contains("group-without-consumer"));
+
+    // This broker leaves a reset to the consumers, and the group has none.
+    let (status, done) = place.post("offset", OWN, &json!({"group": "billing", "time": "now"}));
+    assert_eq!((status, &done["topics"][0]["skips"]), (200, &json!(1)), "{done}");
+    assert!(printed("group list billing --json").contains(r#""lag":0"#));
+
+    let deletion = json!({"name": "Orders", "typed": "Orders"});
+    assert_eq!(place.post("delete-topic", OWN, &deletion).0, 200);
+    assert!(!printed(order).contains("broker-a"));
+}
+
+#[test]
 fn the_built_page_is_not_stale() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../console");
     let noted = std::fs::read_to_string(folder.join("built.sha256")).expect("the list of hashes");

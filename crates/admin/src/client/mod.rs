@@ -3,6 +3,7 @@
 //!
 //! [`Cluster`] makes the calls for [`producer`], [`consumer`] and the commands.
 
+mod calls;
 pub mod consumer;
 pub mod producer;
 pub mod rehearsal;
@@ -15,6 +16,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use serde::de::DeserializeOwned;
 use skua_config::Properties;
 use skua_protocol::ResponseCode;
@@ -35,6 +37,9 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pause between two requests for the route of a topic that was just created.
 pub const ROUTE_RETRY: Duration = Duration::from_millis(100);
+
+/// Most requests that one list or page has under way.
+pub const AT_ONCE: usize = 16;
 
 static OPTIONS: OnceLock<ClientOptions> = OnceLock::new();
 
@@ -255,6 +260,11 @@ impl Cluster {
     pub async fn info(&self) -> Result<ClusterInfo, Failure> {
         self.namesrv(&GetBrokerClusterInfo {}).await?.json()
     }
+}
+
+/// Runs [`AT_ONCE`] futures at a time. The answers are in the order of the futures.
+pub async fn several<F: Future>(work: impl IntoIterator<Item = F>) -> Vec<F::Output> {
+    stream::iter(work).buffered(AT_ONCE).collect().await
 }
 
 /// Runs all futures at the same time. The answers are in the order of the futures.

@@ -34,6 +34,14 @@ pub fn master_addr(broker: &BrokerData) -> Option<&str> {
     broker.broker_addrs.get(&MASTER_ID).map(|addr| &**addr)
 }
 
+/// Fails unless all `brokers` have a master, so that a change is not made in part.
+pub fn require_masters(brokers: &[BrokerData]) -> Result<(), Failure> {
+    let lacks = brokers.iter().find(|broker| master_addr(broker).is_none());
+    lacks.map_or(Ok(()), |broker| {
+        Err(Failure::other(format!("nothing was changed: {} has no master", broker.broker_name)))
+    })
+}
+
 /// Queues that can be written, sorted by broker name and queue id.
 pub fn writable(route: &RouteData) -> Vec<Queue> {
     queues(route, PERM_WRITE, |data| data.write_queue_nums.get(), master_addr)
@@ -42,6 +50,11 @@ pub fn writable(route: &RouteData) -> Vec<Queue> {
 /// Queues that can be read, sorted by broker name and queue id.
 pub fn readable(route: &RouteData) -> Vec<Queue> {
     queues(route, PERM_READ, |data| data.read_queue_nums.get(), any_addr)
+}
+
+/// As [`readable`], but also the queues of a topic whose permission forbids reading.
+pub fn read_queues(route: &RouteData) -> Vec<Queue> {
+    queues(route, 0, |data| data.read_queue_nums.get(), any_addr)
 }
 
 fn queues(

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
+use serde_json::json;
 use skua_config::properties;
 use skua_protocol::header::Fields;
 use skua_protocol::request::{AddBroker, RemoveBroker, SwitchTimerEngine, UpdateBrokerConfig};
@@ -13,6 +14,7 @@ use crate::client::route;
 use crate::command::{Context, Done, OnRefusal, SubCommand};
 use crate::failure::{Failure, Role};
 use crate::options::{Entry, Opt, alternative, required, value};
+use crate::text;
 
 const BROKER_OR_CLUSTER: &[Opt] = &[
     alternative("b", "brokerAddr", "Broker address"),
@@ -146,31 +148,15 @@ pub const SWITCH_TIMER_ENGINE: SubCommand = SubCommand {
     run: |context| Box::pin(switch_timer_engine(context)),
 };
 
-#[derive(Serialize)]
-struct Status {
-    addr: String,
-    table: BTreeMap<String, String>,
-    /// True if each line begins with the address.
-    #[serde(skip)]
-    named: bool,
-}
-
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.table.iter().try_for_each(|(key, value)| {
-            if self.named {
-                write!(f, "{:<24} ", self.addr)?;
-            }
-            writeln!(f, "{key:<32}: {value}")
-        })
-    }
-}
-
 async fn broker_status(context: &Context<'_>) -> Result<(), Failure> {
     for addr in context.members().await? {
         let named = !context.has("b");
         match context.cluster.runtime(&addr).await {
-            Ok(table) => context.print(&Status { addr, table, named })?,
+            Ok(table) => {
+                let front = if named { format!("{addr:<24} ") } else { String::new() };
+                let lines = table.iter().map(|(key, value)| format!("{front}{key:<32}: {value}"));
+                context.show(json!({"addr": addr, "table": table}), text::lines(lines))?;
+            }
             Err(failure) if named => context.complain(&failure),
             Err(failure) => return Err(failure),
         }
@@ -233,10 +219,9 @@ async fn update_config(context: &Context<'_>) -> Result<(), Failure> {
 
 /// Sends a request without fields to the brokers of `-b` or `-c`, or to all brokers.
 async fn clean(context: &Context<'_>, code: RequestCode) -> Result<(), Failure> {
-    let addrs = match (context.get("b"), context.get("c")) {
-        (Some(addr), _) => vec![addr.to_owned()],
-        (None, Some(cluster)) => route::members_of(&context.cluster.info().await?, cluster)?,
-        (None, None) => {
+    let addrs = match context.has("b") || context.has("c") {
+        true => context.members().await?,
+        false => {
             let info = context.cluster.info().await?;
             let brokers = info.broker_addr_table.values();
             brokers.flat_map(|broker| broker.broker_addrs.values().cloned()).collect()

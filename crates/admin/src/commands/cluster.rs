@@ -147,8 +147,8 @@ struct Load {
 
 impl Load {
     fn of(row: &Row, now: i64) -> Self {
-        let ack = |key| row.table.get(key).cloned().unwrap_or_else(|| "N".to_owned());
-        let answered = !row.table.is_empty();
+        let missing = if row.table.is_empty() { "" } else { "N" };
+        let ack = |key| row.table.get(key).map_or(missing, String::as_str).to_owned();
         let hours = row
             .table
             .get("earliestMessageTimeStamp")
@@ -166,12 +166,8 @@ impl Load {
             send_queue_wait_ms: row.text("sendThreadPoolQueueHeadWaitTimeMills"),
             pull_queue_size: row.text("pullThreadPoolQueueSize"),
             pull_queue_wait_ms: row.text("pullThreadPoolQueueHeadWaitTimeMills"),
-            ack_queue_size: if answered { ack("ackThreadPoolQueueSize") } else { String::new() },
-            ack_queue_wait_ms: if answered {
-                ack("ackThreadPoolQueueHeadWaitTimeMills")
-            } else {
-                String::new()
-            },
+            ack_queue_size: ack("ackThreadPoolQueueSize"),
+            ack_queue_wait_ms: ack("ackThreadPoolQueueHeadWaitTimeMills"),
             timer_read_behind: row.count("timerReadBehind"),
             timer_offset_behind: row.count("timerOffsetBehind"),
             timer_congestion: row.count("timerCongestNum"),

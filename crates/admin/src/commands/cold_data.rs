@@ -1,9 +1,6 @@
 //! Reads of messages that are no longer in memory: limits for each group, and read-ahead.
 
-use std::fmt;
-
-use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use skua_config::properties;
 use skua_protocol::Millis;
 use skua_protocol::request::{
@@ -73,21 +70,6 @@ pub const SET_COMMIT_LOG_READ_AHEAD_MODE: SubCommand = SubCommand {
     run: |context| Box::pin(set_read_ahead(context)),
 };
 
-#[derive(Serialize)]
-struct Info {
-    #[serde(skip)]
-    title: String,
-    addr: String,
-    info: Value,
-}
-
-impl fmt::Display for Info {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, " ============{}============", self.title)?;
-        writeln!(f, "{}", text::pretty_json(&self.info))
-    }
-}
-
 async fn get_info(context: &Context<'_>) -> Result<(), Failure> {
     for (addr, title) in titled(context).await? {
         let answer = context.cluster.broker(&addr, &GetColdDataFlowCtrInfo {}).await?;
@@ -103,7 +85,8 @@ async fn get_info(context: &Context<'_>) -> Result<(), Failure> {
                 group.insert(format.to_owned(), time::to_second(Millis(at)).into());
             }
         }
-        context.print(&Info { title, addr, info })?;
+        let text = format!(" ============{title}============\n{}\n", text::pretty_json(&info));
+        context.show(json!({"addr": addr, "info": info}), text)?;
     }
     Ok(())
 }
@@ -132,21 +115,6 @@ async fn remove_group(context: &Context<'_>) -> Result<(), Failure> {
     change(context, &header, body, "remove broker cold read threshold").await
 }
 
-#[derive(Serialize)]
-struct ReadAhead {
-    #[serde(skip)]
-    title: String,
-    addr: String,
-    answer: String,
-}
-
-impl fmt::Display for ReadAhead {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, " ============{}============", self.title)?;
-        writeln!(f, "commitLog set readAhead mode rstStr{}", self.answer)
-    }
-}
-
 async fn set_read_ahead(context: &Context<'_>) -> Result<(), Failure> {
     let mode = context.required("m")?;
     if !["0", "1"].contains(&mode) {
@@ -156,8 +124,11 @@ async fn set_read_ahead(context: &Context<'_>) -> Result<(), Failure> {
     for (addr, title) in titled(context).await? {
         let answer = context.cluster.broker(&addr, &header).await?;
         // The answer is in the remark, as with Java's broker.
-        let answer = answer.command.remark.as_deref().unwrap_or("null").to_owned();
-        context.print(&ReadAhead { title, addr, answer })?;
+        let answer = answer.command.remark.as_deref().unwrap_or("null");
+        let text = format!(
+            " ============{title}============\ncommitLog set readAhead mode rstStr{answer}\n"
+        );
+        context.show(json!({"addr": addr, "answer": answer}), text)?;
     }
     Ok(())
 }

@@ -7,12 +7,11 @@ use serde::Serialize;
 use skua_protocol::Millis;
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{
-    Connection, ConsumeStats, ConsumeType, ConsumerConnection, MessageModel, MessageQueue,
-    ProducerConnection, ProducerTable,
+    Connection, ConsumeStats, ConsumeType, ConsumerConnection, ConsumerRunningInfo, MessageModel,
+    MessageQueue, ProducerConnection, ProducerTable,
 };
-use skua_protocol::json::mq_map;
 use skua_protocol::request::{
-    GetAllProducerInfo, GetConsumeStats, GetConsumerConnectionList, GetConsumerRunningInfo,
+    GetAllProducerInfo, GetConsumerConnectionList, GetConsumerRunningInfo,
     GetProducerConnectionList,
 };
 
@@ -87,18 +86,7 @@ pub async fn consume_stats(
     topic: Option<&str>,
 ) -> Result<ConsumeStats, Failure> {
     let route = context.cluster.route(route_topic).await?;
-    let mut all = ConsumeStats::default();
-    for addr in route::broker_addrs(&route) {
-        let header = GetConsumeStats {
-            consumer_group: group.into(),
-            topic: topic.map(Into::into),
-            ..Default::default()
-        };
-        let stats: ConsumeStats = context.cluster.broker(&addr, &header).await?.json()?;
-        all.consume_tps += stats.consume_tps;
-        all.offset_table.extend(stats.offset_table);
-    }
-    Ok(all)
+    context.cluster.progress(&route::broker_addrs(&route), group, topic).await
 }
 
 /// The clients of a group, from the broker at `addr` or the first one that knows the group.
@@ -219,14 +207,6 @@ async fn progress_of(context: &Context<'_>, group: &str) -> Result<(), Failure> 
     context.print(&progress)
 }
 
-/// A part of Java's `ConsumerRunningInfo`.
-#[derive(Default, serde::Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct RunningInfo {
-    #[serde(deserialize_with = "mq_map")]
-    mq_table: BTreeMap<MessageQueue, serde_json::Value>,
-}
-
 /// The address of the client that reads each queue; empty for a group without clients.
 async fn owners(
     context: &Context<'_>,
@@ -246,7 +226,7 @@ async fn owners(
                 client_id: client.client_id.as_str().into(),
                 jstack_enable: false,
             };
-            let info: RunningInfo = context.cluster.broker(&addr, &header).await?.json()?;
+            let info: ConsumerRunningInfo = context.cluster.broker(&addr, &header).await?.json()?;
             let ip = client.client_id.split('@').next().unwrap_or_default();
             owners.extend(info.mq_table.into_keys().map(|queue| (queue, ip.to_owned())));
         }
@@ -353,33 +333,18 @@ async fn consumer_connection(context: &Context<'_>) -> Result<(), Failure> {
     context.print(&Consumers(found))
 }
 
-#[derive(Serialize)]
-#[serde(transparent)]
-struct Producers(ProducerConnection);
-
-impl fmt::Display for Producers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (number, client) in self.0.connection_set.iter().enumerate() {
-            let version = text::version_name(client.version);
-            writeln!(
-                f,
-                "{:04}  {:<32} {:<22} {:<8} {version}",
-                number + 1,
-                client.client_id,
-                client.client_addr,
-                client.language
-            )?;
-        }
-        Ok(())
-    }
-}
-
 async fn producer_connection(context: &Context<'_>) -> Result<(), Failure> {
     let group = context.required("g")?;
     let route = context.cluster.route(context.required("t")?).await?;
     let header = GetProducerConnectionList { producer_group: group.into() };
     let answer = context.cluster.first_broker(&route::broker_addrs(&route), &header).await?;
-    context.print(&Producers(answer.json()?))
+    let found: ProducerConnection = answer.json()?;
+    let lines = found.connection_set.iter().zip(1..).map(|(client, number)| {
+        let Connection { client_id, client_addr, language, version } = client;
+        let version = text::version_name(*version);
+        format!("{number:04}  {client_id:<32} {client_addr:<22} {language:<8} {version}")
+    });
+    context.show(&found, text::lines(lines))
 }
 
 #[derive(Serialize)]

@@ -9,9 +9,7 @@ use skua_protocol::body::{
     SubscriptionGroupConfig, SubscriptionGroupTable, TopicConfig, TopicConfigSerializeWrapper,
     TopicList,
 };
-use skua_protocol::request::{
-    GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetSystemTopicListFromBroker, PopRollback,
-};
+use skua_protocol::request::{GetSystemTopicListFromBroker, PopRollback};
 
 use super::consumer::connections;
 use super::statistics::{broker_stats, day_sum};
@@ -137,8 +135,7 @@ async fn user_topics(
     context: &Context<'_>,
     addr: &str,
 ) -> Result<TopicConfigSerializeWrapper, Failure> {
-    let answer = context.cluster.broker(addr, &GetAllTopicConfig::default()).await?;
-    let mut topics: TopicConfigSerializeWrapper = answer.json()?;
+    let mut topics = context.cluster.topics(addr).await?;
     let system: TopicList =
         context.cluster.broker(addr, &GetSystemTopicListFromBroker {}).await?.json()?;
     let special = context.has("s");
@@ -152,8 +149,7 @@ async fn user_topics(
 
 /// The groups of one broker, without system groups.
 async fn user_groups(context: &Context<'_>, addr: &str) -> Result<SubscriptionGroupTable, Failure> {
-    let answer = context.cluster.broker(addr, &GetAllSubscriptionGroupConfig::default()).await?;
-    let mut groups: SubscriptionGroupTable = answer.json()?;
+    let mut groups = context.cluster.groups(addr).await?;
     groups.subscription_group_table.retain(|name, _| {
         !name.starts_with(SYSTEM_GROUP_PREFIX) && !SYSTEM_GROUPS.contains(&name.as_str())
     });

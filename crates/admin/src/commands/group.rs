@@ -1,15 +1,10 @@
 //! Creates, changes, prints and deletes subscription groups.
 
-use std::fmt;
-
 use bytestring::ByteString;
-use serde::Serialize;
-use skua_protocol::body::{
-    GroupRetryPolicy, SubscriptionGroupConfig, SubscriptionGroupConfigList, SubscriptionGroupTable,
-};
+use serde_json::json;
+use skua_protocol::body::{GroupRetryPolicy, SubscriptionGroupConfig, SubscriptionGroupConfigList};
 use skua_protocol::request::{
-    DeleteSubscriptionGroup, GetAllSubscriptionGroupConfig, UpdateAndCreateSubscriptionGroup,
-    UpdateAndCreateSubscriptionGroupList,
+    DeleteSubscriptionGroup, UpdateAndCreateSubscriptionGroup, UpdateAndCreateSubscriptionGroupList,
 };
 use skua_protocol::{QueueCount, json};
 
@@ -100,19 +95,6 @@ pub const GET_CONSUMER_CONFIG: SubCommand = SubCommand {
     run: |context| Box::pin(get_config(context)),
 };
 
-/// A group's configuration as Java prints it.
-#[derive(Serialize)]
-#[serde(transparent)]
-struct Printed(SubscriptionGroupConfig);
-
-impl fmt::Display for Printed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let fields: Vec<String> =
-            fields(&self.0).map(|(name, value)| format!("{name}={value}")).collect();
-        writeln!(f, "SubscriptionGroupConfig{{{}}}", fields.join(", "))
-    }
-}
-
 /// Names and values in Java's order.
 fn fields(config: &SubscriptionGroupConfig) -> impl Iterator<Item = (&'static str, String)> {
     let topics = config.subscription_data_set.as_ref().map_or_else(
@@ -182,7 +164,7 @@ async fn update_group(context: &Context<'_>) -> Result<(), Failure> {
     let (addrs, header) = (context.masters().await?, UpdateAndCreateSubscriptionGroup {});
     let sentence = |addr: &str| format!("create subscription group to {addr} success.");
     context.change(addrs, OnRefusal::GoOn, &header, json::to_vec(&config), sentence).await?;
-    context.print(&Printed(config))
+    context.show(&config, format!("SubscriptionGroupConfig{}\n", text::java_map(fields(&config))))
 }
 
 async fn update_group_list(context: &Context<'_>) -> Result<(), Failure> {
@@ -221,40 +203,22 @@ async fn delete_group(context: &Context<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct GroupAt {
-    cluster: String,
-    broker_name: String,
-    config: SubscriptionGroupConfig,
-}
-
-impl fmt::Display for GroupAt {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let rule = "=".repeat(29);
-        writeln!(f, "{rule}{}:{}{rule}", self.cluster, self.broker_name)?;
-        fields(&self.config).try_for_each(|(name, value)| {
-            let value = if value == "null" { "" } else { &value };
-            writeln!(f, "{name:<40}=  {value}")
-        })
-    }
-}
-
 async fn get_config(context: &Context<'_>) -> Result<(), Failure> {
     let group = context.required("g")?;
     let info = context.cluster.info().await?;
     for (cluster, names) in &info.cluster_addr_table {
         for broker in names.iter().filter_map(|name| info.broker_addr_table.get(name)) {
             let Some(addr) = route::any_addr(broker) else { continue };
-            let header = GetAllSubscriptionGroupConfig::default();
-            let table: SubscriptionGroupTable =
-                context.cluster.broker(addr, &header).await?.json()?;
+            let table = context.cluster.groups(addr).await?;
             if let Some(config) = table.subscription_group_table.get(group) {
-                context.print(&GroupAt {
-                    cluster: cluster.clone(),
-                    broker_name: broker.broker_name.clone(),
-                    config: config.clone(),
-                })?;
+                let (name, rule) = (&broker.broker_name, "=".repeat(29));
+                let lines = fields(config).map(|(name, value)| {
+                    format!("{name:<40}=  {}", if value == "null" { "" } else { &value })
+                });
+                context.show(
+                    json!({"cluster": cluster, "brokerName": name, "config": config}),
+                    format!("{rule}{cluster}:{name}{rule}\n{}", text::lines(lines)),
+                )?;
             }
         }
     }

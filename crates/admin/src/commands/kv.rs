@@ -1,8 +1,6 @@
 //! The key-value configuration of the name servers, and the queues of ordered topics in it.
 
-use std::fmt;
-
-use serde::Serialize;
+use serde_json::json;
 use skua_protocol::ResponseCode;
 use skua_protocol::request::{DeleteKvConfig, GetKvConfig, GetKvConfigResponse, PutKvConfig};
 
@@ -76,7 +74,8 @@ pub async fn put(
     cluster.every_namesrv(&header).await.map(drop)
 }
 
-async fn remove(cluster: &Cluster, namespace: &str, key: &str) -> Result<(), Failure> {
+/// Removes a key at every name server.
+pub async fn remove(cluster: &Cluster, namespace: &str, key: &str) -> Result<(), Failure> {
     let header = DeleteKvConfig { namespace: namespace.into(), key: key.into() };
     cluster.every_namesrv(&header).await.map(drop)
 }
@@ -100,7 +99,8 @@ async fn order_conf(context: &Context<'_>) -> Result<(), Failure> {
             let header = GetKvConfig { namespace: ORDER_TOPIC_CONFIG.into(), key: topic.into() };
             let answer: GetKvConfigResponse = context.cluster.namesrv(&header).await?.header()?;
             let conf = answer.value.map(|value| value.to_string()).unwrap_or_default();
-            context.print(&OrderConf { topic: topic.to_owned(), order_conf: conf })
+            let text = format!("get orderConf success. topic=[{topic}], orderConf=[{conf}] \n");
+            context.show(json!({"topic": topic, "orderConf": conf}), text)
         }
         "put" => {
             let conf = context.required("v")?;
@@ -114,19 +114,5 @@ async fn order_conf(context: &Context<'_>) -> Result<(), Failure> {
             context.print(&Done::new(sentence).with("topic", topic))
         }
         other => Err(Failure::bad_value("m", other, "put, get or delete")),
-    }
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct OrderConf {
-    topic: String,
-    order_conf: String,
-}
-
-impl fmt::Display for OrderConf {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { topic, order_conf } = self;
-        writeln!(f, "get orderConf success. topic=[{topic}], orderConf=[{order_conf}] ")
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use skua_protocol::Millis;
 use skua_protocol::body::{ConsumeOffset, TopicOffset};
 use skua_protocol::request::{
@@ -12,7 +13,7 @@ use skua_protocol::request::{
 };
 
 use crate::client::route;
-use crate::command::{Context, Report, SubCommand};
+use crate::command::{Context, SubCommand};
 use crate::failure::Failure;
 use crate::options::{Entry, alternative, flag, required, value};
 use crate::text::{self, Columns};
@@ -119,18 +120,18 @@ pub const TRIGGER_LITE_DISPATCH: SubCommand = SubCommand {
 async fn ask<H: Request, T: serde::de::DeserializeOwned>(
     context: &Context<'_>,
     header: &H,
-) -> Result<Vec<(String, T)>, Failure> {
+) -> Result<BTreeMap<String, T>, Failure> {
     let route = context.cluster.route(context.required("p")?).await?;
-    let mut list = Vec::new();
+    let mut answers = BTreeMap::new();
     for broker in &route.broker_datas {
         let Some(addr) = route::any_addr(broker) else { continue };
         let answer = context.cluster.broker(addr, header).await;
         match answer.and_then(|answer| answer.json()) {
-            Ok(body) => list.push((broker.broker_name.to_string(), body)),
+            Ok(body) => answers.extend([(broker.broker_name.clone(), body)]),
             Err(failure) => context.complain(&failure),
         }
     }
-    Ok(list)
+    Ok(answers)
 }
 
 /// A time, or the text `none` for zero.
@@ -218,18 +219,6 @@ struct ByBroker<T> {
     detailed: bool,
 }
 
-fn print_by_broker<T>(
-    context: &Context<'_>,
-    heading: String,
-    detailed: bool,
-    list: Vec<(String, T)>,
-) -> Result<(), Failure>
-where
-    ByBroker<T>: Report,
-{
-    context.print(&ByBroker { heading, brokers: list.into_iter().collect(), detailed })
-}
-
 /// Java: `GetParentTopicInfoResponseBody`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -257,8 +246,9 @@ impl fmt::Display for ByBroker<ParentInfo> {
 
 async fn parent_info(context: &Context<'_>) -> Result<(), Failure> {
     let topic = context.required("p")?;
-    let list = ask(context, &GetParentTopicInfo { topic: topic.into() }).await?;
-    print_by_broker::<ParentInfo>(context, format!("Parent Topic Info: [{topic}]"), false, list)
+    let brokers = ask(context, &GetParentTopicInfo { topic: topic.into() }).await?;
+    let heading = format!("Parent Topic Info: [{topic}]");
+    context.print(&ByBroker::<ParentInfo> { heading, brokers, detailed: false })
 }
 
 /// Java: `GetLiteTopicInfoResponseBody`.
@@ -304,10 +294,10 @@ async fn topic_info(context: &Context<'_>) -> Result<(), Failure> {
     let (parent, topic) = (context.required("p")?, context.required("l")?);
     let header =
         GetLiteTopicInfo { parent_topic: Some(parent.into()), lite_topic: Some(topic.into()) };
-    let list = ask(context, &header).await?;
+    let brokers = ask(context, &header).await?;
     // Brokers keep the lite topic in a queue of this name (Java: `LiteUtil.toLmqName`).
     let heading = format!("Lite Topic Info: [{parent}] [{topic}] [%LMQ%${parent}${topic}]");
-    print_by_broker::<TopicInfo>(context, heading, context.has("s"), list)
+    context.print(&ByBroker::<TopicInfo> { heading, brokers, detailed: context.has("s") })
 }
 
 /// Java: `GetLiteClientInfoResponseBody`.
@@ -363,9 +353,9 @@ async fn client_info(context: &Context<'_>) -> Result<(), Failure> {
         client_id: Some(client.into()),
         max_count: None,
     };
-    let list = ask(context, &header).await?;
+    let brokers = ask(context, &header).await?;
     let heading = format!("Lite Client Info: [{parent}] [{group}] [{client}]");
-    print_by_broker::<ClientInfo>(context, heading, context.has("s"), list)
+    context.print(&ByBroker::<ClientInfo> { heading, brokers, detailed: context.has("s") })
 }
 
 /// Java: `GetLiteGroupInfoResponseBody`.
@@ -460,31 +450,14 @@ async fn group_info(context: &Context<'_>) -> Result<(), Failure> {
         lite_topic: lite_topic.map(Into::into),
         top_k: Some(context.number("k")?.unwrap_or(TOP)),
     };
-    let list = ask(context, &header).await?;
+    let brokers = ask(context, &header).await?;
     context.print(&GroupReport {
         parent_topic: parent.to_owned(),
         group: group.to_owned(),
         lite_topic: lite_topic.map(str::to_owned),
         now: time::now().0,
-        brokers: list.into_iter().collect(),
+        brokers,
     })
-}
-
-#[derive(Serialize)]
-struct Dispatched {
-    #[serde(skip)]
-    heading: String,
-    /// True if the broker accepted the request.
-    brokers: BTreeMap<String, bool>,
-}
-
-impl fmt::Display for Dispatched {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}\n", self.heading)?;
-        self.brokers.iter().try_for_each(|(name, done)| {
-            writeln!(f, "{name:<30} {:<12}", if *done { "dispatched" } else { "error" })
-        })
-    }
 }
 
 async fn trigger(context: &Context<'_>) -> Result<(), Failure> {
@@ -504,6 +477,8 @@ async fn trigger(context: &Context<'_>) -> Result<(), Failure> {
         }
         brokers.insert(broker.broker_name.to_string(), done.is_ok());
     }
-    let heading = format!("Group And Topic Info: [{group}] [{parent}]");
-    context.print(&Dispatched { heading, brokers })
+    let result = |done: bool| if done { "dispatched" } else { "error" };
+    let lines = brokers.iter().map(|(name, done)| format!("{name:<30} {:<12}", result(*done)));
+    let text = format!("Group And Topic Info: [{group}] [{parent}]\n\n{}", text::lines(lines));
+    context.show(json!({"brokers": brokers}), text)
 }

@@ -5,7 +5,6 @@ mod shown;
 use std::fmt;
 
 use serde::Serialize;
-use skua_protocol::Command;
 use skua_protocol::ResponseCode;
 use skua_protocol::message_id::parse_offset_id;
 use skua_protocol::record::Message;
@@ -16,7 +15,7 @@ use crate::client::consumer::{Consumer, PullStatus};
 use crate::client::producer::{NewMessage, Producer};
 use crate::client::route::{self, Queue};
 use crate::command::{Context, Done, SubCommand};
-use crate::failure::{Failure, Role};
+use crate::failure::Failure;
 use crate::message::{MessageFields, plain_body, properties};
 use crate::options::{flag, required, value};
 use crate::text::{self, Columns};
@@ -106,37 +105,46 @@ pub fn check_charset(context: &Context<'_>, option: &'static str) -> Result<(), 
     context.parsed(option, "UTF-8", known).map(drop)
 }
 
-/// Messages of `topic` with the key in `header`, from the brokers of `route_topic`. No message is
-/// an error with Java's text.
-pub async fn query(
+/// The messages with the key in `header`, each with the name of its broker. Asks the brokers of
+/// `route_topic`.
+pub async fn search(
     cluster: &Cluster,
     route_topic: &str,
-    topic: &str,
     header: &QueryMessage,
-) -> Result<Vec<Message>, Failure> {
-    let route = cluster.route(route_topic).await?;
-    let mut messages = Vec::new();
-    for addr in route::broker_addrs(&route) {
-        let answer = cluster.call(&addr, Command::request(header)).await?;
-        if answer.command.code == ResponseCode::QueryNotFound as i32 {
-            continue;
-        }
-        messages.extend(answer.accepted(Role::Broker)?.messages()?);
+) -> Result<Vec<(String, Message)>, Failure> {
+    let mut found = Vec::new();
+    for broker in cluster.route(route_topic).await?.broker_datas {
+        let Some(addr) = route::any_addr(&broker) else { continue };
+        let messages = match cluster.broker(addr, header).await {
+            Err(none) if none.is_code(ResponseCode::QueryNotFound) => continue,
+            answer => answer?.messages()?,
+        };
+        found.extend(messages.into_iter().map(|message| (broker.broker_name.clone(), message)));
     }
     // The index holds only hashes of keys, and two keys may have the same hash.
-    let wanted = |message: &Message| match header.unique_key_query {
+    found.retain(|(_, message)| match header.unique_key_query {
+        _ if message.topic != header.topic => false,
         Some(true) => message.unique_id() == Some(&header.key),
         _ if header.index_type.as_deref() == Some("T") => message.tags() == Some(&header.key),
         _ => message.properties().keys().any(|key| key == &*header.key),
-    };
-    messages.retain(|message| *message.topic == *topic && wanted(message));
-    if messages.is_empty() {
+    });
+    Ok(found)
+}
+
+/// As [`search`], but no message is an error with Java's text.
+pub async fn query(
+    cluster: &Cluster,
+    route_topic: &str,
+    header: &QueryMessage,
+) -> Result<Vec<Message>, Failure> {
+    let found = search(cluster, route_topic, header).await?;
+    if found.is_empty() {
         let no_message = ResponseCode::NoMessage as i32;
         return Err(Failure::other(format!(
             "CODE: {no_message}  DESC: query message by key finished, but no message."
         )));
     }
-    Ok(messages)
+    Ok(found.into_iter().map(|(_, message)| message).collect())
 }
 
 /// The message with this offset id, or `None` if `id` is a unique id.
@@ -185,7 +193,7 @@ async fn by_unique_id(
         unique_key_query: Some(true),
         ..Default::default()
     };
-    query(&context.cluster, context.get("c").unwrap_or(topic), topic, &header).await
+    query(&context.cluster, context.get("c").unwrap_or(topic), &header).await
 }
 
 async fn by_id(context: &Context<'_>) -> Result<(), Failure> {
@@ -308,8 +316,7 @@ async fn by_key(context: &Context<'_>) -> Result<(), Failure> {
         last_key: context.get("l").map(Into::into),
         unique_key_query: None,
     };
-    let messages =
-        query(&context.cluster, context.get("c").unwrap_or(topic), topic, &header).await?;
+    let messages = query(&context.cluster, context.get("c").unwrap_or(topic), &header).await?;
     let hits = messages.iter().map(|message| {
         let offset_id = message.offset_id();
         let id = message.unique_id().unwrap_or(&offset_id);

@@ -1,8 +1,6 @@
 //! The configuration of the name servers, and the write permission of brokers.
 
-use std::fmt;
-
-use serde::Serialize;
+use serde_json::json;
 use skua_config::properties;
 use skua_protocol::request::{
     AddWritePermOfBroker, AddWritePermOfBrokerResponse, GetNamesrvConfig, Request,
@@ -66,46 +64,22 @@ pub const UPDATE_NAMESRV_CONFIG: SubCommand = SubCommand {
     run: |context| Box::pin(update_config(context)),
 };
 
-/// The answer of one name server.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct PermChange {
-    what: &'static str,
-    broker_name: String,
-    namesrv_addr: String,
-    topics: Option<i32>,
-}
-
-impl fmt::Display for PermChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { what, broker_name, namesrv_addr, topics } = self;
-        write!(f, "{what} write perm of broker[{broker_name}] in name server[{namesrv_addr}] ")?;
-        match topics {
-            Some(topics) => writeln!(f, "OK, {topics}"),
-            None => writeln!(f, "Failed"),
-        }
-    }
-}
-
 async fn change_perm<H: Request>(
     context: &Context<'_>,
     what: &'static str,
     header: &H,
     count: impl Fn(H::Response) -> i32,
 ) -> Result<(), Failure> {
-    let broker_name = context.required("b")?;
+    let name = context.required("b")?;
     for addr in context.cluster.name_servers()? {
         let answer = context.cluster.namesrv_at(addr, header, Vec::new()).await;
         let topics = answer.and_then(|answer| answer.header::<H::Response>());
-        if let Err(failure) = &topics {
-            context.complain(failure);
-        }
-        context.print(&PermChange {
-            what,
-            broker_name: broker_name.to_owned(),
-            namesrv_addr: addr.clone(),
-            topics: topics.ok().map(&count),
-        })?;
+        let topics = topics.inspect_err(|failure| context.complain(failure)).ok().map(&count);
+        let result = topics.map_or("Failed".to_owned(), |topics| format!("OK, {topics}"));
+        context.show(
+            json!({"what": what, "brokerName": name, "namesrvAddr": addr, "topics": topics}),
+            format!("{what} write perm of broker[{name}] in name server[{addr}] {result}\n"),
+        )?;
     }
     Ok(())
 }

@@ -5,15 +5,14 @@ use std::fmt;
 use serde::Serialize;
 use skua_protocol::Millis;
 use skua_protocol::body::{MessageQueue, ResetOffsets};
-use skua_protocol::request::{
-    InvokeBrokerToResetOffset, SearchOffsetByTimestamp, SearchOffsetByTimestampResponse,
-    UpdateConsumerOffset,
-};
+use skua_protocol::request::UpdateConsumerOffset;
 
 use super::consumer::consume_stats;
-use crate::client::route;
+use crate::client::consumer::Consumer;
+use crate::client::route::{self, Queue};
 use crate::command::{Context, Done, SubCommand};
 use crate::failure::Failure;
+use crate::offsets::{END, reset_request};
 use crate::options::{required, value};
 use crate::text::{self, Columns};
 use crate::time;
@@ -91,20 +90,14 @@ impl fmt::Display for Offsets {
     }
 }
 
-/// Moves a group at every broker of the topic to `timestamp`, or to the end if that is −1.
-async fn reset(context: &Context<'_>, timestamp: i64) -> Result<Offsets, Failure> {
+/// Moves a group at every broker of the topic to `timestamp`.
+async fn reset(context: &Context<'_>, timestamp: Millis) -> Result<Offsets, Failure> {
     let topic = context.required("t")?;
     let route = context.cluster.route(context.get("c").unwrap_or(topic)).await?;
     let mut offsets = Vec::new();
     for addr in route::broker_addrs(&route) {
-        let header = InvokeBrokerToResetOffset {
-            group: context.required("g")?.into(),
-            topic: topic.into(),
-            timestamp,
-            is_force: context.truth("f")?.unwrap_or(true),
-            queue_id: Some(-1),
-            offset: Some(-1),
-        };
+        let mut header = reset_request(context.required("g")?, topic, timestamp);
+        header.is_force = context.truth("f")?.unwrap_or(true);
         let answer: ResetOffsets = context.cluster.broker(&addr, &header).await?.json()?;
         let table = answer.offset_table.into_iter();
         offsets.extend(table.map(|(queue, offset)| Offset { queue, offset }));
@@ -113,7 +106,7 @@ async fn reset(context: &Context<'_>, timestamp: i64) -> Result<Offsets, Failure
 }
 
 async fn skip(context: &Context<'_>) -> Result<(), Failure> {
-    let offsets = reset(context, -1).await?;
+    let offsets = reset(context, END).await?;
     context.print(&offsets)
 }
 
@@ -127,7 +120,7 @@ async fn reset_by_time(context: &Context<'_>) -> Result<(), Failure> {
         return reset_queue(context, addr, queue_id, timestamp).await;
     }
     let force = context.truth("f")?.unwrap_or(true);
-    let offsets = reset(context, timestamp.0).await?;
+    let offsets = reset(context, timestamp).await?;
     let sentence = format!(
         "start reset consumer offset by specified, group[{group}], topic[{topic}], force[{force}], timestamp(string)[{given}], timestamp(long)[{timestamp}]"
     );
@@ -150,14 +143,8 @@ async fn reset_queue(
     let offset = match context.number::<i64>("o")? {
         Some(offset) => offset,
         None => {
-            let header = SearchOffsetByTimestamp {
-                topic: topic.into(),
-                queue_id,
-                timestamp: timestamp.0,
-                ..Default::default()
-            };
-            let answer = context.cluster.broker(addr, &header).await?;
-            answer.header::<SearchOffsetByTimestampResponse>()?.offset
+            let queue = Queue { broker_name: String::new(), id: queue_id, addr: addr.to_owned() };
+            Consumer::new(&context.cluster, topic, "*").offset_at(&queue, timestamp).await?
         }
     };
     let commit = UpdateConsumerOffset {
@@ -167,14 +154,8 @@ async fn reset_queue(
         commit_offset: offset,
     };
     context.cluster.broker(addr, &commit).await?;
-    let header = InvokeBrokerToResetOffset {
-        group: group.into(),
-        topic: topic.into(),
-        timestamp: 0,
-        is_force: true,
-        queue_id: Some(queue_id),
-        offset: Some(offset),
-    };
+    let mut header = reset_request(group, topic, Millis(0));
+    (header.queue_id, header.offset) = (Some(queue_id), Some(offset));
     context.cluster.broker(addr, &header).await?;
     let sentence = format!("reset consumer offset to {offset}");
     context.print(&Done::new(sentence).with("offset", offset))

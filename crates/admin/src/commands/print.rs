@@ -6,11 +6,12 @@ use std::fmt;
 
 use bytes::Bytes;
 use serde::Serialize;
+use serde_json::json;
 use skua_protocol::record::{Message, NewRecord, body_crc};
 use skua_protocol::{Millis, QueueId};
 
 use super::message::{check_charset, queue_at};
-use crate::client::consumer::{Consumer, PullStatus};
+use crate::client::consumer::{Consumer, PullStatus, Pulled};
 use crate::client::route::{self, Queue};
 use crate::command::{Context, SubCommand};
 use crate::failure::Failure;
@@ -92,28 +93,23 @@ pub const CONSUME_MESSAGE: SubCommand = SubCommand {
     run: |context| Box::pin(consume(context)),
 };
 
-/// A remark about a queue.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Note {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    queue: Option<String>,
-    note: String,
+fn print_note(context: &Context<'_>, note: &str) -> Result<(), Failure> {
+    context.show(json!({"note": note}), format!("{note}\n"))
 }
 
-impl Note {
-    fn new(queue: Option<String>, note: String) -> Self {
-        Self { queue, note }
-    }
+fn print_queue_note(context: &Context<'_>, queue: &str, note: &str) -> Result<(), Failure> {
+    context.show(json!({"queue": queue, "note": note}), format!("{queue} {note}\n"))
 }
 
-impl fmt::Display for Note {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.queue {
-            Some(queue) => writeln!(f, "{queue} {}", self.note),
-            None => writeln!(f, "{}", self.note),
-        }
-    }
+/// Prints the reason if a pull found nothing. Returns true at the end of the queue.
+fn print_status(context: &Context<'_>, queue: &str, pulled: &Pulled) -> Result<bool, Failure> {
+    let (what, is_end) = match pulled.status {
+        PullStatus::Found => return Ok(false),
+        PullStatus::NoMatchedMessage => ("no matched msg", false),
+        PullStatus::NoNewMessage | PullStatus::OffsetIllegal => ("print msg finished", true),
+    };
+    let note = format!("{what}. status={}, offset={}", pulled.status.name(), pulled.next_offset);
+    print_queue_note(context, queue, &note).map(|()| is_end)
 }
 
 fn queue_text(topic: &str, queue: &Queue) -> String {
@@ -247,44 +243,21 @@ async fn print_topic(context: &Context<'_>) -> Result<(), Failure> {
     for queue in route::readable(&route) {
         let (min, max) = bounds(context, &consumer, &queue, "b", "e").await?;
         let name = queue_text(topic, &queue);
-        context.print(&Note::new(None, format!("minOffset={min}, maxOffset={max}, {name}")))?;
+        print_note(context, &format!("minOffset={min}, maxOffset={max}, {name}"))?;
         let mut offset = min;
         while offset < max {
             let pulled = consumer.pull_some(&queue, offset, None).await?;
             offset = pulled.next_offset;
-            let status = pulled.status.name();
-            match pulled.status {
-                PullStatus::Found if pulled.messages.is_empty() => {}
-                PullStatus::Found => {
-                    for message in &pulled.messages {
-                        context.print(&Printed::new(message, &queue.broker_name, with_body))?;
-                    }
-                }
-                PullStatus::NoMatchedMessage => {
-                    let note = format!("no matched msg. status={status}, offset={offset}");
-                    context.print(&Note::new(Some(name.clone()), note))?;
-                }
-                PullStatus::NoNewMessage | PullStatus::OffsetIllegal => {
-                    let note = format!("print msg finished. status={status}, offset={offset}");
-                    context.print(&Note::new(Some(name.clone()), note))?;
-                    break;
-                }
+            for message in &pulled.messages {
+                context.print(&Printed::new(message, &queue.broker_name, with_body))?;
+            }
+            if print_status(context, &name, &pulled)? {
+                break;
             }
         }
-        context.print(&Note::new(None, "-".repeat(56)))?;
+        print_note(context, &"-".repeat(56))?;
     }
     Ok(())
-}
-
-#[derive(Serialize)]
-struct TagCounts {
-    tags: Vec<(String, u64)>,
-}
-
-impl fmt::Display for TagCounts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.tags.iter().try_for_each(|(tag, count)| writeln!(f, "Tag: {tag:<30} Count: {count}"))
-    }
 }
 
 async fn print_queue(context: &Context<'_>) -> Result<(), Failure> {
@@ -315,7 +288,8 @@ async fn print_queue(context: &Context<'_>) -> Result<(), Failure> {
     if context.truth("f")?.unwrap_or(false) {
         let mut tags: Vec<_> = counts.into_iter().collect();
         tags.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-        context.print(&TagCounts { tags })?;
+        let lines = tags.iter().map(|(tag, count)| format!("Tag: {tag:<30} Count: {count}"));
+        context.show(json!({"tags": tags}), text::lines(lines))?;
     }
     Ok(())
 }
@@ -339,12 +313,12 @@ async fn consume(context: &Context<'_>) -> Result<(), Failure> {
     let offset = context.number::<i64>("o")?.unwrap_or(0);
     if offset > max {
         let note = format!("no matched msg, offset={offset}");
-        return context.print(&Note::new(Some(queue_text(topic, &queue)), note));
+        return print_queue_note(context, &queue_text(topic, &queue), &note);
     }
     let min = min.max(offset);
     if max - min > count {
         let note = format!("The oldler {count} message will be provided");
-        context.print(&Note::new(None, note))?;
+        print_note(context, &note)?;
         max = min + count - 1;
     }
     consume_queue(context, &consumer, topic, &queue, min, max).await
@@ -365,7 +339,7 @@ async fn consume_topic(
         if max - min > left {
             let id = queue.id;
             let note = format!("The older {left} message of the {id} queue will be provided");
-            context.print(&Note::new(None, note))?;
+            print_note(context, &note)?;
             max = min + left - 1;
             left = 0;
         } else {
@@ -391,24 +365,14 @@ async fn consume_queue(
         let wanted = i32::try_from(max - offset + 1).unwrap_or(i32::MAX);
         let pulled = consumer.pull(queue, offset, wanted, None).await?;
         offset = pulled.next_offset;
-        let status = pulled.status.name();
-        let note = |text: String| Note::new(Some(queue_text(topic, queue)), text);
-        match pulled.status {
-            PullStatus::Found => {
-                context.print(&Note::new(None, "Consume ok".to_owned()))?;
-                for message in &pulled.messages {
-                    context.print(&Printed::new(message, &queue.broker_name, true))?;
-                }
-            }
-            PullStatus::NoMatchedMessage => {
-                context
-                    .print(&note(format!("no matched msg. status={status}, offset={offset}")))?;
-            }
-            PullStatus::NoNewMessage | PullStatus::OffsetIllegal => {
-                let text = format!("print msg finished. status={status}, offset={offset}");
-                context.print(&note(text))?;
-                break;
-            }
+        if pulled.status == PullStatus::Found {
+            print_note(context, "Consume ok")?;
+        }
+        for message in &pulled.messages {
+            context.print(&Printed::new(message, &queue.broker_name, true))?;
+        }
+        if print_status(context, &queue_text(topic, queue), &pulled)? {
+            break;
         }
     }
     Ok(())

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
+use serde_json::json;
 use skua_protocol::body::{
     ConsumeQueueEntries, MessageQueue, MessageRequestMode, MessageRequestModeConfig,
 };
@@ -139,19 +140,6 @@ async fn set_consume_mode(context: &Context<'_>) -> Result<(), Failure> {
     context.print(&Done::new(sentence).with("topic", topic).with("group", group))
 }
 
-/// Java prints this answer as JSON too.
-#[derive(Serialize)]
-struct Shares {
-    result: BTreeMap<String, Vec<MessageQueue>>,
-}
-
-impl fmt::Display for Shares {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = serde_json::to_string(self).map_err(|_| fmt::Error)?;
-        writeln!(f, "{text}")
-    }
-}
-
 async fn allocate(context: &Context<'_>) -> Result<(), Failure> {
     let topic = context.required("t")?;
     let clients = text::list(context.required("i")?);
@@ -167,7 +155,7 @@ async fn allocate(context: &Context<'_>) -> Result<(), Failure> {
     // Neighbouring queues go to one client, and the first clients get the queues that are left over
     // (Java: `AllocateMessageQueueAveragely`).
     let (count, rest) = (queues.len() / clients.len(), queues.len() % clients.len());
-    let result = clients
+    let result: BTreeMap<_, Vec<_>> = clients
         .into_iter()
         .enumerate()
         .map(|(index, client)| {
@@ -175,5 +163,7 @@ async fn allocate(context: &Context<'_>) -> Result<(), Failure> {
             (client, queues.by_ref().take(share).collect())
         })
         .collect();
-    context.print(&Shares { result })
+    // Java prints this answer as JSON too.
+    let shares = json!({"result": result});
+    context.show(&shares, format!("{shares}\n"))
 }

@@ -5,8 +5,7 @@ use std::fmt;
 
 use serde::Serialize;
 use skua_protocol::Millis;
-use skua_protocol::body::{RouteData, TopicStats};
-use skua_protocol::request::GetTopicStatsInfo;
+use skua_protocol::body::RouteData;
 
 use crate::client::route;
 use crate::command::{Context, SubCommand};
@@ -140,8 +139,7 @@ async fn topic_status(context: &Context<'_>) -> Result<(), Failure> {
     let route = context.cluster.route(route_topic).await?;
     let mut status = Status { queues: Vec::new(), topic_put_tps: 0.0 };
     for addr in route::broker_addrs(&route) {
-        let header = GetTopicStatsInfo { topic: topic.into() };
-        let stats: TopicStats = context.cluster.broker(&addr, &header).await?.json()?;
+        let stats = context.cluster.topic_stats(&addr, topic).await?;
         status.topic_put_tps += stats.topic_put_tps;
         status.queues.extend(stats.offset_table.iter().map(|(queue, offsets)| QueueStatus {
             broker_name: queue.broker_name.to_string(),

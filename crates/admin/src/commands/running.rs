@@ -1,15 +1,14 @@
 //! The state that consumers report about themselves, and the monitoring of all groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
 use serde::Serialize;
+use serde_json::json;
 use skua_protocol::Millis;
-use skua_protocol::body::{
-    ConsumerRunningInfo, MessageQueue, PopProcessQueueInfo, ProcessQueueInfo,
-};
+use skua_protocol::body::{ConsumerRunningInfo, MessageQueue, ProcessQueueInfo};
 use skua_protocol::request::GetConsumerRunningInfo;
 
 use super::consumer::{connections, progress_of_all};
@@ -72,30 +71,16 @@ struct Info(ConsumerRunningInfo);
 impl Serialize for Info {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let info = &self.0;
-        let queues = |queue: &MessageQueue| {
-            format!("{}@{}@{}", queue.topic, queue.broker_name, queue.queue_id)
-        };
-        #[derive(Serialize)]
-        #[serde(rename_all = "camelCase")]
-        struct Plain<'a> {
-            properties: &'a BTreeMap<String, String>,
-            subscription_set: &'a Vec<skua_protocol::body::SubscriptionData>,
-            /// By `topic@brokerName@queueId`.
-            mq_table: BTreeMap<String, &'a ProcessQueueInfo>,
-            mq_pop_table: BTreeMap<String, &'a PopProcessQueueInfo>,
-            status_table: &'a BTreeMap<String, skua_protocol::body::ConsumeStatus>,
-            user_consumer_info: &'a BTreeMap<String, String>,
-            jstack: &'a Option<String>,
-        }
-        Plain {
-            properties: &info.properties,
-            subscription_set: &info.subscription_set,
-            mq_table: info.mq_table.iter().map(|(queue, it)| (queues(queue), it)).collect(),
-            mq_pop_table: info.mq_pop_table.iter().map(|(queue, it)| (queues(queue), it)).collect(),
-            status_table: &info.status_table,
-            user_consumer_info: &info.user_consumer_info,
-            jstack: &info.jstack,
-        }
+        let key = |of: &MessageQueue| format!("{}@{}@{}", of.topic, of.broker_name, of.queue_id);
+        json!({
+            "properties": info.properties,
+            "subscriptionSet": info.subscription_set,
+            "mqTable": BTreeMap::from_iter(info.mq_table.iter().map(|of| (key(of.0), of.1))),
+            "mqPopTable": BTreeMap::from_iter(info.mq_pop_table.iter().map(|of| (key(of.0), of.1))),
+            "statusTable": info.status_table,
+            "userConsumerInfo": info.user_consumer_info,
+            "jstack": info.jstack,
+        })
         .serialize(serializer)
     }
 }
@@ -320,17 +305,11 @@ fn same_subscription(clients: &[Client], now: Millis) -> bool {
     if !is_push(first) || now.0 - started <= SETTLED_AFTER_MS {
         return true;
     }
-    let subscribed = |client: &Client| -> Vec<(String, String)> {
+    let subscribed = |client: &Client| -> BTreeSet<(String, String)> {
         let set = client.info.0.subscription_set.iter();
         set.map(|data| (data.topic.to_string(), data.sub_string.to_string())).collect()
     };
-    let mut wanted = subscribed(&clients[0]);
-    wanted.sort();
-    clients[1..].iter().all(|client| {
-        let mut own = subscribed(client);
-        own.sort();
-        own == wanted
-    })
+    clients.iter().all(|client| subscribed(client) == subscribed(&clients[0]))
 }
 
 /// Warnings about queues of a push consumer that make no progress.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde::Serialize;
+use serde_json::json;
 
 use crate::client::producer::{NewMessage, Producer, Sent};
 use crate::client::route::{self, Queue};
@@ -203,23 +204,6 @@ async fn check_send(context: &Context<'_>) -> Result<(), Failure> {
     context.print(&Times { sends, average_rt })
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Timed {
-    rt: u64,
-    topic: String,
-    #[serde(skip)]
-    text: String,
-    #[serde(flatten)]
-    result: SendResult,
-}
-
-impl fmt::Display for Timed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "rt={}ms, SendResult={}", self.rt, self.text)
-    }
-}
-
 fn message_of(size: u32) -> NewMessage {
     NewMessage { body: Bytes::from(vec![b'a'; size as usize]), ..NewMessage::default() }
 }
@@ -235,55 +219,13 @@ async fn send_status(context: &Context<'_>) -> Result<(), Failure> {
     for _ in 0..count {
         let start = Instant::now();
         let sent = producer.send(&message, None).await?;
-        context.print(&Timed {
-            rt: start.elapsed().as_millis() as u64,
-            topic: topic.to_owned(),
-            text: sent.java_text(topic),
-            result: sent.into(),
-        })?;
+        let rt = start.elapsed().as_millis() as u64;
+        let text = format!("rt={rt}ms, SendResult={}\n", sent.java_text(topic));
+        let mut answer = json!(SendResult::from(sent));
+        (answer["rt"], answer["topic"]) = (rt.into(), topic.into());
+        context.show(answer, text)?;
     }
     Ok(())
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct BrokerTime {
-    cluster: String,
-    broker_name: String,
-    /// Milliseconds, without the first send because that also connects.
-    rt: f64,
-    success_count: u32,
-    fail_count: u32,
-    /// Time and machine room, if lines are printed for machines (`-p`).
-    #[serde(skip)]
-    log: Option<(String, String)>,
-}
-
-impl fmt::Display for BrokerTime {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cluster, broker_name, rt, success_count, fail_count, log } = self;
-        if let Some((now, room)) = log {
-            return writeln!(f, "{now}|{room}|{cluster}|{broker_name}|{}", rt.round());
-        }
-        let rt = format!("{rt:.2}");
-        writeln!(
-            f,
-            "{cluster:<24}  {broker_name:<24}  {rt:<8}  {success_count:<16}  {fail_count:<16}"
-        )
-    }
-}
-
-#[derive(Serialize)]
-struct BrokerTimeHead {}
-
-impl fmt::Display for BrokerTimeHead {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(
-            f,
-            "{:<24}  {:<24}  {:<4}  {:<8}  {:<8}",
-            "#Cluster Name", "#Broker Name", "#RT", "#successCount", "#failCount"
-        )
-    }
 }
 
 /// Measures every broker of the clusters, again and again until the process is stopped.
@@ -299,7 +241,8 @@ async fn cluster_times(context: &Context<'_>) -> Result<(), Failure> {
         None => info.cluster_addr_table.keys().map(|name| name.to_string()).collect(),
     };
     if !as_log && !context.json() {
-        context.print(&BrokerTimeHead {})?;
+        let names = format!("{:<24}  {:<24}", "#Cluster Name", "#Broker Name");
+        context.show((), format!("{names}  #RT   #successCount  #failCount\n"))?;
     }
     loop {
         for cluster in &clusters {
@@ -315,15 +258,18 @@ async fn cluster_times(context: &Context<'_>) -> Result<(), Failure> {
                     }
                     later += if turn > 0 { start.elapsed().as_millis() } else { 0 };
                 }
-                let log = as_log.then(|| (time::to_second(time::now()), room.to_owned()));
-                context.print(&BrokerTime {
-                    cluster: cluster.clone(),
-                    broker_name: name,
-                    rt: later as f64 / f64::from(amount.saturating_sub(1).max(1)),
-                    success_count: sent,
-                    fail_count: failed,
-                    log,
-                })?;
+                // Milliseconds, without the first send because that also connects.
+                let rt = later as f64 / f64::from(amount.saturating_sub(1).max(1));
+                let now = time::to_second(time::now());
+                let text = match as_log {
+                    true => format!("{now}|{room}|{cluster}|{name}|{}\n", rt.round()),
+                    false => {
+                        format!("{cluster:<24}  {name:<24}  {rt:<8.2}  {sent:<16}  {failed:<16}\n")
+                    }
+                };
+                let answer = json!({"cluster": cluster, "brokerName": name, "rt": rt,
+                    "successCount": sent, "failCount": failed});
+                context.show(answer, text)?;
             }
         }
         tokio::time::sleep(pause).await;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytestring::ByteString;
-use skua_protocol::body::{ClusterInfo, TopicStats};
+use skua_protocol::body::ClusterInfo;
 use skua_protocol::json;
-use skua_protocol::request::{GetTopicConfig, GetTopicStatsInfo, UpdateAndCreateStaticTopic};
+use skua_protocol::request::{GetTopicConfig, UpdateAndCreateStaticTopic};
 use skua_protocol::{Command, ResponseCode};
 
 use crate::client::route;
@@ -236,9 +236,7 @@ impl<'c, 'a> Brokers<'c, 'a> {
         self.tell(&plan, &to, told).await?;
         self.tell(&plan, &from, told).await?;
         for name in &from {
-            let header = GetTopicStatsInfo { topic: self.topic.into() };
-            let stats: TopicStats =
-                self.context.cluster.broker(self.master(name)?, &header).await?.json()?;
+            let stats = self.context.cluster.topic_stats(self.master(name)?, self.topic).await?;
             plan.decide(name, |item| {
                 let mut queues = stats.offset_table.iter();
                 let found = queues.find(|(queue, _)| {

@@ -127,7 +127,7 @@ async fn broker_consume_stats(context: &Context<'_>) -> Result<(), Failure> {
 #[serde(transparent)]
 struct Rates(Vec<Rate>);
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Rate {
     topic: String,
@@ -207,15 +207,7 @@ async fn rates_of(context: &Context<'_>, topic: &str) -> Result<Vec<Rate>, Failu
         });
     }
     if rates.is_empty() {
-        rates.push(Rate {
-            topic: topic.to_owned(),
-            group: None,
-            accumulation: 0,
-            in_tps,
-            out_tps: 0.0,
-            in_24_hours,
-            out_24_hours: 0,
-        });
+        rates.push(Rate { topic: topic.to_owned(), in_tps, in_24_hours, ..Rate::default() });
     }
     Ok(rates)
 }

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use bytestring::ByteString;
 use serde::Serialize;
+use serde_json::json;
 use skua_protocol::body::{
-    ClusterInfo, GroupList, PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicConfigList,
-    TopicFilterType, TopicList,
+    ClusterInfo, PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicConfigList, TopicFilterType,
+    TopicList,
 };
 use skua_protocol::json;
 use skua_protocol::request::{
     DeleteTopicInBroker, DeleteTopicInNamesrv, GetAllTopicListFromNameServer,
-    QueryTopicConsumeByWho, UpdateAndCreateTopic, UpdateAndCreateTopicList,
+    UpdateAndCreateTopicList,
 };
 
 use super::kv;
@@ -21,7 +21,7 @@ use crate::command::{Context, Done, OnRefusal, SubCommand};
 use crate::failure::Failure;
 use crate::options::{Entry, alternative, flag, required, value};
 use crate::text;
-use skua_protocol::names::{AUTO_CREATE_TOPIC, is_of_group};
+use skua_protocol::names::is_of_group;
 
 pub const UPDATE_TOPIC: SubCommand = SubCommand {
     name: "updateTopic",
@@ -112,33 +112,6 @@ pub const TOPIC_CLUSTER_LIST: SubCommand = SubCommand {
     run: |context| Box::pin(topic_cluster_list(context)),
 };
 
-/// Creates or changes a topic at one broker. The names in `topic.attributes` begin with `+` (set)
-/// or `-` (remove).
-pub async fn update(
-    cluster: &client::Cluster,
-    addr: &str,
-    topic: &TopicConfig,
-) -> Result<(), Failure> {
-    let attribute = |(name, value): (&String, &String)| match value.as_str() {
-        "" => name.clone(),
-        value => format!("{name}={value}"),
-    };
-    let attributes: Vec<String> = topic.attributes.iter().map(attribute).collect();
-    let header = UpdateAndCreateTopic {
-        topic: topic.topic_name.as_str().into(),
-        default_topic: ByteString::from_static(AUTO_CREATE_TOPIC),
-        read_queue_nums: topic.read_queue_nums.get(),
-        write_queue_nums: topic.write_queue_nums.get(),
-        perm: topic.perm,
-        topic_filter_type: ByteString::from_static(topic.topic_filter_type.name()),
-        topic_sys_flag: Some(topic.topic_sys_flag),
-        order: topic.order,
-        attributes: Some(attributes.join(",").into()),
-        ..Default::default()
-    };
-    cluster.broker(addr, &header).await.map(drop)
-}
-
 /// A topic's configuration as Java prints it.
 #[derive(Serialize)]
 struct Printed<'a> {
@@ -206,7 +179,7 @@ async fn update_topic(context: &Context<'_>) -> Result<(), Failure> {
         attributes: attributes(context.get("a").unwrap_or_default())?,
     };
     for addr in context.masters().await? {
-        update(&context.cluster, &addr, &topic).await?;
+        context.cluster.put_topic(&addr, &topic).await?;
         let sentence = format!("create topic to {addr} success.");
         context.print(&Done::new(sentence).with("brokerAddr", addr))?;
     }
@@ -320,13 +293,13 @@ async fn update_topic_perm(context: &Context<'_>) -> Result<(), Failure> {
         if old == perm {
             return context.print(&Done::new("new perm equals to the old one!"));
         }
-        update(&context.cluster, addr, &topic).await?;
+        context.cluster.put_topic(addr, &topic).await?;
         context.print(&changed(old, addr))?;
         return context.print(&Printed { config: &topic, end: "." });
     }
     let (topic, old) = topic_of(None)?;
     for addr in context.masters().await? {
-        update(&context.cluster, &addr, &topic).await?;
+        context.cluster.put_topic(&addr, &topic).await?;
         context.print(&changed(old, &addr))?;
     }
     Ok(())
@@ -350,17 +323,6 @@ pub async fn delete(servers: &client::Cluster, topic: &str, cluster: &str) -> Re
     }
     let header = DeleteTopicInNamesrv { topic: topic.into(), cluster_name: Some(cluster.into()) };
     servers.every_namesrv(&header).await.map(drop)
-}
-
-#[derive(Serialize)]
-struct Names {
-    topics: Vec<String>,
-}
-
-impl fmt::Display for Names {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.topics.iter().try_for_each(|topic| writeln!(f, "{topic}"))
-    }
 }
 
 /// One line for each topic and each of its consumer groups.
@@ -398,7 +360,7 @@ pub async fn all_topics(cluster: &client::Cluster) -> Result<Vec<String>, Failur
 async fn topic_list(context: &Context<'_>) -> Result<(), Failure> {
     let topics = all_topics(&context.cluster).await?;
     if !context.has("c") {
-        return context.print(&Names { topics });
+        return context.show(json!({"topics": topics}), text::lines(&topics));
     }
     let info = context.cluster.info().await?;
     let mut rows = Vec::new();
@@ -454,11 +416,9 @@ pub async fn groups_of(
 ) -> Result<Vec<String>, Failure> {
     let mut groups = Vec::new();
     for addr in route::broker_addrs(route) {
-        let header = QueryTopicConsumeByWho { topic: topic.into() };
-        let list: GroupList = context.cluster.broker(&addr, &header).await?.json()?;
-        for group in &list.group_list {
-            if !groups.iter().any(|known: &String| known == &**group) {
-                groups.push(group.to_string());
+        for group in context.cluster.readers(&addr, topic).await? {
+            if !groups.contains(&group) {
+                groups.push(group);
             }
         }
     }
@@ -469,7 +429,7 @@ async fn topic_cluster_list(context: &Context<'_>) -> Result<(), Failure> {
     let topic = context.required("t")?;
     let route = context.cluster.route(topic).await?;
     let info = context.cluster.info().await?;
-    let topics = info
+    let clusters: Vec<_> = info
         .cluster_addr_table
         .iter()
         .filter(|(_, names)| {
@@ -477,18 +437,7 @@ async fn topic_cluster_list(context: &Context<'_>) -> Result<(), Failure> {
         })
         .map(|(cluster, _)| cluster.to_string())
         .collect();
-    context.print(&Clusters { clusters: topics })
-}
-
-#[derive(Serialize)]
-struct Clusters {
-    clusters: Vec<String>,
-}
-
-impl fmt::Display for Clusters {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.clusters.iter().try_for_each(|cluster| writeln!(f, "{cluster}"))
-    }
+    context.show(json!({"clusters": clusters}), text::lines(&clusters))
 }
 
 #[cfg(test)]

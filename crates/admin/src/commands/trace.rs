@@ -128,7 +128,7 @@ async fn query_trace(context: &Context<'_>) -> Result<(), Failure> {
         end_timestamp: context.number("e")?.unwrap_or(i64::MAX),
         ..QueryMessage::default()
     };
-    let messages = message::query(&context.cluster, topic, topic, &header).await?;
+    let messages = message::query(&context.cluster, topic, &header).await?;
     let found = messages.iter().flat_map(|message: &Message| {
         let body = plain_body(message).unwrap_or_else(|_| message.body.clone());
         traces(&String::from_utf8_lossy(&body), id, &message.born_host.ip().to_string())

@@ -22,9 +22,10 @@ use skua_protocol::request::{
 };
 
 use super::history::{HOUR_MS, History, Rate, add};
-use super::{is_denied, leading, several};
-use crate::client::{self, Cluster};
+use super::{is_denied, leading};
+use crate::client::{self, Cluster, several};
 use crate::failure::Failure;
+use crate::offsets::{self, between};
 use crate::time;
 
 /// The growth of a lag is an average over this time.
@@ -199,12 +200,7 @@ impl Asking<'_> {
         self.silent.set(false);
         let mut all: HashMap<_, _> =
             all.into_iter().flat_map(|all| all.consume_stats_list).flatten().collect();
-        // The broker counts only write queues in its answer, but groups use the read queues.
-        let is_even = |topic: &TopicConfig| topic.read_queue_nums == topic.write_queue_nums;
-        all.retain(|_, stats| {
-            let mut queues = stats.iter().flat_map(|stats| stats.offset_table.keys());
-            queues.all(|queue| topics.topic_config_table.get(&queue.topic).is_none_or(is_even))
-        });
+        all.retain(|_, stats| offsets::has_read_queues(stats, &topics));
         let groups = several(groups.subscription_group_table.into_iter().map(|(name, config)| {
             let mut stats = all.remove(&name);
             async move {
@@ -301,7 +297,7 @@ impl Figures {
             let mut sums = BTreeMap::<&str, (i64, i64)>::new();
             for (queue, at) in stats.iter().flat_map(|stats| &stats.offset_table) {
                 let (lag, done) = sums.entry(&queue.topic).or_default();
-                *lag = lag.saturating_add(between(at.consumer_offset, at.broker_offset));
+                *lag = lag.saturating_add(offsets::lag(at));
                 *done = done.saturating_add(at.consumer_offset);
             }
             // If nobody reads, only a reset moves offsets.
@@ -345,11 +341,6 @@ impl Figures {
         point.topics = (!last.topics.is_empty()).then(|| rates.collect());
         self.history = last.history.with(now, point);
     }
-}
-
-/// The number of messages from one offset to another.
-pub fn between(from: i64, to: i64) -> i64 {
-    to.saturating_sub(from).max(0)
 }
 
 #[cfg(test)]

@@ -5,25 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use skua_protocol::body::{
-    Connection, ConsumeStats, ConsumeTimeSpans, ConsumerConnection, ConsumerRunningInfo,
-    SubscriptionGroupConfig, SubscriptionGroupTable,
+    Connection, ConsumeStats, ConsumeTimeSpans, ConsumerRunningInfo, SubscriptionGroupConfig,
 };
 use skua_protocol::names;
 use skua_protocol::request::{
-    DeleteSubscriptionGroup, GetAllSubscriptionGroupConfig, GetConsumeStats,
-    GetConsumerConnectionList, InvokeBrokerToResetOffset, QueryConsumeTimeSpan,
-    UpdateAndCreateSubscriptionGroup,
+    DeleteSubscriptionGroup, QueryConsumeTimeSpan, UpdateAndCreateSubscriptionGroup,
 };
 use skua_protocol::{Millis, ResponseCode};
 
+use super::figures::Group;
 use super::figures::subscriptions::{CLIENTS_TIME, filters, running};
-use super::figures::{Group, between};
 use super::lists::group_row;
-use super::{Asked, Deletion, Seen, changed_meanwhile, leading, several, topics};
-use crate::client::consumer::Consumer;
-use crate::client::route::Queue;
-use crate::client::{self, Cluster};
+use super::{Asked, Deletion, Seen, changed_meanwhile, leading, topics};
+use crate::client::{Cluster, several};
 use crate::failure::Failure;
+use crate::offsets::{self, Move, between};
 use crate::{stored, text, time};
 
 /// One address of each broker, except those of `without`.
@@ -33,34 +29,7 @@ async fn brokers(cluster: &Cluster, without: &[String]) -> Result<Vec<String>, F
     Ok(asked.map(|(_, addr)| addr.to_owned()).collect())
 }
 
-pub async fn progress(
-    cluster: &Cluster,
-    addrs: &[String],
-    group: &str,
-    topic: Option<&str>,
-) -> Result<ConsumeStats, Failure> {
-    let topic = topic.map(Into::into);
-    let header = GetConsumeStats { consumer_group: group.into(), topic, topic_list: None };
-    let mut all = ConsumeStats::default();
-    for answer in client::all(addrs.iter().map(|addr| cluster.broker(addr, &header))).await {
-        all.offset_table.extend(answer?.json::<ConsumeStats>()?.offset_table);
-    }
-    Ok(all)
-}
-
-pub async fn connected(
-    cluster: &Cluster,
-    addr: &str,
-    group: &str,
-) -> Result<ConsumerConnection, Failure> {
-    match cluster.broker(addr, &GetConsumerConnectionList { consumer_group: group.into() }).await {
-        Err(none) if none.is_code(ResponseCode::ConsumerNotOnline) => Ok(Default::default()),
-        answer => answer?.json(),
-    }
-}
-
-/// The settings at each broker that has the group. This reads whole tables, because the request
-/// for one group would create it.
+/// The settings at each broker that has the group.
 async fn configs(
     cluster: &Cluster,
     addrs: &[String],
@@ -68,8 +37,7 @@ async fn configs(
 ) -> Result<Vec<(String, SubscriptionGroupConfig)>, Failure> {
     let mut found = Vec::new();
     for addr in addrs {
-        let answer = cluster.broker(addr, &GetAllSubscriptionGroupConfig::default()).await?;
-        let mut table = answer.json::<SubscriptionGroupTable>()?.subscription_group_table;
+        let mut table = cluster.groups(addr).await?.subscription_group_table;
         found.extend(table.remove(name).map(|config| (addr.clone(), config)));
     }
     Ok(found)
@@ -98,7 +66,7 @@ pub async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<Value, F
         }
     };
     let addrs = brokers(cluster, &figures.without).await?;
-    let stats = progress(cluster, &addrs, name, None).await?;
+    let stats = cluster.progress(&addrs, name, None).await?;
     let queues = stats.offset_table.iter().map(|(queue, at)| {
         json!({
             "topic": queue.topic,
@@ -106,7 +74,7 @@ pub async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<Value, F
             "id": queue.queue_id,
             "max": at.broker_offset,
             "offset": at.consumer_offset,
-            "lag": between(at.consumer_offset, at.broker_offset),
+            "lag": offsets::lag(at),
             "last": at.last_timestamp,
         })
     });
@@ -149,7 +117,7 @@ async fn oldest_waiting(
 pub async fn clients(cluster: &Cluster, seen: &Seen, group: &str) -> Result<Value, Failure> {
     let mut clients = BTreeMap::new();
     for addr in brokers(cluster, &seen.figures.without).await? {
-        for client in connected(cluster, &addr, group).await?.connection_set {
+        for client in cluster.consumers(&addr, group).await?.connection_set {
             clients.insert(client.client_id.clone(), (addr.clone(), client));
         }
     }
@@ -279,7 +247,7 @@ pub async fn delete(cluster: &Cluster, deletion: Deletion) -> Result<Value, Fail
     for topic in own {
         match cluster.route(&topic).await {
             Err(none) if none.is_code(ResponseCode::TopicNotExist) => {}
-            route => topics::remove(cluster, &topic, &route?).await?,
+            route => crate::topics::remove(cluster, &topic, &route?.broker_datas).await?,
         }
     }
     Ok(json!({}))
@@ -299,15 +267,6 @@ pub struct Reset {
     skips: Option<i64>,
 }
 
-#[derive(Default, Serialize)]
-struct Effect {
-    topic: String,
-    waiting: i64,
-    then: i64,
-    skips: i64,
-    repeats: i64,
-}
-
 pub async fn reset(cluster: &Cluster, reset: Reset) -> Result<Value, Failure> {
     let group = &*reset.group;
     let accepted = "now, milliseconds since 1970 or a date with a time";
@@ -315,60 +274,41 @@ pub async fn reset(cluster: &Cluster, reset: Reset) -> Result<Value, Failure> {
         .filter(|time| time.0 >= 0)
         .ok_or_else(|| Failure::bad_value("time", &reset.time, accepted))?;
     let addrs = brokers(cluster, &[]).await?;
-    let offsets = progress(cluster, &addrs, group, reset.topic.as_deref()).await?.offset_table;
+    let offsets = cluster.progress(&addrs, group, reset.topic.as_deref()).await?.offset_table;
     let read = offsets.keys().map(|queue| &queue.topic).filter(|of| !names::is_of_group(of));
-    let mut topics = Vec::new();
-    for topic in read.chain(&reset.topic).collect::<BTreeSet<_>>() {
-        topics.push((topic, topics::parts(cluster, topic, &[]).await?));
-    }
+    let topics: BTreeSet<_> = read.chain(&reset.topic).collect();
     // The answer names a fixed time by the brokers' clocks, so that the reset after a dry run does
     // not skip the messages that came meanwhile.
     if reset.time == "now" {
-        let queues =
-            topics.iter().flat_map(|of| &of.1).flat_map(|of| of.stats.offset_table.values());
+        let mut parts = Vec::new();
+        for topic in &topics {
+            parts.extend(topics::parts(cluster, topic, &[]).await?);
+        }
+        let queues = parts.iter().flat_map(|part| part.stats.offset_table.values());
         let newest = queues.map(|queue| queue.last_update_timestamp).max().unwrap_or(0);
         time = Millis(newest.saturating_add(1));
     }
-    let mut effects = Vec::new();
-    for (topic, parts) in &topics {
-        let consumer = &Consumer::new(cluster, topic, "*");
-        let queues = parts.iter().flat_map(|part| {
-            let read =
-                part.stats.offset_table.iter().take(part.config.read_queue_nums.get() as usize);
-            read.map(move |(queue, ends)| async move {
-                let (broker_name, addr) = (part.broker.clone(), part.addr.clone());
-                let place = Queue { broker_name, id: queue.queue_id, addr };
-                (queue, ends, consumer.offset_at(&place, time).await)
-            })
-        });
-        let mut effect = Effect { topic: topic.to_string(), ..Effect::default() };
-        for (queue, ends, target) in several(queues).await {
-            let target = target?.max(ends.min_offset);
-            let at = offsets.get(queue).map_or(0, |at| at.consumer_offset).max(ends.min_offset);
-            effect.waiting += between(at, ends.max_offset);
-            effect.then += between(target, ends.max_offset);
-            effect.skips += between(at, target);
-            effect.repeats += between(target, at);
-        }
-        effects.push(effect);
+    let planned = offsets::Reset { cluster, group, to: time };
+    let (mut moves, mut effects) = (Vec::new(), Vec::new());
+    for topic in topics {
+        let own = planned.plan(topic, &cluster.route(topic).await?).await?;
+        let sum = |count: fn(&Move) -> i64| own.iter().map(count).sum::<i64>();
+        effects.push(json!({
+            "topic": topic,
+            "waiting": sum(|of| of.old_lag),
+            "then": sum(|of| of.new_lag),
+            "skips": sum(|of| of.skipped),
+            "repeats": sum(|of| of.delivered_again),
+        }));
+        moves.extend(own);
     }
     if !reset.dry {
-        let skips: i64 = effects.iter().map(|effect| effect.skips).sum();
+        let skips: i64 = moves.iter().map(|of| of.skipped).sum();
         if reset.skips.is_some_and(|agreed| skips > agreed) {
             return Err(changed_meanwhile(group));
         }
-        for (topic, parts) in &topics {
-            let header = InvokeBrokerToResetOffset {
-                group: group.into(),
-                topic: topic.as_str().into(),
-                timestamp: time.0,
-                is_force: true,
-                queue_id: Some(-1),
-                offset: Some(-1),
-            };
-            for part in parts {
-                cluster.broker(&part.addr, &header).await?;
-            }
+        for plan in &moves {
+            planned.apply(plan).await?;
         }
     }
     Ok(json!({ "time": time.0, "topics": effects }))

@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use serde_json::{Value, json};
-use skua_protocol::body::{GroupList, ProducerTable};
+use skua_protocol::body::ProducerTable;
 use skua_protocol::names::{TRACE_TOPIC, dlq_topic};
 use skua_protocol::record::{FLAG_COMPRESSED, Message};
-use skua_protocol::request::{GetAllProducerInfo, QueryTopicConsumeByWho};
+use skua_protocol::request::GetAllProducerInfo;
 use skua_protocol::{Millis, ResponseCode};
 
-use super::figures::between;
-use super::{Asked, groups, leading, several, topics};
-use crate::client::Cluster;
+use super::{Asked, leading, topics};
 use crate::client::consumer::Consumer;
 use crate::client::route;
+use crate::client::{Cluster, several};
 use crate::commands::trace::traces;
 use crate::consume::{SHOWN_MAX, to_json};
 use crate::failure::Failure;
+use crate::offsets::between;
 use crate::stored::{ANY_TIME, Found, by_id, indexed, read_as};
 use crate::text;
 
@@ -162,14 +162,13 @@ pub async fn fate(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure> {
     let broker = leading(&info).into_iter().find(|(name, _)| *name == asked.broker);
     let (_, addr) =
         broker.ok_or_else(|| Failure::other(format!("{} is not registered", asked.broker)))?;
-    let readers = cluster.broker(addr, &QueryTopicConsumeByWho { topic: topic.into() }).await?;
-    let mut readers = readers.json::<GroupList>()?.group_list;
+    let mut readers = cluster.readers(addr, topic).await?;
     readers.sort();
     let groups = several(readers.iter().take(GROUPS_MAX).map(|group| async move {
-        let stats = groups::progress(cluster, &[addr.to_owned()], group, Some(topic)).await;
+        let stats = cluster.progress(&[addr.to_owned()], group, Some(topic)).await;
         let mut queues = stats.unwrap_or_default().offset_table.into_iter();
         let at = queues.find(|of| of.0.queue_id == asked.queue).map(|of| of.1.consumer_offset);
-        let clients = groups::connected(cluster, addr, group).await.unwrap_or_default();
+        let clients = cluster.consumers(addr, group).await.unwrap_or_default();
         let tags = clients.subscription_table.get(topic).map(|of| &of.tags_set);
         let dead = indexed(cluster, &dlq_topic(group), &asked.id, true, ANY_TIME).await;
         let state = match at {

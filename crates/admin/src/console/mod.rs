@@ -16,11 +16,10 @@ mod sending;
 mod topics;
 mod watch;
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{self, FuturesUnordered, StreamExt};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -37,8 +36,7 @@ use watch::Seen;
 pub use watch::Watches;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Most requests that one page or one measurement has under way.
-const AT_ONCE: usize = 16;
+
 const ACL_EXCEPTION: &str = "org.apache.rocketmq.acl.common.AclException";
 
 /// A cluster as one visitor may see it.
@@ -198,11 +196,6 @@ async fn accepted(cluster: &Cluster) -> Result<Answer, Failure> {
 
 fn read<T: DeserializeOwned>(body: Value) -> Result<T, Failure> {
     serde_json::from_value(body).map_err(|cause| Failure::other(format!("wrong request: {cause}")))
-}
-
-/// Runs [`AT_ONCE`] futures at a time. The answers are in the order of the futures.
-async fn several<F: Future>(work: impl IntoIterator<Item = F>) -> Vec<F::Output> {
-    stream::iter(work).buffered(AT_ONCE).collect().await
 }
 
 /// Each broker name with one address: the master's if there is one.

@@ -3,18 +3,15 @@
 use serde::Deserialize;
 use serde_json::{Value, json};
 use skua_protocol::ResponseCode;
-use skua_protocol::body::{RouteData, TopicConfig, TopicConfigSerializeWrapper, TopicStats};
-use skua_protocol::names::AUTO_CREATE_TOPIC;
-use skua_protocol::request::{
-    DeleteTopicInBroker, DeleteTopicInNamesrv, GetAllTopicConfig, GetTopicConfig,
-    GetTopicStatsInfo, UpdateAndCreateTopic,
-};
+use skua_protocol::body::{TopicConfig, TopicStats};
+use skua_protocol::request::GetTopicConfig;
 
-use super::figures::{Topic, between, kind};
+use super::figures::{Topic, kind};
 use super::lists::{group_row, topic_row};
 use super::{Deletion, Seen, changed_meanwhile};
 use crate::client::{self, Cluster, ROUTE_RETRY, route};
 use crate::failure::Failure;
+use crate::topics::{messages_in, remove, update_order};
 
 const QUEUES_MAX: i32 = 4096;
 /// Most groups on the page of a topic, those with the most lag.
@@ -34,14 +31,10 @@ async fn config(cluster: &Cluster, addr: &str, name: &str) -> Result<TopicConfig
     match cluster.broker(addr, &GetTopicConfig { topic: name.into() }).await {
         // Brokers of RocketMQ 4 tell only the whole table.
         Err(old) if old.is_code(ResponseCode::RequestCodeNotSupported) => {
-            table(cluster, addr).await?.topic_config_table.remove(name).ok_or(old)
+            cluster.topics(addr).await?.topic_config_table.remove(name).ok_or(old)
         }
         answer => answer?.json(),
     }
-}
-
-async fn table(cluster: &Cluster, addr: &str) -> Result<TopicConfigSerializeWrapper, Failure> {
-    cluster.broker(addr, &GetAllTopicConfig::default()).await?.json()
 }
 
 /// The topic at all its brokers, except those of `without`.
@@ -56,8 +49,8 @@ pub async fn parts(
     let parts = brokers.iter().filter_map(|broker| {
         let addr = route::any_addr(broker)?;
         Some(async move {
-            let stats = cluster.broker(addr, &GetTopicStatsInfo { topic: name.into() }).await?;
-            let (stats, config) = (stats.json()?, config(cluster, addr, name).await?);
+            let stats = cluster.topic_stats(addr, name).await?;
+            let config = config(cluster, addr, name).await?;
             Ok::<_, Failure>(Part {
                 broker: broker.broker_name.clone(),
                 addr: addr.to_owned(),
@@ -126,21 +119,6 @@ fn check_queues(queues: i32) -> Result<i32, Failure> {
     }
 }
 
-/// A request that sets everything as in `config` and leaves the attributes alone.
-fn update(config: &TopicConfig) -> UpdateAndCreateTopic {
-    UpdateAndCreateTopic {
-        topic: config.topic_name.as_str().into(),
-        default_topic: AUTO_CREATE_TOPIC.into(),
-        read_queue_nums: config.read_queue_nums.get(),
-        write_queue_nums: config.write_queue_nums.get(),
-        perm: config.perm,
-        topic_filter_type: config.topic_filter_type.name().into(),
-        topic_sys_flag: Some(config.topic_sys_flag),
-        order: config.order,
-        ..Default::default()
-    }
-}
-
 #[derive(Deserialize)]
 pub struct New {
     name: String,
@@ -153,16 +131,16 @@ pub struct New {
 /// Creates a topic on every master of a cluster, unless one of them has it.
 pub async fn create(cluster: &Cluster, new: New) -> Result<Value, Failure> {
     let name = &new.name;
-    let mut header = update(&TopicConfig::new(name, check_queues(new.queues)?, new.perm));
-    header.attributes = new.kind.map(|kind| format!("+message.type={kind}").into());
+    let mut config = TopicConfig::new(name, check_queues(new.queues)?, new.perm);
+    config.attributes.extend(new.kind.map(|kind| ("+message.type".to_owned(), kind)));
     let masters = masters(cluster, &new.cluster).await?;
     for addr in &masters {
-        if table(cluster, addr).await?.topic_config_table.contains_key(name) {
+        if cluster.topics(addr).await?.topic_config_table.contains_key(name) {
             return Err(Failure::other(format!("the topic {name} exists, and was not changed")));
         }
     }
     for addr in &masters {
-        cluster.broker(addr, &header).await?;
+        cluster.put_topic(addr, &config).await?;
     }
     // The topic's page comes next, and it needs the route.
     for _ in 0..ROUTE_TRIES {
@@ -204,22 +182,22 @@ pub async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure>
     let (mut queues, mut messages) = (0, 0_i64);
     for part in &parts {
         let lost = read.unwrap_or(i32::MAX)..part.config.read_queue_nums.get();
-        for (_, at) in part.stats.offset_table.iter().filter(|of| lost.contains(&of.0.queue_id)) {
-            queues += 1;
-            messages = messages.saturating_add(between(at.min_offset, at.max_offset));
-        }
+        queues += lost.len();
+        messages = messages.saturating_add(messages_in(&part.stats, &lost));
     }
     let old = settings(&parts);
     if !change.dry {
         if change.old != old {
             return Err(changed_meanwhile(&change.name));
         }
-        for part in &parts {
-            let mut header = update(&part.config);
-            header.read_queue_nums = read.unwrap_or(header.read_queue_nums);
-            header.write_queue_nums = write.unwrap_or(header.write_queue_nums);
-            header.perm = change.perm.unwrap_or(header.perm);
-            cluster.broker(&part.addr, &header).await?;
+        route::require_masters(&cluster.route(&change.name).await?.broker_datas)?;
+        for Part { broker, addr, mut config, .. } in parts {
+            config.read_queue_nums = read.map_or(config.read_queue_nums, Into::into);
+            config.write_queue_nums = write.map_or(config.write_queue_nums, Into::into);
+            config.perm = change.perm.unwrap_or(config.perm);
+            config.attributes.clear();
+            cluster.put_topic(&addr, &config).await?;
+            update_order(cluster, &change.name, &broker, config.write_queue_nums).await?;
         }
     }
     Ok(json!({ "old": old, "lostQueues": queues, "lostMessages": messages }))
@@ -227,22 +205,6 @@ pub async fn change(cluster: &Cluster, change: Change) -> Result<Value, Failure>
 
 pub async fn delete(cluster: &Cluster, deletion: Deletion) -> Result<Value, Failure> {
     let name = deletion.confirmed()?;
-    remove(cluster, name, &cluster.route(name).await?).await?;
+    remove(cluster, name, &cluster.route(name).await?.broker_datas).await?;
     Ok(json!({}))
-}
-
-/// Deletes a topic from the masters of its route, then from the name servers.
-pub async fn remove(cluster: &Cluster, name: &str, route: &RouteData) -> Result<(), Failure> {
-    if let Some(broker) = route.broker_datas.iter().find(|of| route::master_addr(of).is_none()) {
-        let broker = &broker.broker_name;
-        return Err(Failure::other(format!("{name} stays, because {broker} has no master")));
-    }
-    for addr in route::broker_addrs(route) {
-        cluster.broker(&addr, &DeleteTopicInBroker { topic: name.into() }).await?;
-    }
-    for broker in &route.broker_datas {
-        let cluster_name = Some(broker.cluster.as_str().into());
-        cluster.every_namesrv(&DeleteTopicInNamesrv { topic: name.into(), cluster_name }).await?;
-    }
-    Ok(())
 }

@@ -4,10 +4,11 @@
 //! the right to read the state of the whole cluster. Every other visitor gets a watch that has the
 //! visitor's own account, so the brokers decide what it sees.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use skua_protocol::request::GetProducerConnectionList;
+use skua_protocol::sync::lock;
 use skua_remoting::ClientOptions;
 
 use super::figures::{Figures, Meter};
@@ -48,10 +49,6 @@ struct State {
 
 /// The thread of a watch ends when the watch is dropped.
 type Watch = Arc<Mutex<State>>;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 pub struct Watches {
     name_servers: Vec<String>,

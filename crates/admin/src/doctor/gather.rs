@@ -5,25 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use skua_protocol::Command;
 use skua_protocol::body::{
-    AclInfo, BrokerConsumeStats, ClusterInfo, ConsumerConnection, PolicyEntryInfo,
-    TopicConfigSerializeWrapper, TopicList, UserInfo,
+    AclInfo, BrokerConsumeStats, ClusterInfo, PolicyEntryInfo, TopicConfigSerializeWrapper,
+    TopicList, UserInfo,
 };
 use skua_protocol::names::{
     DLQ_PREFIX, RETRY_PREFIX, SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER,
 };
 use skua_protocol::request::{
-    AuthListAcl, AuthListUser, GetAllTopicConfig, GetAllTopicListFromNameServer,
-    GetBrokerClusterInfo, GetBrokerConsumeStats, GetBrokerHaStatus, GetConsumerConnectionList,
-    GetSystemTopicListFromBroker, RaftControl,
+    AuthListAcl, AuthListUser, GetAllTopicListFromNameServer, GetBrokerClusterInfo,
+    GetBrokerConsumeStats, GetBrokerHaStatus, GetSystemTopicListFromBroker, RaftControl,
 };
-use skua_protocol::{Command, ResponseCode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::facts::{Answer, Broker, BrokerKey, ConfigFile, Facts, Group, NameServer, Seen};
 use crate::client::{self, Cluster};
 use crate::failure::{Failure, Role};
+use crate::offsets;
 use crate::time;
 
 /// Pause between two measurements of the end of a log.
@@ -115,9 +115,10 @@ async fn broker(cluster: &Cluster, key: &BrokerKey, addr: &str) -> Result<Answer
         let status = RaftControl { action: "status".into(), id: None, address: None };
         answer.raft = cluster.broker(addr, &status).await.and_then(|told| told.json()).ok();
     }
-    answer.topics = topics(cluster, key, addr).await.unwrap_or_default();
+    let table = cluster.topics(addr).await.unwrap_or_default();
+    answer.topics = topics(cluster, key, addr, &table).await.unwrap_or_default();
     if key.id == 0 {
-        answer.groups = groups(cluster, addr).await.unwrap_or_default();
+        answer.groups = groups(cluster, addr, &table).await.unwrap_or_default();
     }
     // RocketMQ's brokers do not tell this setting. Without access control they refuse the request.
     if answer.setting("authenticationEnabled") != Some("false") {
@@ -148,9 +149,8 @@ async fn topics(
     cluster: &Cluster,
     key: &BrokerKey,
     addr: &str,
+    all: &TopicConfigSerializeWrapper,
 ) -> Result<BTreeSet<String>, Failure> {
-    let all: TopicConfigSerializeWrapper =
-        cluster.broker(addr, &GetAllTopicConfig::default()).await?.json()?;
     let own: TopicList = cluster.broker(addr, &GetSystemTopicListFromBroker {}).await?.json()?;
     let own: BTreeSet<&str> = own.topic_list.iter().map(|topic| &**topic).collect();
     let is_own = |topic: &str| {
@@ -159,7 +159,7 @@ async fn topics(
             || topic == key.cluster
             || SYSTEM_PREFIXES.iter().any(|prefix| topic.starts_with(prefix))
     };
-    Ok(all.topic_config_table.into_keys().filter(|topic| !is_own(topic)).collect())
+    Ok(all.topic_config_table.keys().filter(|topic| !is_own(topic)).cloned().collect())
 }
 
 async fn access(cluster: &Cluster, addr: &str) -> Option<BTreeSet<String>> {
@@ -192,32 +192,31 @@ fn rule(subject: &str, mut entry: PolicyEntryInfo) -> String {
 }
 
 /// The groups that have consumed from this broker. Consumers are counted only for groups with lag.
-async fn groups(cluster: &Cluster, addr: &str) -> Result<Vec<Group>, Failure> {
+async fn groups(
+    cluster: &Cluster,
+    addr: &str,
+    topics: &TopicConfigSerializeWrapper,
+) -> Result<Vec<Group>, Failure> {
     let request = Command::request(&GetBrokerConsumeStats { is_order: false });
     let answer = cluster.call_within(addr, request, TABLE_TIME).await?;
     let stats: BrokerConsumeStats = answer.accepted(Role::Broker)?.json()?;
     let mut lags: BTreeMap<String, i64> = BTreeMap::new();
-    for (group, tables) in stats.consume_stats_list.into_iter().flatten() {
-        let offsets = tables.iter().flat_map(|table| table.offset_table.values());
-        let lag: i64 = offsets.map(|of| (of.broker_offset - of.consumer_offset).max(0)).sum();
-        *lags.entry(group).or_default() += lag;
+    for (group, mut tables) in stats.consume_stats_list.into_iter().flatten() {
+        if !offsets::has_read_queues(&tables, topics) {
+            let own = cluster.progress(&[addr.to_owned()], &group, None).await;
+            tables = own.map_or(tables, |own| vec![own]);
+        }
+        let queues = tables.iter().flat_map(|table| table.offset_table.values());
+        *lags.entry(group).or_default() += queues.map(offsets::lag).sum::<i64>();
     }
     let mut groups: Vec<Group> =
         lags.into_iter().map(|(name, lag)| Group { name, lag, consumers: None }).collect();
     groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
     for group in groups.iter_mut().take(GROUPS_MAX).take_while(|group| group.lag > 0) {
-        group.consumers = consumers(cluster, addr, &group.name).await;
+        let clients = cluster.consumers(addr, &group.name).await;
+        group.consumers = clients.ok().map(|clients| clients.connection_set.len());
     }
     Ok(groups)
-}
-
-async fn consumers(cluster: &Cluster, addr: &str, group: &str) -> Option<usize> {
-    let header = GetConsumerConnectionList { consumer_group: group.into() };
-    match cluster.broker(addr, &header).await {
-        Ok(answer) => Some(answer.json::<ConsumerConnection>().ok()?.connection_set.len()),
-        Err(failure) if failure.is_code(ResponseCode::ConsumerNotOnline) => Some(0),
-        Err(_) => None,
-    }
 }
 
 /// The address of a Skua broker's metrics.

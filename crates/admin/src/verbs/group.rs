@@ -5,16 +5,17 @@ mod reset;
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
-use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 use skua_protocol::body::{BrokerData, ConsumeStats, ConsumerConnection, TopicStats};
 use skua_protocol::names::{dlq_topic, is_of_group};
 use skua_protocol::request::{GetConsumeStats, GetConsumerConnectionList, GetTopicStatsInfo};
 
 use super::Tool;
-use super::survey::{AT_ONCE, Filter, GroupSummary, lag};
+use super::survey::{Filter, GroupSummary};
 use super::table::{age, facts, joined, number, rate, table};
+use crate::client::several;
 use crate::failure::Failure;
+use crate::offsets::lag;
 use crate::text::version_name;
 
 #[derive(Debug, Subcommand)]
@@ -54,10 +55,10 @@ async fn consumers(tool: &Tool, brokers: &[BrokerData], group: &str) -> Option<C
 
 async fn list(tool: &Tool, brokers: &[BrokerData], filter: &Filter) {
     let (groups, brokers) = tool.groups(brokers, filter).await;
-    let asked = stream::iter(&groups).map(|of| consumers(tool, &brokers, &of.group));
-    let counts = asked.buffered(AT_ONCE).map(|all| all.map_or(0, |all| all.connection_set.len()));
+    let all = several(groups.iter().map(|of| consumers(tool, &brokers, &of.group))).await;
+    let counts = all.into_iter().map(|all| all.map_or(0, |all| all.connection_set.len()));
     let (mut values, mut rows) = (Vec::new(), Vec::new());
-    for (of, count) in groups.iter().zip(counts.collect::<Vec<_>>().await) {
+    for (of, count) in groups.iter().zip(counts) {
         let mut value = json!(of);
         value["consumerCount"] = count.into();
         values.push(value);

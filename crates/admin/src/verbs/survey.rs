@@ -8,23 +8,20 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{
-    BrokerConsumeStats, BrokerData, ConsumeOffset, ConsumeStats, RouteData,
-    SubscriptionGroupConfig, SubscriptionGroupTable, TopicConfig, TopicConfigSerializeWrapper,
-    TopicStats,
+    BrokerConsumeStats, BrokerData, ConsumeStats, RouteData, SubscriptionGroupConfig,
+    SubscriptionGroupTable, TopicConfig, TopicConfigSerializeWrapper, TopicStats,
 };
 use skua_protocol::names::{SystemTopics, check_topic, is_of_group, is_system_group};
 use skua_protocol::request::{
-    GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetBrokerConsumeStats, GetTopicStatsInfo,
-    Request,
+    GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetBrokerConsumeStats, Request,
 };
 
 use super::{Tool, is_found};
-use crate::client::{self, route};
+use crate::client::{self, AT_ONCE, route};
 use crate::commands::topic::all_topics;
 use crate::failure::Failure;
+use crate::offsets::{has_read_queues, lag};
 
-/// Most requests that wait for one broker at the same time.
-pub const AT_ONCE: usize = 16;
 pub const MESSAGE_TYPE: &str = "message.type";
 
 #[derive(Clone, Copy, Debug)]
@@ -61,22 +58,10 @@ pub fn addr(broker: &BrokerData) -> &str {
     route::any_addr(broker).unwrap_or_default()
 }
 
-/// Fails unless [`addr`] is a master for all `brokers`, so that a change is not made in part.
-pub fn require_masters(brokers: &[BrokerData]) -> Result<(), Failure> {
-    let lacks = brokers.iter().find(|broker| route::master_addr(broker).is_none());
-    lacks.map_or(Ok(()), |broker| {
-        Err(Failure::other(format!("nothing was changed: {} has no master", broker.broker_name)))
-    })
-}
-
 pub fn unknown<'a>(kind: &str, name: &str, known: impl Iterator<Item = &'a String>) -> Failure {
     let nearest = skua_config::nearest(name, known.map(String::as_str));
     let hint = nearest.map(|name| format!(" Did you mean {name}?")).unwrap_or_default();
     Failure::other(format!("{kind} {name} does not exist.{hint}"))
-}
-
-pub fn lag(of: &ConsumeOffset) -> i64 {
-    of.broker_offset.saturating_sub(of.consumer_offset).max(0)
 }
 
 pub fn message_type(config: &TopicConfig) -> String {
@@ -203,13 +188,13 @@ impl Tool {
             configs
                 .retain(|name, _| filter.shows(name, system.contains(name) || is_of_group(name)));
             let asked = stream::iter(configs).map(|(name, config)| async move {
-                let header = GetTopicStatsInfo { topic: name.as_str().into() };
-                (name, config, self.cluster.broker(addr(broker), &header).await)
+                let stats = self.cluster.topic_stats(addr(broker), &name).await;
+                (name, config, stats)
             });
             let mut asked = asked.buffer_unordered(AT_ONCE);
             while let Some((name, config, answer)) = asked.next().await {
                 let is_gone = matches!(answer, Err(Failure::Call { .. }));
-                match self.or_gap(answer.and_then(|answer| answer.json())) {
+                match self.or_gap(answer) {
                     Some(stats) => topics.entry(name).or_default().add(&config, &stats),
                     None if is_gone => break,
                     None => {}
@@ -229,7 +214,12 @@ impl Tool {
         let header = GetBrokerConsumeStats { is_order: false };
         for (broker, all) in self.ask_all::<BrokerConsumeStats>(brokers, &header).await {
             answering.push(broker.clone());
-            for (group, more) in all.consume_stats_list.into_iter().flatten() {
+            let topics = self.or_gap(self.cluster.topics(addr(broker)).await).unwrap_or_default();
+            for (group, mut more) in all.consume_stats_list.into_iter().flatten() {
+                if !has_read_queues(&more, &topics) {
+                    let own = self.cluster.progress(&[addr(broker).to_owned()], &group, None).await;
+                    more = self.or_gap(own).map_or(more, |own| vec![own]);
+                }
                 stats.entry(group).or_default().extend(more);
             }
         }

@@ -9,17 +9,17 @@ use skua_protocol::body::{
     TopicStats,
 };
 use skua_protocol::request::{
-    DeleteKvConfig, GetAllTopicConfig, GetConsumeStats, GetTopicConfig, GetTopicStatsInfo,
-    QueryTopicConsumeByWho,
+    GetAllTopicConfig, GetConsumeStats, GetTopicConfig, GetTopicStatsInfo, QueryTopicConsumeByWho,
 };
 
 use super::survey::{
-    Filter, GroupSummary, MESSAGE_TYPE, TopicSummary, addr, message_type, require_masters, unknown,
+    Filter, GroupSummary, MESSAGE_TYPE, TopicSummary, addr, message_type, unknown,
 };
 use super::table::{age, counted, facts, joined, number, rate, table};
 use super::{Consent, Needs, Tool, plain};
-use crate::commands::{kv, topic};
+use crate::client::route::require_masters;
 use crate::failure::Failure;
+use crate::topics;
 
 /// Queues of a new topic on each broker, as with `mqadmin updateTopic`.
 const QUEUES: i32 = 8;
@@ -262,7 +262,7 @@ async fn write(tool: &Tool, updates: &[Update<'_>]) -> Result<(), Failure> {
         let gone = old.keys().filter(|name| !new.attributes.contains_key(*name));
         let attributes = set.chain(gone.map(|name| (format!("-{name}"), String::new()))).collect();
         let config = TopicConfig { attributes, ..new.clone() };
-        match topic::update(&tool.cluster, addr(broker), &config).await {
+        match tool.cluster.put_topic(addr(broker), &config).await {
             Err(failure) if at > 0 => {
                 let done = joined(updates[..at].iter().map(|update| &update.0.broker_name));
                 return Err(Failure::other(format!("done only on {done}: {}", plain(&failure))));
@@ -313,8 +313,7 @@ async fn create(
 /// The harm that new settings can do, as sentences.
 fn warnings(Part { broker, config: old, stats }: &Part<'_>, new: &TopicConfig) -> Vec<String> {
     let removed = new.read_queue_nums.get()..old.read_queue_nums.get();
-    let hidden = stats.offset_table.iter().filter(|(queue, _)| removed.contains(&queue.queue_id));
-    let messages = counted(hidden.map(|(_, of)| of.max_offset - of.min_offset).sum(), "message");
+    let messages = counted(topics::messages_in(stats, &removed), "message");
     let queues = counted(removed.len() as i64, "queue");
     let is_ordered = old.order || message_type(old) == "fifo";
     let all = [
@@ -355,9 +354,8 @@ async fn alter(
         harm.extend(warnings(part, &new));
         updates.push((part.broker, &part.config.attributes, new));
     }
-    let changes = rows.iter().map(|[broker, name, old, new]| {
-        json!({"broker": broker, "setting": name, "old": old, "new": new})
-    });
+    let fields = ["broker", "setting", "old", "new"];
+    let changes = rows.iter().map(|row| BTreeMap::from_iter(fields.iter().zip(row)));
     let plan = json!({"topic": topic, "changes": changes.collect::<Vec<_>>(), "warnings": harm});
     let mut effect = table(["BROKER", "SETTING", "OLD", "NEW"], rows.clone());
     effect.extend(harm.iter().map(|line| format!("{line}\n")));
@@ -365,12 +363,9 @@ async fn alter(
     let goes = !rows.is_empty() && consent.ask(tool, &effect, needs)?;
     if goes {
         write(tool, &updates).await?;
-        // Producers take the queues of a topic from this list, if `updateTopic -o` has made one.
-        if let Some(mut list) = kv::get(&tool.cluster, kv::ORDER_TOPIC_CONFIG, topic).await? {
-            for (BrokerData { broker_name: name, .. }, _, new) in &updates {
-                list = topic::merge_order(&list, name, &format!("{name}:{}", new.write_queue_nums));
-            }
-            kv::put(&tool.cluster, kv::ORDER_TOPIC_CONFIG, topic, &list).await?;
+        for (at, _, new) in &updates {
+            topics::update_order(&tool.cluster, topic, &at.broker_name, new.write_queue_nums)
+                .await?;
         }
     }
     tool.print_change(plan, goes, &format!("Changed topic {topic}."));
@@ -393,13 +388,7 @@ async fn delete(tool: &Tool, topic: &str, consent: &Consent) -> Result<(), Failu
     }
     let goes = consent.ask(tool, &effect, Needs::Name(topic))?;
     if goes {
-        for cluster in brokers.iter().map(|of| &of.cluster).collect::<BTreeSet<_>>() {
-            topic::delete(&tool.cluster, topic, cluster).await?;
-        }
-        if parts.iter().any(|part| part.config.order) {
-            let (namespace, key) = (kv::ORDER_TOPIC_CONFIG.into(), topic.into());
-            tool.cluster.every_namesrv(&DeleteKvConfig { namespace, key }).await?;
-        }
+        topics::remove(&tool.cluster, topic, &brokers).await?;
     }
     let plan = json!({"topic": topic, "brokers": names, "messages": messages, "groups": groups});
     tool.print_change(plan, goes, &format!("Deleted topic {topic}."));

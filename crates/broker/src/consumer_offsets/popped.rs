@@ -7,8 +7,8 @@ use skua_protocol::PhysicalOffset;
 
 use super::{ConsumerOffsets, GroupOffsets, Marks};
 
-/// The most pops of a topic and group that are remembered one by one. Of more, the last ones of a
-/// queue count as one.
+/// The most pops of a topic and group that are remembered one by one. Above this number, the last
+/// pops of a queue are merged.
 const KEPT_MAX: usize = 16;
 
 /// A pop whose check point was not agreed on when it was last looked at.

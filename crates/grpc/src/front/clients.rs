@@ -58,8 +58,8 @@ impl Front {
         Ok(clients.entry(key).or_insert_with(new).clone())
     }
 
-    /// Forgets clients of the user with the most. Those without a telemetry stream go first, because they
-    /// only made calls.
+    /// Forgets clients of the user with the most. Clients without a telemetry stream go first,
+    /// because they only made calls.
     fn make_room(&self, clients: &mut HashMap<Key, Arc<Client>>) {
         let wanted = room(clients.len() as u64);
         let parts = |with_stream| {

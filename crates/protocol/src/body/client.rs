@@ -200,12 +200,6 @@ impl SubscriptionData {
     pub fn is_by_tags(&self) -> bool {
         self.expression_type.is_empty() || self.expression_type == EXPRESSION_TAG
     }
-
-    /// True if a message with this tag code may match. The client compares the tags themselves.
-    pub fn matches_tags_code(&self, tags_code: i64) -> bool {
-        self.sub_string == SUBSCRIBE_ALL
-            || i32::try_from(tags_code).is_ok_and(|code| self.code_set.contains(&code))
-    }
 }
 
 /// Java: `GetConsumerListByGroupResponseBody`.
@@ -281,11 +275,8 @@ mod tests {
     fn tag_expressions_give_javas_codes() {
         let subscription = SubscriptionData::by_tags("T", "TagA ||  || TagB", Millis(7));
         assert_eq!(subscription.code_set, [2598919, 2598920].into());
-        assert!(subscription.matches_tags_code(2598920));
-        assert!(!subscription.matches_tags_code(0));
         let all = SubscriptionData::by_tags("T", "", Millis(7));
         assert_eq!(all.sub_string, "*");
-        assert!(all.matches_tags_code(0));
     }
 
     #[test]

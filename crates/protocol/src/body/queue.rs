@@ -39,9 +39,6 @@ pub struct LockBatch {
     pub only_this_broker: bool,
 }
 
-/// Requests 41 and 42 have the same body.
-pub type UnlockBatch = LockBatch;
-
 /// Java: `LockBatchResponseBody`. The queues whose locks were granted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

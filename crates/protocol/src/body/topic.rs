@@ -13,8 +13,6 @@ pub const PERM_READ: i32 = 4;
 pub const PERM_WRITE: i32 = 2;
 /// `perm`: new topics can copy this topic's configuration.
 pub const PERM_INHERIT: i32 = 1;
-/// `perm`: messages have priorities.
-pub const PERM_PRIORITY: i32 = 8;
 
 text_enum! {
     pub enum TopicFilterType {

@@ -12,10 +12,6 @@ pub const PULL_COMMIT_OFFSET: i32 = 1;
 pub const PULL_SUSPEND: i32 = 2;
 /// `sys_flag`: the request contains its subscription.
 pub const PULL_SUBSCRIPTION: i32 = 4;
-/// `sys_flag`: filtering by class, a feature that RocketMQ has removed.
-pub const PULL_CLASS_FILTER: i32 = 8;
-/// `sys_flag`: the sender is a lite pull consumer.
-pub const PULL_LITE: i32 = 16;
 
 headers! {
     /// Java: `PullMessageRequestHeader`.

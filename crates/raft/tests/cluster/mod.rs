@@ -4,6 +4,7 @@
 #![allow(dead_code, reason = "each test file uses a part")]
 
 mod check;
+mod members;
 mod node;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -533,15 +534,27 @@ impl Cluster {
         self.run_until(60_000, "all have all", |cluster| {
             let ends: BTreeSet<_> = wanted
                 .iter()
-                .map(|id| cluster.nodes[id].life.as_ref().map(|life| {
-                    let status = life.group.status();
-                    let idle = !status.suspect && status.copying.is_none();
-                    (idle, life.store.confirmed(), life.store.appended(), status.last, status.committed)
-                }))
+                .map(|id| {
+                    cluster.nodes[id].life.as_ref().map(|life| {
+                        let status = life.group.status();
+                        let idle = !status.suspect && status.copying.is_none();
+                        (
+                            idle,
+                            life.store.confirmed(),
+                            life.store.appended(),
+                            status.last,
+                            status.committed,
+                        )
+                    })
+                })
                 .collect();
             cluster.sent.is_empty()
                 && ends.len() == 1
-                && matches!(ends.first(), Some(Some((true, a, b, last, done))) if a == b && last == done)
+                && ends
+                    .first()
+                    .copied()
+                    .flatten()
+                    .is_some_and(|(idle, a, b, last, done)| idle && a == b && last == done)
         });
         let stores: Vec<_> = wanted
             .iter()
@@ -569,47 +582,4 @@ impl Cluster {
 
 pub fn peer(id: u64) -> Peer {
     Peer { id: PeerId(id), address: format!("host{id}:40911") }
-}
-
-impl Cluster {
-    /// Gives the member the directory of a single broker.
-    pub fn move_in(&mut self, id: u64) {
-        let count = 1 + self.random.below(40);
-        let closes = self.random.one_in(2);
-        let now = self.now;
-        let Some(node) = self.nodes.get_mut(&id) else { return };
-        let (store, sent) = node.was_alone(count, closes, now);
-        self.truth.begins_with(&store);
-        for sent in &sent {
-            self.truth.acknowledge(sent);
-        }
-        drop((store, sent));
-        if let Some(node) = self.nodes.get_mut(&id) {
-            node.crash(Crash::Process);
-        }
-    }
-
-    /// Adds a machine that is to join the group.
-    pub fn add(&mut self, id: u64) {
-        let seed = self.random.below(u64::MAX);
-        self.nodes.insert(id, Node::new(id, seed));
-        self.start(id);
-    }
-
-    /// Starts and connects all members, and waits for a leader.
-    pub fn quiet(&mut self) {
-        self.cut.clear();
-        self.wire = Wire { lost: 0, doubled: 0, late: 0, most_ms: 4 };
-        for node in self.nodes.values_mut() {
-            node.heal(true, self.now);
-        }
-        self.run_until(40_000, "a leader", |cluster| cluster.leader().is_some());
-    }
-
-    /// The members as the leader knows them.
-    pub fn members(&self) -> Vec<u64> {
-        let leader = self.leader().expect("somebody leads");
-        let life = self.nodes[&leader].life.as_ref().expect("it lives");
-        life.group.status().peers.iter().map(|peer| peer.id.0).collect()
-    }
 }

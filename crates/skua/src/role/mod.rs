@@ -60,8 +60,8 @@ fn listen(key: &str, host: &str, port: u16, options: &BindOptions) -> anyhow::Re
     Listener::bind(host, port, options).map_err(|error| {
         let advice = match error.source.kind() {
             ErrorKind::AddrInUse => format!(
-                "`ss -ltnp sport = {port}` shows who uses the port. A Skua server with listenPort={} \
-                 uses it for /health and /metrics, unless its httpPort is set",
+                "`ss -ltnp sport = {port}` shows who uses the port. A Skua server with \
+                 listenPort={} uses it for /health and /metrics, unless its httpPort is set",
                 port.saturating_sub(crate::http::PORT_STEP)
             ),
             ErrorKind::PermissionDenied => "Choose a port above 1023".to_owned(),

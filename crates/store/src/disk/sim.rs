@@ -2,7 +2,7 @@
 //!
 //! The disk has two states: what a program sees (the page cache), and what would survive a power
 //! cut. A power cut keeps any subset of the unsynced sectors of each file, each in any state it has
-//! had. Of the unsynced creations, renames and deletions it keeps the first ones. A crash of the
+//! had. It keeps the first of the unsynced creations, renames and deletions. A crash of the
 //! process keeps everything that was written up to the call in which it happened.
 
 mod file;

@@ -353,8 +353,8 @@ impl Store {
         Ok(Some(now))
     }
 
-    /// Returns the space of the log's or the queues' file system, whichever is fuller. Of several
-    /// log folders the emptiest counts. Folders above `full_percent` get no new files (Java:
+    /// Returns the space of the log's or the queues' file system, whichever is fuller. With several
+    /// log folders, uses the emptiest. Folders above `full_percent` get no new files (Java:
     /// `isSpaceToDelete`).
     fn fuller_space(&self, full_percent: u8) -> Option<Space> {
         let mut full = Vec::new();

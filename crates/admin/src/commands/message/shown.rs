@@ -6,14 +6,12 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use serde::Serialize;
-use skua_protocol::body::{ConsumeType, ConsumerConnection, MessageModel};
+use skua_protocol::body::{ConsumeType, MessageModel};
 use skua_protocol::record::Message;
-use skua_protocol::request::GetConsumerConnectionList;
 use skua_protocol::{Millis, ResponseCode};
 
-use crate::client::route;
 use crate::command::Context;
-use crate::commands::consumer::consume_stats;
+use crate::commands::consumer::{connections, consume_stats};
 use crate::commands::topic::groups_of;
 use crate::failure::Failure;
 use crate::message::{MessageFields, plain_body};
@@ -167,11 +165,7 @@ async fn track(
     group: &str,
 ) -> Result<&'static str, Failure> {
     let retry = retry_topic(group);
-    let route = context.cluster.route(&retry).await?;
-    let addrs = route::broker_addrs(&route);
-    let addr = addrs.first().ok_or_else(|| Failure::other(format!("no broker has {retry}")))?;
-    let header = GetConsumerConnectionList { consumer_group: group.into() };
-    let clients: ConsumerConnection = context.cluster.broker(addr, &header).await?.json()?;
+    let clients = connections(context, group, None).await?;
     if clients.consume_type == ConsumeType::Actively {
         return Ok("PULL");
     }

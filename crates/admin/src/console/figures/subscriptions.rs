@@ -10,7 +10,7 @@ use skua_protocol::request::GetConsumerRunningInfo;
 
 use super::Figures;
 use crate::client::Cluster;
-use crate::console::several;
+use crate::client::several;
 
 /// The same clients are asked again after this time.
 const AGAIN_MS: i64 = 300_000;

@@ -2,23 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
 use serde_json::json;
-use skua_protocol::body::{BrokerData, ConsumeStats};
-use skua_protocol::request::{GetConsumeStats, InvokeBrokerToResetOffset, UpdateConsumerOffset};
-use skua_protocol::{Millis, ResponseCode};
+use skua_protocol::Millis;
+use skua_protocol::body::BrokerData;
 
-use crate::client::consumer::Consumer;
-use crate::client::route::Queue;
 use crate::failure::Failure;
+use crate::offsets::{BEGINNING, END, Reset};
 use crate::time;
-use crate::verbs::survey::{GroupSummary, addr, require_masters};
+use crate::verbs::survey::GroupSummary;
 use crate::verbs::table::{number, table};
 use crate::verbs::{Consent, Needs, Tool, group, moment, plain};
-
-/// The times by which a request names the ends of a queue.
-const BEGINNING: Millis = Millis(0);
-const END: Millis = Millis(-1);
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -45,73 +38,6 @@ fn position(text: &str) -> Result<Millis, String> {
     }
 }
 
-/// The effect on one topic at one broker.
-#[derive(Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Move {
-    topic: String,
-    broker: String,
-    skipped: i64,
-    delivered_again: i64,
-    new_lag: i64,
-    #[serde(skip)]
-    addr: String,
-    /// The new offset of each queue.
-    #[serde(skip)]
-    offsets: Vec<(i32, i64)>,
-}
-
-async fn plan(tool: &Tool, args: &Args, topic: &str, at: &BrokerData) -> Result<Move, Failure> {
-    let header = GetConsumeStats {
-        consumer_group: args.group.as_str().into(),
-        topic: Some(topic.into()),
-        topic_list: Some(topic.into()),
-    };
-    let stats: ConsumeStats = tool.cluster.broker(addr(at), &header).await?.json()?;
-    let consumer = Consumer::new(&tool.cluster, topic, "*");
-    let (broker, addr) = (at.broker_name.clone(), addr(at).to_owned());
-    let mut plan = Move { topic: topic.to_owned(), broker, addr, ..Move::default() };
-    for (at, of) in stats.offset_table {
-        let queue = Queue { broker_name: at.broker_name, id: at.queue_id, addr: plan.addr.clone() };
-        // Messages that have expired are neither skipped nor delivered.
-        let first = consumer.min_offset(&queue).await?;
-        let old = of.consumer_offset.min(of.broker_offset).max(first);
-        let new = match args.to {
-            END => of.broker_offset,
-            time => consumer.offset_at(&queue, time).await?.max(first),
-        };
-        plan.skipped += (new - old).max(0);
-        plan.delivered_again += (old - new).max(0);
-        plan.new_lag += (of.broker_offset - new).max(0);
-        plan.offsets.push((queue.id, new));
-    }
-    Ok(plan)
-}
-
-async fn apply(tool: &Tool, args: &Args, plan: &Move) -> Result<(), Failure> {
-    let header = InvokeBrokerToResetOffset {
-        group: args.group.as_str().into(),
-        topic: plan.topic.as_str().into(),
-        timestamp: args.to.0,
-        is_force: true,
-        queue_id: Some(-1),
-        offset: Some(-1),
-    };
-    match tool.cluster.broker(&plan.addr, &header).await {
-        // Without `useServerSideResetOffset`, a broker only passes a reset on to consumers.
-        Err(failure) if failure.is_code(ResponseCode::ConsumerNotOnline) => {}
-        // Such a broker says this if the group lacks an offset for a queue.
-        Err(Failure::Refused { remark, .. }) if remark.starts_with("THe consumer group") => {}
-        answer => return answer.map(drop),
-    }
-    for &(queue_id, commit_offset) in &plan.offsets {
-        let (consumer_group, topic) = (header.group.clone(), header.topic.clone());
-        let commit = UpdateConsumerOffset { consumer_group, topic, queue_id, commit_offset };
-        tool.cluster.broker(&plan.addr, &commit).await?;
-    }
-    Ok(())
-}
-
 pub(super) async fn run(tool: &Tool, brokers: &[BrokerData], args: &Args) -> Result<(), Failure> {
     let group = &args.group;
     tool.group_config(brokers, group).await?;
@@ -123,13 +49,10 @@ pub(super) async fn run(tool: &Tool, brokers: &[BrokerData], args: &Args) -> Res
     if topics.is_empty() {
         return Err(Failure::other(format!("group {group} has no offsets yet; name a --topic")));
     }
+    let reset = Reset { cluster: &tool.cluster, group, to: args.to };
     let mut moves = Vec::new();
     for topic in &topics {
-        let brokers = tool.route(topic).await?.broker_datas;
-        require_masters(&brokers)?;
-        for broker in &brokers {
-            moves.push(plan(tool, args, topic, broker).await?);
-        }
+        moves.extend(reset.plan(topic, &tool.route(topic).await?).await?);
     }
     let to = match args.to {
         BEGINNING => "the beginning".to_owned(),
@@ -144,7 +67,7 @@ pub(super) async fn run(tool: &Tool, brokers: &[BrokerData], args: &Args) -> Res
     let effect = format!("Group {group} will move to {to}.\n{rows}");
     let goes = args.consent.ask(tool, &effect, Needs::Yes)?;
     for (done, plan) in moves.iter().enumerate().filter(|_| goes) {
-        apply(tool, args, plan).await.map_err(|failure| {
+        reset.apply(plan).await.map_err(|failure| {
             let (all, cause) = (moves.len(), plain(&failure));
             Failure::other(format!("only the first {done} of {all} rows were done: {cause}"))
         })?;

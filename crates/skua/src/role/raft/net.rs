@@ -226,16 +226,7 @@ impl PeerNetwork {
                     connections.spawn(async move {
                         let received = async {
                             if let Err(error) = net.receive_all(stream, &member, &place).await {
-                                // Logged as a warning only if the other side does not speak the
-                                // members' protocol.
-                                match error.kind() {
-                                    io::ErrorKind::Other | io::ErrorKind::InvalidData => {
-                                        tracing::warn!(%addr, %error, "a connection to the peer port was refused");
-                                    }
-                                    _ => {
-                                        tracing::debug!(%addr, %error, "a member's connection ended");
-                                    }
-                                }
+                                log_end(addr, &error);
                             }
                         };
                         place.serve(received).await;
@@ -388,5 +379,15 @@ fn versions(bytes: &[u8; NEWS_LEN - 4]) -> Versions {
         offsets: word(2),
         delays: word(3),
         others: word(4),
+    }
+}
+
+/// Logs the end of a connection: as a warning only if the other side breaks the members' protocol.
+fn log_end(addr: std::net::SocketAddr, error: &io::Error) {
+    match error.kind() {
+        io::ErrorKind::Other | io::ErrorKind::InvalidData => {
+            tracing::warn!(%addr, %error, "a connection to the peer port was refused");
+        }
+        _ => tracing::debug!(%addr, %error, "a member's connection ended"),
     }
 }

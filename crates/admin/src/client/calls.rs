@@ -1,0 +1,85 @@
+//! The requests to brokers that several tools make. `addr` is always the address of a broker.
+
+use skua_protocol::ResponseCode;
+use skua_protocol::body::{
+    ConsumeStats, ConsumerConnection, GroupList, SubscriptionGroupTable, TopicConfig,
+    TopicConfigSerializeWrapper, TopicStats,
+};
+use skua_protocol::names::AUTO_CREATE_TOPIC;
+use skua_protocol::request::{
+    GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetConsumeStats, GetConsumerConnectionList,
+    GetTopicStatsInfo, QueryTopicConsumeByWho, UpdateAndCreateTopic,
+};
+
+use super::{Cluster, all};
+use crate::failure::Failure;
+
+impl Cluster {
+    pub async fn topics(&self, addr: &str) -> Result<TopicConfigSerializeWrapper, Failure> {
+        self.broker(addr, &GetAllTopicConfig::default()).await?.json()
+    }
+
+    /// All groups. Use this for one group too, because the request for one group creates it.
+    pub async fn groups(&self, addr: &str) -> Result<SubscriptionGroupTable, Failure> {
+        self.broker(addr, &GetAllSubscriptionGroupConfig::default()).await?.json()
+    }
+
+    pub async fn topic_stats(&self, addr: &str, topic: &str) -> Result<TopicStats, Failure> {
+        self.broker(addr, &GetTopicStatsInfo { topic: topic.into() }).await?.json()
+    }
+
+    /// The groups that consume a topic.
+    pub async fn readers(&self, addr: &str, topic: &str) -> Result<Vec<String>, Failure> {
+        let answer = self.broker(addr, &QueryTopicConsumeByWho { topic: topic.into() }).await?;
+        Ok(answer.json::<GroupList>()?.group_list)
+    }
+
+    /// The clients of a group; empty if none is connected.
+    pub async fn consumers(&self, addr: &str, group: &str) -> Result<ConsumerConnection, Failure> {
+        match self.broker(addr, &GetConsumerConnectionList { consumer_group: group.into() }).await {
+            Err(none) if none.is_code(ResponseCode::ConsumerNotOnline) => Ok(Default::default()),
+            answer => answer?.json(),
+        }
+    }
+
+    /// The offsets of a group at several brokers, in one topic or in all its topics.
+    pub async fn progress(
+        &self,
+        addrs: &[String],
+        group: &str,
+        topic: Option<&str>,
+    ) -> Result<ConsumeStats, Failure> {
+        let topic = topic.map(Into::into);
+        let header = GetConsumeStats { consumer_group: group.into(), topic, topic_list: None };
+        let mut sum = ConsumeStats::default();
+        for answer in all(addrs.iter().map(|addr| self.broker(addr, &header))).await {
+            let stats: ConsumeStats = answer?.json()?;
+            sum.consume_tps += stats.consume_tps;
+            sum.offset_table.extend(stats.offset_table);
+        }
+        Ok(sum)
+    }
+
+    /// Creates or changes a topic. `topic.attributes` has only the changes: their names begin with
+    /// `+` (set) or `-` (remove).
+    pub async fn put_topic(&self, addr: &str, topic: &TopicConfig) -> Result<(), Failure> {
+        let attribute = |(name, value): (&String, &String)| match value.as_str() {
+            "" => name.clone(),
+            value => format!("{name}={value}"),
+        };
+        let attributes: Vec<String> = topic.attributes.iter().map(attribute).collect();
+        let header = UpdateAndCreateTopic {
+            topic: topic.topic_name.as_str().into(),
+            default_topic: AUTO_CREATE_TOPIC.into(),
+            read_queue_nums: topic.read_queue_nums.get(),
+            write_queue_nums: topic.write_queue_nums.get(),
+            perm: topic.perm,
+            topic_filter_type: topic.topic_filter_type.name().into(),
+            topic_sys_flag: Some(topic.topic_sys_flag),
+            order: topic.order,
+            attributes: Some(attributes.join(",").into()),
+            force: None,
+        };
+        self.broker(addr, &header).await.map(drop)
+    }
+}
