@@ -467,7 +467,9 @@ impl Door {
         now: Millis,
     ) -> Result<Visitor, Refusal> {
         if signed == Signed::Values {
-            if self.rules.bound_only && signer != Signer::Other {
+            // Such a signature does not cover the request code, so a stolen one would open the log.
+            let reads_log = request.code == RequestCode::ReadLog as i32;
+            if reads_log || self.rules.bound_only && signer != Signer::Other {
                 return Err(Refusal::NotBound(name.to_owned()));
             }
             return Ok(Visitor { signer, is_bound: false });

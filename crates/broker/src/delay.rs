@@ -428,7 +428,7 @@ fn store_again(
     let bytes = store
         .record_at(entry.physical_offset, Some(entry.size))
         .map_err(|error| match error {
-            ReadError::Damaged { .. } => Refused::Damaged(error),
+            ReadError::Disk(ref cause) if cause.is_full() => Refused::Damaged(error),
             error => unreadable(&error),
         })?
         .ok_or(Refused::NotThere)?

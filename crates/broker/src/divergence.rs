@@ -1,15 +1,10 @@
-//! Finds the point where the log of a slave starts to differ from its master's, and decides whether
-//! the slave may truncate its log there without an operator.
+//! Finds the point where the log of a slave starts to differ from its master's.
 
 use skua_ha::{Divergence, DivergenceSearch, ProbeResult, Span, TAIL_LEN};
 use skua_protocol::record::{MAGIC_END_OF_FILE, Peek, Record, RecordError, next};
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{ReadError, Store};
 
-/// A slave truncates records by itself if they were stored within this time. The loss of a master
-/// by a power cut cannot explain more.
-pub const TRUNCATED_SPAN_MAX_MS: i64 = 60_000;
-const OLD: &str = "the records that only the slave has span more than a minute";
 const NOTHING_COMMON: &str = "the logs have no record in common";
 /// Bytes of the log in one read.
 const ROUND_BYTES: usize = 1 << 20;
@@ -18,8 +13,6 @@ const ROUND_BYTES: usize = 1 << 20;
 pub struct TruncationSearch {
     divergence: DivergenceSearch,
     end: u64,
-    /// Truncates records of any age.
-    of_any_age: bool,
 }
 
 /// The next step of a search.
@@ -36,12 +29,12 @@ pub enum SearchStep {
 
 impl TruncationSearch {
     /// `master` is the range of the master's log. Reads the disk.
-    pub fn begin(store: &Store, master: Span, of_any_age: bool) -> Result<SearchStep, ReadError> {
+    pub fn begin(store: &Store, master: Span) -> Result<SearchStep, ReadError> {
         let min = store.min_physical_offset().0.max(master.min);
         let own = Span { min, end: store.appended().0 };
         let places = starts(store, own.min, own.end.min(master.end))?;
         Ok(match DivergenceSearch::new(own, places) {
-            Some(divergence) => SearchStep::Ask(Self { divergence, end: own.end, of_any_age }),
+            Some(divergence) => SearchStep::Ask(Self { divergence, end: own.end }),
             None => SearchStep::Refused(NOTHING_COMMON),
         })
     }
@@ -51,23 +44,14 @@ impl TruncationSearch {
         self.divergence.clone()
     }
 
-    /// Continues with the master's answer. Reads the disk.
-    pub fn answered(mut self, store: &Store, answer: ProbeResult) -> Result<SearchStep, ReadError> {
-        let Self { end, of_any_age, .. } = self;
-        let is_old = |from| match of_any_age {
-            true => Ok(false),
-            false => log_age_ms(store, from, end).map(|age| age > TRUNCATED_SPAN_MAX_MS),
-        };
-        Ok(match answer {
+    /// Continues with the master's answer.
+    pub fn answered(mut self, answer: ProbeResult) -> SearchStep {
+        match answer {
             ProbeResult::Found(Divergence::Nowhere) => SearchStep::Nothing,
-            ProbeResult::Found(Divergence::At(at)) if is_old(at)? => SearchStep::Refused(OLD),
-            ProbeResult::Found(Divergence::At(at)) => SearchStep::Cut { at, end },
-            ProbeResult::DiffersBefore if is_old(self.divergence.claimed_end())? => {
-                SearchStep::Refused(OLD)
-            }
+            ProbeResult::Found(Divergence::At(at)) => SearchStep::Cut { at, end: self.end },
             ProbeResult::DiffersBefore if self.divergence.further_back() => SearchStep::Ask(self),
             ProbeResult::DiffersBefore => SearchStep::Refused(NOTHING_COMMON),
-        })
+        }
     }
 }
 
@@ -132,6 +116,12 @@ fn starts(store: &Store, min: u64, until: u64) -> Result<Vec<u64>, ReadError> {
     let mut starts: Vec<u64> = (first_file..=last_file)
         .step_by(usize::try_from(file_size).unwrap_or(usize::MAX))
         .collect();
+    if first_file < last_file {
+        // The logs may differ in the first file already.
+        let size = store.log_bytes(PhysicalOffset(first_file), 4)?;
+        let size = size.first_chunk().map_or(0, |size| u32::from_be_bytes(*size));
+        starts[0] += u64::from(size) % file_size;
+    }
     let mut last = None;
     walk_log(store, last_file.max(first_file), until, &mut |at, record| {
         let end = match Record::parse_with(record, false) {

@@ -61,7 +61,7 @@ pub use broker::held::ended_queues;
 pub use broker::replication::{ENDED_QUEUES, LOG_END, SlaveView, copied_at, log_end};
 pub use broker::{Broker, BrokerOptions};
 pub use consumer_offsets::LocalCommit;
-pub use divergence::{SearchStep, TRUNCATED_SPAN_MAX_MS, TruncationSearch, log_age_ms, walk_log};
+pub use divergence::{SearchStep, TruncationSearch, log_age_ms, walk_log};
 pub use elected::{Elected, ElectedRole};
 pub use error::SettingsError;
 pub use outside::{CallFailed, Outside};

@@ -27,6 +27,7 @@ const IN_NO_CLASS: [&str; 24] = [
     "proxyProtocolFrom",
     "rmqAddressServerDomain",
     "rmqAddressServerSubGroup",
+    "scrubBytesPerSecond",
     "showPasswords",
     "slaveRefill",
     "storeCheckpoint",
@@ -143,6 +144,7 @@ fn listings_have_the_keys_that_javas_have() {
             "maxWaitingPullsOfGroup",
             "protectUnconsumedData",
             "scanAvailableNameSrv",
+            "scrubBytesPerSecond",
             "slaveRefill"
         ]
     );

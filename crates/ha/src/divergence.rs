@@ -137,16 +137,18 @@ pub enum ProbeAct {
 pub struct Probe {
     search: DivergenceSearch,
     link: SlaveLink,
+    master: Span,
     /// The master's records that wait to be compared with the slave's own bytes.
     piece: Option<Piece>,
     result: Option<ProbeResult>,
 }
 
 impl Probe {
-    pub fn new(rules: SlaveRules, search: DivergenceSearch, now: Millis) -> Self {
+    /// `master` is the range of the master's log, because a Java master does not send it.
+    pub fn new(rules: SlaveRules, search: DivergenceSearch, master: Span, now: Millis) -> Self {
         let own = Span { min: search.own.min, end: search.claimed_end };
         let link = SlaveLink::new(rules, own, now);
-        Self { search, link, piece: None, result: None }
+        Self { search, link, master, piece: None, result: None }
     }
 
     /// Takes bytes from the master.
@@ -191,7 +193,16 @@ impl Probe {
         {
             return ProbeAct::Done(ProbeResult::Found(divergence));
         }
-        match self.link.act(self.search.claimed_end, now) {
+        let act = self.link.act(self.search.claimed_end, now);
+        if self.link.is_java()
+            && let Some(divergence) = self.search.ended(self.master.end)
+        {
+            return ProbeAct::Done(match self.search.has_common() {
+                true => ProbeResult::Found(divergence),
+                false => ProbeResult::DiffersBefore,
+            });
+        }
+        match act {
             SlaveAct::Write(bytes) => ProbeAct::Write(bytes),
             SlaveAct::Tail { from } => ProbeAct::Tail { from, to: self.search.claimed_end },
             SlaveAct::Wait(until) => ProbeAct::Wait(until),

@@ -14,7 +14,7 @@ pub enum RefillRule {
 
 impl RefillRule {
     /// True if the slave may search for the offset where the logs start to differ, and truncate its
-    /// own log there. `master` is the log of a Skua master of the same group. An empty master has
+    /// own log there. `master` is the log of a master of the same group. An empty master has
     /// no such offset.
     pub fn cuts(self, error: &LinkError, master: Option<Span>) -> bool {
         let has_log = master.is_some_and(|log| log.end > log.min);

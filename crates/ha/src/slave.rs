@@ -143,6 +143,11 @@ impl SlaveLink {
         self.is_skua
     }
 
+    /// True if no hello has come in time. Such a master does not compare the logs.
+    pub fn is_java(&self) -> bool {
+        !self.is_skua && self.stage == Stage::Running
+    }
+
     /// True if the master continues at the end of the slave's log. A Skua master has compared the
     /// logs before.
     pub fn is_accepted(&self) -> bool {

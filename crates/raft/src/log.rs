@@ -164,7 +164,7 @@ impl GroupLog {
             return Ok(Some(bytes));
         }
         match self.cold.is_warm(&(at..at + len as u64)) {
-            true => Ok(Some(self.store.log_bytes(from, len)?)),
+            true => Ok(self.store.log_bytes_here(from, len)?),
             false => Ok(None),
         }
     }

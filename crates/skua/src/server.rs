@@ -292,7 +292,13 @@ pub fn store_options(place: &skua_storetool::StoreLocation) -> anyhow::Result<St
     let root = root.iter().map(|root| ("storePathRootDir", root.as_str()));
     let overrides: Vec<_> = root.collect();
     let settings = load(Role::Broker, place.config.as_deref(), &overrides, &env)?;
-    crate::role::store_options::store_options(&settings)
+    let mut options = crate::role::store_options::store_options(&settings)?;
+    if let Some(peer) = place.peer.as_deref() {
+        let copies = crate::role::healing::Copies::at([peer], crate::security::tool_options()?);
+        copies.ask(peer, 0, 1).with_context(|| format!("{peer} does not send its log"))?;
+        options.other_copies = Some(std::sync::Arc::new(copies));
+    }
+    Ok(options)
 }
 
 /// Makes the member of a stopped broker its whole group.
@@ -475,7 +481,7 @@ async fn until_signal_or(mut signals: Signals, wants_restart: impl Future<Output
 
 /// Replaces this process by the same program with the same arguments. The process id stays, so that
 /// process managers see no end.
-fn start_again_if(again: bool) -> anyhow::Result<()> {
+pub(crate) fn start_again_if(again: bool) -> anyhow::Result<()> {
     if !again {
         return Ok(());
     }

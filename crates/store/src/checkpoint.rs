@@ -64,6 +64,17 @@ impl Checkpoint {
         self.physic_timestamp.min(self.logics_timestamp).saturating_sub(Self::MARGIN_MS)
     }
 
+    /// Deletes the checksums of the log if Java has used the store since, because Java may have
+    /// truncated the log.
+    pub(crate) fn remove_stale_sums(&self, disk: &dyn Disk, root: &Path) -> DiskResult<()> {
+        let dir = root.join(crate::CHECKSUMS_FOLDER);
+        if self.own.is_some() || disk.list(&dir)?.is_empty() {
+            return Ok(());
+        }
+        disk.remove_dir(&dir)?;
+        disk.sync_dir(root)
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![0; LEN];
         let fields = [

@@ -8,15 +8,17 @@
 
 mod append;
 mod blocks;
+mod checked;
 mod expire;
 mod folders;
 mod heal;
 mod read;
 mod replica;
+mod sums;
 mod truncate;
 mod window;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
@@ -35,8 +37,10 @@ use window::{ActiveWindow, HotWindow, Prepared};
 
 pub(crate) use append::{AppendPart, Appended, ExpectedOffset};
 pub(crate) use blocks::{Block, GAP_MAX, LOOK_GAP_MAX, worth_blocks};
-pub(crate) use heal::intact_len;
+pub(crate) use heal::PIECE_MAX;
 pub use heal::{Fetched, Healed, OtherCopies};
+pub use sums::CHECKSUMS_FOLDER;
+pub(crate) use sums::{SUM_BLOCK, Sums};
 
 pub(crate) use folders::Folders;
 
@@ -57,7 +61,13 @@ pub(crate) struct CommitLog {
     /// Each record gets a checksum as its last property (`enabledAppendPropCRC`).
     seals: bool,
     handles: Arc<Handles>,
-    other_copies: Option<OtherCopies>,
+    other_copies: Option<Arc<dyn OtherCopies>>,
+    sums: Sums,
+    /// Held while checksums change, or bytes that may have checksums. Taken before `tail`.
+    rewriting: Mutex<()>,
+    /// First offsets of damaged blocks, with the result of the attempts to heal them.
+    damaged: Mutex<BTreeMap<u64, Healed>>,
+    healed_bytes: AtomicU64,
     /// First offsets of the files, ascending, one file length apart. The last file may still be
     /// empty.
     files: RwLock<Vec<u64>>,
@@ -110,6 +120,9 @@ impl CommitLog {
         }
         let listed = folders.list(&*disk, base_of)?;
         let found = listed.iter().map(|(_, entry)| entry.len).find(|len| *len > 0);
+        // The names of the checksum files are right even if a log file was shortened.
+        let summed = sums::summed_files(&*disk, &options.root)?.pop();
+        let found = summed.map(|file| file.end - file.start).or(found);
         let file_size = options.commit_log_file_size.resolve(found);
         if file_size <= END_OF_FILE_LEN {
             return Err(OpenError::Option {
@@ -118,6 +131,52 @@ impl CommitLog {
                 must: "more than 8",
             });
         }
+        let log = Self {
+            sums: Sums::open(Arc::clone(&disk), Arc::clone(&handles), &options.root, file_size)?,
+            rewriting: Mutex::default(),
+            damaged: Mutex::default(),
+            healed_bytes: AtomicU64::new(0),
+            disk,
+            folders,
+            file_size,
+            window_size: options.window_bytes.min(file_size.next_multiple_of(1 << 16)),
+            write_by: options.write_by,
+            hot_windows: options.hot_windows,
+            seals: options.append_prop_crc,
+            handles,
+            other_copies: options.other_copies.clone(),
+            files: RwLock::default(),
+            making: Mutex::default(),
+            hot: ArcSwap::default(),
+            blocks: blocks::Blocks::default(),
+            tail: Mutex::new(Tail {
+                end: 0,
+                windows: VecDeque::new(),
+                wake_at: u64::MAX,
+                closed: false,
+                epoch: (options.confirmed.is_none() && !options.is_copy).then(Epoch::default),
+            }),
+            prepared: Mutex::default(),
+            appended: AtomicU64::new(0),
+            last_timestamp: AtomicU64::new(0),
+            refusing: AtomicBool::new(false),
+            failure: OnceLock::new(),
+            window_wanted: AtomicBool::new(false),
+            read_ahead: AtomicBool::new(true),
+            files_wanted: Signal::default(),
+        };
+        log.restore_files()?;
+        let files = log.find_files()?;
+        log.forget_sums(0..files.first().copied().unwrap_or(u64::MAX))?;
+        log.start_at(files.first().copied().unwrap_or(0), 0);
+        *write_lock(&log.files) = files;
+        Ok(log)
+    }
+
+    /// Returns the first offsets of the files. Fails if a file is missing or has a wrong length.
+    fn find_files(&self) -> Result<Vec<u64>, OpenError> {
+        let (disk, folders, file_size) = (&self.disk, &self.folders, self.file_size);
+        let listed = folders.list(&**disk, base_of)?;
         let mut files = Vec::with_capacity(listed.len());
         for (nth, (path, entry)) in listed.iter().enumerate() {
             let base = base_of(&entry.name).ok_or_else(|| OpenError::FileName(path.clone()))?;
@@ -148,39 +207,9 @@ impl CommitLog {
         }
         if !files.is_empty() {
             // The last run may have created a file and stopped before it synced the folder.
-            folders.sync(&*disk)?;
+            folders.sync(&**disk)?;
         }
-        let start = files.first().copied().unwrap_or(0);
-        Ok(Self {
-            disk,
-            folders,
-            file_size,
-            window_size: options.window_bytes.min(file_size.next_multiple_of(1 << 16)),
-            write_by: options.write_by,
-            hot_windows: options.hot_windows,
-            seals: options.append_prop_crc,
-            handles,
-            other_copies: options.other_copies.clone(),
-            files: RwLock::new(files),
-            making: Mutex::default(),
-            hot: ArcSwap::default(),
-            blocks: blocks::Blocks::default(),
-            tail: Mutex::new(Tail {
-                end: start,
-                windows: VecDeque::new(),
-                wake_at: u64::MAX,
-                closed: false,
-                epoch: (options.confirmed.is_none() && !options.is_copy).then(Epoch::default),
-            }),
-            prepared: Mutex::default(),
-            appended: AtomicU64::new(start),
-            last_timestamp: AtomicU64::new(0),
-            refusing: AtomicBool::new(false),
-            failure: OnceLock::new(),
-            window_wanted: AtomicBool::new(false),
-            read_ahead: AtomicBool::new(true),
-            files_wanted: Signal::default(),
-        })
+        Ok(files)
     }
 
     /// Sets the end of the log that recovery found. Appends continue there.
@@ -412,7 +441,9 @@ impl CommitLog {
     /// Overwrites the bytes at `at`, durably. Only for damaged bytes, because readers may be
     /// reading them.
     pub(crate) fn overwrite(&self, at: u64, bytes: &[u8]) -> DiskResult<()> {
+        let _rewriting = lock(&self.rewriting);
         let Some(base) = self.file_of(at) else { return Ok(()) };
+        self.forget_sums(at..at + bytes.len() as u64)?;
         let file = self.file(base)?;
         file.write_at(bytes, at - base)?;
         file.sync()

@@ -117,6 +117,11 @@ struct Next {
     timestamp: Millis,
 }
 
+/// Returns the offset of the first whole record after `at`.
+pub(crate) fn next_offset(log: &CommitLog, at: u64) -> DiskResult<Option<u64>> {
+    Ok(next_record(log, at, Millis(0))?.map(|next| next.offset))
+}
+
 /// Returns the first whole record after `end` that is not older than `since`. Older records are
 /// remains, because Java does not clear what it cuts.
 fn next_record(log: &CommitLog, end: u64, since: Millis) -> DiskResult<Option<Next>> {

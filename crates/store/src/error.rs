@@ -39,6 +39,13 @@ pub enum OpenError {
     Disk(#[from] DiskError),
 }
 
+impl OpenError {
+    /// Returns true if the store may open as soon as another broker can be reached.
+    pub fn waits_for_copy(&self) -> bool {
+        matches!(self, Self::Disk(cause) if cause.waits_for_copy())
+    }
+}
+
 /// The commit log is damaged before its end. See [`OnDamage`](crate::OnDamage).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -155,9 +162,6 @@ pub enum ReadError {
     NotThere { from: u64, to: u64, min: u64, max: u64 },
     #[error("no record begins at {offset}: {cause}")]
     NoRecord { offset: PhysicalOffset, cause: RecordError },
-    /// This is temporary: it ends when another copy of the log can be reached.
-    #[error("the record at {offset} is damaged, and no other copy of it can be reached now")]
-    Damaged { offset: PhysicalOffset },
     #[error("the record at {offset} has {found} bytes instead of {size}")]
     OtherSize { offset: PhysicalOffset, size: usize, found: usize },
 }

@@ -31,6 +31,7 @@ mod read;
 mod recovery;
 mod replica;
 mod retention;
+mod scrub;
 mod signal;
 mod store;
 mod time;
@@ -40,7 +41,7 @@ mod unchecked;
 mod walk;
 
 pub use append::{Receipt, note_appends};
-pub use commit_log::{Fetched, Healed, OtherCopies};
+pub use commit_log::{CHECKSUMS_FOLDER, Fetched, Healed, OtherCopies};
 pub use config_files::ConfigFiles;
 pub use consume_queue::{Entry, is_storable_topic};
 pub use disk::{Disk, DiskError, RealDisk, WriteBy};
@@ -57,6 +58,7 @@ pub use read::{BitMapFilter, MoreFilters, Read, ReadLimits, ReadStatus, RecordFi
 pub use recovery::Recovered;
 pub use replica::{OnFlush, OnRound};
 pub use retention::{DiskFull, DiskUse, NeededFrom, RetentionRules};
+pub use scrub::{LogHealth, heal_log};
 pub use store::{IMPORT_MARK, OnArrival, OnTimerDelivery, Store};
 pub use time::Boundary;
 pub use timer::{TIMER_TOPIC, TimerCheckpoint, TimerOptions, TimerState, copy_timer};

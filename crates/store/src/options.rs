@@ -1,6 +1,7 @@
 //! The store's options, and their checks.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use skua_protocol::Millis;
 
@@ -206,7 +207,7 @@ pub struct StoreOptions {
     pub on_damage: OnDamage,
     /// Fetches intact records from other brokers if the log is damaged. Tried before `on_damage`
     /// applies.
-    pub other_copies: Option<OtherCopies>,
+    pub other_copies: Option<Arc<dyn OtherCopies>>,
     /// Open the directory although an import into it is not finished. Otherwise this is refused.
     pub continues_import: bool,
     /// For a member of a group that elects its master: the members have agreed on the log at least

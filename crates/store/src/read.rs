@@ -2,6 +2,7 @@
 //! The limits are RocketMQ's.
 
 mod check;
+mod heal;
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, QueueOffset};
 
 use crate::Store;
-use crate::commit_log::{Block, GAP_MAX, Healed, LOOK_GAP_MAX, worth_blocks};
+use crate::commit_log::{Block, GAP_MAX, LOOK_GAP_MAX, worth_blocks};
 use crate::consume_queue::{Entry, Queue};
 use crate::disk::{DiskError, DiskResult, Wait};
 use crate::dispatch::tags_code;
@@ -180,11 +181,9 @@ impl Store {
             if wrong.is_empty() {
                 return Ok(read);
             }
-            if wait == Wait::ForDisk {
-                // Repair the records first; otherwise damaged records would lose their entries.
-                self.heal_records(&wrong);
-            }
-            if self.heal_batches(queue, &wrong, wait)? {
+            // Repair the records first; otherwise damaged records would lose their entries.
+            let waits = wait == Wait::ForDisk && !self.heal_records(&wrong).is_empty();
+            if !waits && self.heal_batches(queue, &wrong, wait)? {
                 // The repaired entries may have other queue offsets.
                 selected = self.select(queue, from, max, limits, wait, &mut keep);
             }
@@ -192,6 +191,7 @@ impl Store {
         match selected {
             Ok(selected) => self.collect_whole(queue, selected, min, max, wait),
             Err(cause) if wait == Wait::Never && cause.would_block() => Err(DiskWait),
+            Err(cause) if cause.is_full() => Ok(bounds(ReadStatus::OffsetFoundNull, from)),
             Err(cause) => {
                 let (topic, id) = (queue.topic(), queue.id().0);
                 tracing::warn!(topic, queue = id, from, %cause, "queue entries cannot be read");
@@ -221,7 +221,7 @@ impl Store {
     /// Selects entries until a limit is reached.
     fn select(
         &self,
-        queue: &Queue,
+        queue: &Arc<Queue>,
         from: u64,
         max: u64,
         limits: ReadLimits,
@@ -244,9 +244,8 @@ impl Store {
         let mut look =
             Look { how: Fetch { by_blocks: false, last: None, wait }, record: Vec::new() };
         'chunks: while selected.next < end {
-            chunk.clear();
             let count = wanted.min((end - selected.next) as usize);
-            self.queues.entries(queue, selected.next, count, wait, &mut chunk)?;
+            self.whole_entries(queue, selected.next, count, wait, &mut chunk)?;
             let (Some(first), Some(last)) = (chunk.first(), chunk.last()) else { break };
             let (first, last) = (first.physical_offset.0, last.physical_offset.0);
             look.how.by_blocks = worth_blocks(first, last, chunk.len(), LOOK_GAP_MAX);
@@ -297,120 +296,6 @@ impl Store {
             }
         }
         Ok(selected)
-    }
-
-    /// Rebuilds wrong entries of a batch queue. Returns true if any entry was changed.
-    fn heal_batches(
-        &self,
-        queue: &Arc<Queue>,
-        wrong: &[Entry],
-        wait: Wait,
-    ) -> Result<bool, DiskWait> {
-        if wait == Wait::Never {
-            return Err(DiskWait);
-        }
-        Ok(self.queues.heal_entries(queue, wrong).unwrap_or_else(|cause| {
-            tracing::warn!(%cause, "damaged queue entries cannot be rebuilt");
-            false
-        }))
-    }
-
-    /// Reads the selected records. Damaged records are replaced from another copy of the log.
-    /// Entries that do not match their records are rebuilt from the log.
-    fn collect_whole(
-        &self,
-        queue: &Arc<Queue>,
-        mut selected: Selected,
-        min: u64,
-        max: u64,
-        wait: Wait,
-    ) -> Result<Read, DiskWait> {
-        let (mut read, mut wrong) = self.collect(queue, &selected, min, max, wait)?;
-        if wrong.is_empty() {
-            return Ok(read);
-        }
-        if wait == Wait::Never {
-            return Err(DiskWait);
-        }
-        let blocked = self.heal_records(&wrong);
-        if self.log.has_other_copies() {
-            (read, wrong) = self.collect(queue, &selected, min, max, wait)?;
-        }
-        let healed = self.queues.heal_entries(queue, &wrong).and_then(|healed| {
-            if healed {
-                for entry in &mut selected.entries {
-                    let mut anew = Vec::with_capacity(1);
-                    self.queues.entries(queue, entry.queue_offset.0, 1, wait, &mut anew)?;
-                    *entry = anew.pop().unwrap_or(*entry);
-                }
-            }
-            Ok(healed)
-        });
-        match healed {
-            Ok(true) => (read, wrong) = self.collect(queue, &selected, min, max, wait)?,
-            Ok(false) => {}
-            Err(cause) => tracing::warn!(%cause, "damaged queue entries cannot be rebuilt"),
-        }
-        // If another copy may still have a message, end the answer before it, so that the reader
-        // asks for it again.
-        let wanted = wrong.iter().map(|entry| entry.queue_offset.0);
-        if let Some(first) = wanted.filter(|offset| blocked.contains(offset)).min() {
-            return self.collect_before(queue, selected, first, min, max);
-        }
-        for entry in wrong {
-            let (topic, queue, offset) = (queue.topic(), queue.id().0, entry.queue_offset.0);
-            let physical_offset = entry.physical_offset.0;
-            tracing::error!(
-                topic,
-                queue,
-                offset,
-                physical_offset,
-                "damaged message is not served; see `skua store verify`"
-            );
-        }
-        Ok(read)
-    }
-
-    /// Reads the selected records before queue offset `end`.
-    fn collect_before(
-        &self,
-        queue: &Arc<Queue>,
-        mut selected: Selected,
-        end: u64,
-        min: u64,
-        max: u64,
-    ) -> Result<Read, DiskWait> {
-        selected.entries.retain(|entry| entry.queue_offset.0 < end);
-        selected.messages = selected.entries.iter().map(|entry| u32::from(entry.messages)).sum();
-        selected.next = end;
-        if selected.entries.is_empty() {
-            return Ok(empty(ReadStatus::OffsetFoundNull, end, min, max));
-        }
-        Ok(self.collect(queue, &selected, min, max, Wait::ForDisk)?.0)
-    }
-
-    /// Replaces damaged records from another copy of the log. Returns the queue offsets of those
-    /// that a copy may have which cannot be reached at the moment.
-    fn heal_records(&self, wrong: &[Entry]) -> Vec<u64> {
-        let mut blocked = Vec::new();
-        if !self.log.has_other_copies() {
-            return blocked;
-        }
-        for entry in wrong {
-            let at = entry.physical_offset.0;
-            if self.log.intact(at, 1, self.log.appended()).is_some() {
-                // The record is intact, so the queue entry is wrong.
-                continue;
-            }
-            match self.log.refetch(at, 1) {
-                Ok(Healed::Yes | Healed::Lost) => {}
-                Ok(Healed::NotYet) => blocked.push(entry.queue_offset.0),
-                Err(cause) => {
-                    tracing::warn!(%cause, "damaged bytes cannot be replaced from another copy")
-                }
-            }
-        }
-        blocked
     }
 
     /// Reads the records, adjacent ones in one read. Also returns the entries that do not match
@@ -488,6 +373,7 @@ impl Store {
             Err(ReadError::Disk(cause)) if wait == Wait::Never && cause.would_block() => {
                 return Err(DiskWait);
             }
+            Err(ReadError::Disk(cause)) if cause.waits_for_copy() => {}
             Err(cause) => tracing::warn!(%cause, "records cannot be read"),
         }
         body.truncate(start);
@@ -514,7 +400,9 @@ impl Store {
                 };
                 match read {
                     Ok(()) => look.record.as_slice(),
-                    Err(ReadError::Disk(cause)) if cause.would_block() => return Err(cause),
+                    Err(ReadError::Disk(cause)) if cause.would_block() || cause.is_full() => {
+                        return Err(cause);
+                    }
                     Err(_) => return Ok(true),
                 }
             }

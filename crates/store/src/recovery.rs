@@ -15,16 +15,13 @@ use skua_protocol::record::{
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 use crate::checkpoint::{Checkpoint, CheckpointFile};
-use crate::commit_log::{CommitLog, END_OF_FILE_LEN, Fetched, OtherCopies, intact_len};
+use crate::commit_log::{CommitLog, END_OF_FILE_LEN, Healed};
 use crate::consume_queue::Queues;
 use crate::damage::{self, Break, Verdict};
 use crate::disk::{Disk, DiskError};
 use crate::dispatch::{Checks, DispatchError, Dispatcher, Stop, Trust};
 use crate::error::{Damage, OpenError, ReadError};
 use crate::options::OnDamage;
-
-/// Bytes requested from another copy of the log at a time.
-const PIECE_LEN: u64 = 1 << 20;
 
 /// How the last run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +65,6 @@ pub(crate) struct Recovery<'a> {
     pub whole: bool,
     pub checks: Checks,
     pub on_damage: OnDamage,
-    pub other_copies: Option<&'a OtherCopies>,
     /// In a group, the offset up to which the members have agreed: records after it are not
     /// dispatched. `None` outside of a group.
     pub confirmed: Option<u64>,
@@ -153,6 +149,7 @@ impl Recovery<'_> {
         };
         self.dispatcher.limit = u64::MAX;
         log.start_at(end, timestamp.0.max(0) as u64);
+        log.forget_sums(end..u64::MAX)?;
         let cut = if scan.is_clean { 0 } else { log.cut(end)? };
         if last_run == LastRun::DiskFailed {
             log.rewrite(scan.from, end)?;
@@ -234,24 +231,14 @@ impl Recovery<'_> {
 
     /// Replaces the damaged bytes from another copy of the log. Returns false if no copy has them.
     fn take_from_copy(&self, damage: &Damage) -> Result<bool, OpenError> {
-        let (at, Some(others)) = (damage.offset, self.other_copies) else { return Ok(false) };
-        let len = damage.next.map_or(PIECE_LEN, |next| (next.0 - at.0).min(PIECE_LEN));
-        tracing::warn!("{damage}; asking other brokers for these bytes");
-        let Fetched::Records(records) = (others.0)(at, len as usize) else { return Ok(false) };
-        let file_size = self.log.file_size();
-        // The scan continues with these records, so check at least as much as it does.
-        let checks = Checks { crc: true, ..self.checks };
-        let intact = intact_len(&records, at.0, file_size, checks);
-        if intact == 0 {
-            return Ok(false);
+        let at = damage.offset.0;
+        let flushed = self.checkpoint.own.map_or(0, |marks| marks.flushed);
+        let end = damage.next.map_or(flushed, |next| next.0).max(at + 1);
+        let before = self.log.health(0).healed_bytes;
+        match self.log.refetch(at, end - at)? {
+            Healed::NotYet => Err(self.log.no_copy_now(at).into()),
+            Healed::Yes | Healed::Lost => Ok(self.log.health(0).healed_bytes > before),
         }
-        self.log.overwrite(at.0, &records[..intact])?;
-        tracing::warn!(
-            offset = at.0,
-            bytes = intact,
-            "damaged bytes of the commit log were replaced"
-        );
-        Ok(true)
     }
 
     /// Decides about the offset `end`, where no valid record begins. Returns true if the scan must

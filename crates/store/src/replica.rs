@@ -97,21 +97,34 @@ impl Store {
         }
     }
 
-    /// Returns intact records from `at` on, about `len` bytes, for another broker whose copy is
-    /// damaged there. Returns only records that consumers may see, because later ones could be
-    /// rolled back.
-    pub fn records_for_copy(&self, at: PhysicalOffset, len: usize) -> Fetched {
-        let end = self.end.visible();
-        if at.0 >= end {
-            return Fetched::NotNow;
+    /// Like [`log_bytes`](Self::log_bytes), but returns `None` if the bytes are damaged and it would
+    /// have to wait for another broker.
+    pub fn log_bytes_here(
+        &self,
+        from: PhysicalOffset,
+        len: usize,
+    ) -> Result<Option<Bytes>, ReadError> {
+        match self.log.bytes(from.0, len, Wait::OnlyForDisk) {
+            Err(ReadError::Disk(cause)) if cause.would_block() => Ok(None),
+            read => read.map(Some),
         }
-        self.log.intact(at.0, len, end).map_or(Fetched::Nobody, Fetched::Records)
+    }
+
+    /// Returns up to `len` bytes from `at` on, and at most 1 MiB, for another broker whose copy is
+    /// damaged there. Returns only bytes that consumers may see, because later ones could be rolled
+    /// back.
+    pub fn bytes_for_copy(&self, at: PhysicalOffset, len: usize) -> Fetched {
+        let visible = self.end.visible();
+        if at.0 < visible {
+            return self.log.undamaged(at.0..visible.min(at.0.saturating_add(len as u64)));
+        }
+        if at < self.appended() { Fetched::NotNow } else { Fetched::Missing }
     }
 
     /// Replaces the bytes `at..at + len` of the log with those of another copy
     /// ([`StoreOptions::other_copies`](crate::StoreOptions)). A record must begin at `at`.
     pub fn refetch(&self, at: PhysicalOffset, len: u64) -> Result<Healed, ReadError> {
-        self.log.refetch(at.0, len)
+        Ok(self.log.refetch(at.0, len)?)
     }
 
     /// Returns true if `bytes`, which belong at offset `at`, are intact records.

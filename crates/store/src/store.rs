@@ -4,7 +4,7 @@ mod dispatch_thread;
 mod flush_thread;
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ use crate::log_end::LogEnd;
 use crate::options::StoreOptions;
 use crate::recovery::{LastRun, Recovered, Recovery};
 use crate::retention::Retention;
+use crate::scrub::Scrub;
 use crate::signal::Signal;
 use crate::timer::Timer;
 use crate::unchecked::UncheckedRecord;
@@ -80,6 +81,10 @@ pub struct Store {
     disk_failed: AtomicBool,
     pub(crate) retention: Retention,
     pub(crate) compaction: Compaction,
+    /// Held during a round of the scrub.
+    pub(crate) scrub: Mutex<Scrub>,
+    /// Damaged records that the scrub could not heal.
+    pub(crate) damaged_records: AtomicUsize,
     /// `None` only until [`open`](Self::open) has created the timer, which reads the store.
     pub(crate) timer: Option<Timer>,
     closing: AtomicBool,
@@ -132,6 +137,7 @@ impl Store {
             Err(cause) if !cause.is_full() => return Err(cause.into()),
             _ => {}
         }
+        checkpoint.remove_stale_sums(&*disk, &options.root)?;
         let handles = Arc::new(Handles::new(Arc::clone(&disk), options.open_files));
         let log = Arc::new(CommitLog::open(&options, Arc::clone(&disk), Arc::clone(&handles))?);
         let queues =
@@ -155,13 +161,13 @@ impl Store {
             whole: options.read_whole_log,
             checks: options.checks(),
             on_damage: options.on_damage,
-            other_copies: options.other_copies.as_ref(),
             confirmed: options.confirmed,
             void_from: options.void_from,
             ends_at: options.ends_at,
         };
         let recovered = recovery.run().inspect_err(|error| {
-            if last_run == LastRun::Closed && matches!(error, OpenError::Damaged(_)) {
+            let is_damage = matches!(error, OpenError::Damaged(_)) || error.waits_for_copy();
+            if last_run == LastRun::Closed && is_damage {
                 // The next start must also see that the last run ended cleanly.
                 let _ = disk.remove(&abort);
             }
@@ -210,6 +216,8 @@ impl Store {
             disk_failed: AtomicBool::new(last_run == LastRun::DiskFailed),
             compaction: Compaction::new(now.plus(options.compaction_interval_ms)),
             retention: Retention::new(options.retention.clone(), now),
+            scrub: Mutex::default(),
+            damaged_records: AtomicUsize::new(0),
             timer: None,
             closing: AtomicBool::new(false),
             lock_file: Mutex::new(Some(lock_file)),
@@ -365,7 +373,7 @@ impl Store {
         let mut bytes = Vec::new();
         match self.log.repaired_record_at(offset.0, size.map(|size| size as usize), &mut bytes) {
             Ok(()) => Ok(Some(UncheckedRecord::new(bytes.into()))),
-            Err(cause @ (ReadError::Disk(_) | ReadError::Damaged { .. })) => Err(cause),
+            Err(cause @ ReadError::Disk(_)) => Err(cause),
             Err(_) => Ok(None),
         }
     }
@@ -489,6 +497,13 @@ impl Store {
                 .and_then(|()| self.flush_all()),
         };
         self.end.mark.end(FlushError::Closed);
+        let _scrub = lock(&self.scrub);
+        if result.is_ok()
+            && self.log.summed() > 0
+            && let Err(cause) = self.sum_new_bytes()
+        {
+            tracing::warn!(%cause, "the last bytes of the commit log get no checksums");
+        }
         if result.is_ok() {
             self.disk.remove(&abort_path(&self.options))?;
             self.disk.sync_dir(&self.options.root)?;

@@ -3,6 +3,7 @@
 //! names the file. It never panics. `SEED=n` runs one seed, `SEEDS=n` runs n seeds.
 
 mod common;
+mod healing;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -69,6 +69,9 @@ pub struct StoreLocation {
     /// The broker's configuration file, which has the folders and the sizes of the files.
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// The address of a broker that has another copy of the log.
+    #[arg(skip)]
+    pub peer: Option<String>,
 }
 
 /// Finds the store's options. The binary does this, because only it reads configuration files.

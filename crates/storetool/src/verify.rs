@@ -1,9 +1,11 @@
 //! `skua store verify`: checks all files of a store against each other.
 
 use std::io::Write;
+use std::sync::Arc;
 
 use serde_json::json;
 use skua_store::inspect::{Finding, Severity};
+use skua_store::{RealDisk, heal_log};
 
 use crate::{Failure, Locate, Outcome, StoreLocation, open};
 
@@ -14,9 +16,23 @@ pub struct Args {
     /// Print one JSON object per finding, and a summary at the end.
     #[arg(long)]
     json: bool,
+    /// First replace damaged bytes of the commit log with those of the broker at this address
+    /// (host:listenPort). No broker may be running on this store.
+    #[arg(long, value_name = "PEER")]
+    repair_from: Option<String>,
 }
 
 pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outcome, Failure> {
+    if args.repair_from.is_some() {
+        open(&args.location, locate)?;
+        let location = StoreLocation { peer: args.repair_from.clone(), ..args.location.clone() };
+        let options = locate(&location).map_err(Failure::Usage)?;
+        let bytes = heal_log(&options, Arc::new(RealDisk))?.healed_bytes;
+        match args.json {
+            true => writeln!(out, "{}", json!({ "healedBytes": bytes }))?,
+            false => writeln!(out, "{bytes} bytes of the commit log were replaced")?,
+        }
+    }
     let directory = open(&args.location, locate)?;
     let mut printed = Ok(());
     let verified = directory.verify(&mut |finding| {

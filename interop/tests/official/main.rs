@@ -23,6 +23,7 @@ mod full_disk;
 mod group_settings;
 mod grpc;
 mod grpc_faults;
+mod healing;
 mod host_names;
 mod hostile;
 mod light_queues;

@@ -114,6 +114,16 @@ fn a_member_that_lost_its_store_or_bytes_of_it_gets_them_from_the_others() {
         read_all(&node.addr, 910);
     }
     group.wait_same_logs();
+
+    // No other member has a copy of this file, so the member gets a new store.
+    group.nodes[killed].process.kill();
+    let store = group.nodes[killed].dir.join("store");
+    fs::write(store.join("raft/state"), "damaged").expect("written");
+    group.restart(killed);
+    wait_until("it is back", LIMIT, || group.status(killed));
+    assert!(group.nodes[killed].process.output().contains("the store was set aside"));
+    send(&group, 910..911);
+    group.wait_same_logs();
 }
 
 #[test]

@@ -1,13 +1,14 @@
 //! Requests between the brokers of one name, and their state for operators (906, 907, 908 and
-//! 770001 to 770005).
+//! 770001 to 770005, 770010).
 
 use skua_protocol::body::{HaClientInfo, HaConnectionInfo, HaRuntimeInfo, RaftStatus};
 use skua_protocol::request::{
-    ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, HandOver, RaftControl,
+    ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, HandOver, RaftControl, ReadLog,
     ResetMasterFlushOffset, TakeOver,
 };
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, Millis, PhysicalOffset, json};
+use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
+use skua_store::Fetched;
 
 use super::call::{Answer, Call, Served, blocking, reply};
 use crate::broker::Broker;
@@ -157,6 +158,22 @@ pub fn all_held(call: &Call<'_>, request: Command) -> Outcome {
     }
     let broker = broker.clone();
     blocking(move || answer(&broker, true))
+}
+
+/// Sends bytes of the log to a broker or a tool that heals a damaged copy.
+pub fn read_log(call: &Call<'_>, request: Command) -> Answer {
+    let ReadLog { offset, length } = request.header()?;
+    let (Ok(at), Ok(len)) = (u64::try_from(offset), usize::try_from(length)) else {
+        let why = format!("offset {offset} and length {length} must not be negative");
+        return Ok(Command::error(ResponseCode::SystemError, why));
+    };
+    Ok(match call.broker.store.bytes_for_copy(PhysicalOffset(at), len) {
+        Fetched::Bytes(bytes) => Command::success().with_body(bytes),
+        Fetched::Missing => Command::success(),
+        Fetched::NotNow => {
+            Command::error(ResponseCode::SystemBusy, format!("offset {at} cannot be read yet"))
+        }
+    })
 }
 
 /// Does what operators ask of the group.

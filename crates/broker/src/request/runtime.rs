@@ -108,6 +108,12 @@ fn store_info(store: &Store, put: &mut dyn FnMut(&str, String)) {
     let shown = if appended.0 == 0 { "-1".to_owned() } else { min.0.to_string() };
     put("commitLogMinOffset", shown);
     put("commitLogMaxOffset", appended.0.to_string());
+    // Java has no such keys, so they appear only after damage.
+    let health = store.log_health();
+    if health != skua_store::LogHealth::default() {
+        put("commitLogDamaged", health.damaged.to_string());
+        put("commitLogHealedBytes", health.healed_bytes.to_string());
+    }
     let behind = appended.0.saturating_sub(store.dispatched().0);
     put("dispatchBehindBytes", behind.to_string());
     let unflushed = appended.0.saturating_sub(store.flushed_offset().0);

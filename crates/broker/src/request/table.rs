@@ -172,6 +172,7 @@ table! {
     ExchangeBrokerHaInfo => ha::exchange, Here, Anyone, Nothing, Counted;
     GetBrokerHaStatus => ha::status, Here, Anyone, Nothing, Counted;
     ResetMasterFlushOffset => ha::reset_flushed, Blocking, Anyone, Nothing, Counted [Files];
+    ReadLog => ha::read_log, Blocking, Anyone, Nothing, Counted;
     GetAllHeld => ha::all_held, Here, Anyone, CopiedTable, Counted;
     RaftControl => ha::raft_control, Here, Anyone, Nothing, Counted [Roles];
     HandOver => ha::hand_over, Here, Anyone, Nothing, Counted [Roles];

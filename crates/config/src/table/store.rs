@@ -344,11 +344,13 @@ config_table! {
     needless open "scheduleAsyncDeliverMaxPendingLimit": i32 = 2000;
     /// Attempts to deliver a delayed message before its level waits.
     needless open "scheduleAsyncDeliverMaxResendNum2Blocked": i32 = 3;
+    /// Not a key of RocketMQ: bytes of a replicated commit log that are read per second to find damage early. With 0, only the bytes that somebody reads are checked.
+    live open scrub_bytes_per_second "scrubBytesPerSecond": i32 = 8_388_608, in 0..=INT_MAX;
     /// Searches batch consume queues with a cache.
     needless open "searchBcqByCacheEnable": bool = true;
     /// Buffers shared by senders.
     needless open "sharedByteBufferNum": i32 = 16;
-    /// Not a key of RocketMQ: what a slave does if its log does not fit the log of its Skua master. NEVER: nothing. BEHIND: the slave removes its last records if the master does not have them and they are at most a minute old. It copies the whole log again if its own log ends before the master's first file. DIVERGED: the slave removes records of any age, and copies the whole log again if the two logs have nothing in common. Removed records are kept in a folder aside-TIME.
+    /// Not a key of RocketMQ: what a slave does if its log does not fit the log of its master. NEVER: nothing. BEHIND: the slave removes the records after the last one that both logs have. It copies the whole log again if its own log ends before the first file of a Skua master. DIVERGED: it also copies the whole log again if the two logs have nothing in common. Removed records are kept in a folder aside-TIME.
     restart open slave_refill "slaveRefill": SlaveRefill = SlaveRefill::Behind;
     /// Milliseconds that a send waits for copies.
     live open @important slave_timeout "slaveTimeout": i32 = 3000, in 0..=INT_MAX;

@@ -90,6 +90,14 @@ headers! {
     /// Skua only: a slave asks its master. The answer's body is JSON.
     request GetAllHeld => () {}
 
+    /// Skua only: bytes of the commit log. The answer's body has the first of them, at most 1 MiB.
+    /// It is empty if the broker has no intact byte at that offset.
+    request ReadLog => () {
+        /// The physical offset of the first byte.
+        offset: i64,
+        length: i32,
+    }
+
     /// Skua only: a name server asks a broker who signed a request. The body is the frame of that
     /// request.
     request Vouch => VouchResponse {

@@ -19,7 +19,7 @@ use crate::index::{Base, Index};
 use crate::log::{GroupLog, SharedLog};
 use crate::logger::logger;
 use crate::members::Members;
-use crate::options::{GroupOptions, PeerId, hash};
+use crate::options::{GroupOptions, hash};
 use crate::slot::EntryKind;
 use crate::state::{State, StateFile};
 
@@ -35,10 +35,6 @@ pub struct LogHint {
     /// For `StoreOptions::void_from`: no entry of the group is after this offset. The log may be in
     /// any state there if the machine stopped while the log was being truncated.
     pub void_from: Option<u64>,
-    /// Identifies the bytes that the log started with.
-    pub origin: u64,
-    /// The group's members and their addresses. Empty if there is no group yet.
-    pub members: BTreeMap<PeerId, String>,
 }
 
 /// Reads what the store must know before it is opened.
@@ -55,8 +51,7 @@ pub fn log_hint(disk: Arc<dyn Disk>, options: &GroupOptions) -> Result<LogHint, 
     };
     let index = Index::open(disk, root, Arc::default(), options.index_file_slots, state.base)?;
     let void_from = Some(index.end().max(state.committed_end));
-    let members = state.members.addresses.into_iter().map(|(id, at)| (PeerId(id), at)).collect();
-    Ok(LogHint { confirmed, void_from, origin: state.origin, members })
+    Ok(LogHint { confirmed, void_from })
 }
 
 impl Group {

@@ -162,3 +162,25 @@ fn a_leader_heals_its_log_before_it_sends_it() {
         cluster.heal_and_check(&[1, 2, 3]);
     }
 }
+
+/// The checksums of the blocks cover every byte. A member that is filled again gets no damage.
+#[test]
+fn any_damaged_bytes_of_one_member_are_healed() {
+    skua_seeds::each(100, |seed| {
+        let (mut cluster, leader) = filled(seed);
+        let mut random = skua_seeds::Random(seed);
+        let id = 1 + random.below(3);
+        let damaged = store(&cluster, id);
+        damaged.flush_now().expect("flushed");
+        damaged.scrub(0).expect("summed");
+        (0..5).for_each(|_| damage(&cluster, id, random.below(damaged.confirmed().0 - 2) & !1));
+        drop(damaged);
+        if random.one_in(2) {
+            cluster.crash(id, Crash::Process);
+            cluster.start(id);
+        } else if id == leader {
+            cluster.lose_store(id % 3 + 1, false);
+        }
+        cluster.heal_and_check(&[1, 2, 3]);
+    });
+}

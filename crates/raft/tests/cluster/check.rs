@@ -161,6 +161,7 @@ impl Truth {
         self.committed(id, store, store.confirmed().0);
         assert_eq!(store.confirmed(), store.appended());
         assert_eq!(store.dispatched(), store.appended());
+        assert_eq!(store.log_health().damaged, 0, "n{id} has a wrong checksum");
         for topic in TOPICS {
             for queue in 0..2 {
                 let all = messages(store, topic, queue);

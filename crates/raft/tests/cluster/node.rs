@@ -10,7 +10,8 @@ use std::task::{Context, Poll, Waker};
 
 use super::FILE;
 use skua_protocol::record::NewRecord;
-use skua_protocol::{Millis, QueueId};
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset, QueueId};
 use skua_raft::{Group, GroupError, GroupOptions, LogHint, LogRead, PeerId, Role, log_hint};
 use skua_store::disk::{Crash, Faults, SimDisk};
 use skua_store::{
@@ -101,26 +102,19 @@ impl LeadershipQuestion {
 /// The stores of all running members.
 pub type Copies = Arc<Mutex<BTreeMap<u64, Weak<Store>>>>;
 
-fn other_copies(id: u64, copies: &Copies) -> OtherCopies {
-    let copies = Arc::clone(copies);
-    OtherCopies(Arc::new(move |at, len| {
-        let others: Vec<Weak<Store>> = {
-            let copies = copies.lock().expect("nobody panics with it");
-            copies
-                .iter()
-                .filter(|(other, _)| **other != id)
-                .map(|(_, store)| store.clone())
-                .collect()
-        };
-        let answers: Vec<Fetched> = others
-            .iter()
-            .map(|store| store.upgrade().map_or(Fetched::NotNow, |s| s.records_for_copy(at, len)))
-            .collect();
-        let is_there = |answer: &&Fetched| matches!(answer, Fetched::Records(_));
-        let found = answers.iter().find(is_there);
-        let later = answers.iter().find(|answer| **answer == Fetched::NotNow);
-        found.or(later).cloned().unwrap_or(Fetched::Nobody)
-    }))
+/// The stores of all members but one.
+#[derive(Debug)]
+struct Others(u64, Copies);
+
+impl OtherCopies for Others {
+    fn members(&self) -> Vec<String> {
+        lock(&self.1).keys().filter(|id| **id != self.0).map(u64::to_string).collect()
+    }
+
+    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> Fetched {
+        let store = lock(&self.1)[&member.parse().expect("an id")].upgrade();
+        store.map_or(Fetched::NotNow, |store| store.bytes_for_copy(at, len))
+    }
 }
 
 pub fn store_options(expires: bool) -> StoreOptions {
@@ -166,7 +160,7 @@ impl Node {
     }
 
     pub fn start(&mut self, options: GroupOptions, now: i64, expires: bool, copies: &Copies) {
-        let other_copies = Some(other_copies(self.id, copies));
+        let other_copies = Some(Arc::new(Others(self.id, Arc::clone(copies))) as _);
         self.started = now;
         self.disk.set_faults(self.faults.clone());
         self.disk.set_time(Millis(now));
@@ -174,7 +168,7 @@ impl Node {
         let clock = Millis(now + self.skew);
         let opened = catch_unwind(AssertUnwindSafe(|| {
             let hint = log_hint(disk.clone(), &options).map_err(|e| e.to_string())?;
-            let LogHint { confirmed, void_from, .. } = hint;
+            let LogHint { confirmed, void_from } = hint;
             let confirmed = Some(confirmed);
             let store =
                 StoreOptions { confirmed, void_from, other_copies, ..store_options(expires) };
@@ -321,6 +315,8 @@ impl Node {
                 18..21 => {
                     store.files_due(Millis(now));
                 }
+                // The disk may fail here. Crashes and truncations must leave no wrong checksum.
+                21 if store.appended().0.is_multiple_of(4) => drop(store.scrub(0)),
                 _ => {}
             }
             Ok(())

@@ -101,7 +101,7 @@ async fn mend(
     let note = |text: String| slave.history.note(What::Note(format!("{}: {text}", slave.name)));
     let store = &process.store;
     if let (true, Some(log)) = (rule.cuts(trouble, master_log), master_log) {
-        let mut step = TruncationSearch::begin(store, log, false)?;
+        let mut step = TruncationSearch::begin(store, log)?;
         loop {
             let search = match step {
                 SearchStep::Ask(search) => search,
@@ -119,10 +119,15 @@ async fn mend(
             let told = probe(
                 process,
                 master,
-                Probe::new(rules(process, Purpose::Copy), search.divergence(), slave.world.now()),
+                Probe::new(
+                    rules(process, Purpose::Copy),
+                    search.divergence(),
+                    log,
+                    slave.world.now(),
+                ),
             )
             .await?;
-            step = search.answered(store, told)?;
+            step = search.answered(told);
         }
     }
     let is_refilled = rule.allows(trouble, master_log).is_some();

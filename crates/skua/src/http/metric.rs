@@ -102,6 +102,8 @@ metrics! {
     STORAGE_DISPATCH_BEHIND_BYTES = gauge "rocketmq_storage_dispatch_behind_bytes", "Bytes that are in no consume queue yet";
     STORAGE_APPENDED_BYTES = counter "skua_storage_appended_bytes", "End of the commit log";
     STORAGE_OPEN_FILES = gauge "skua_storage_open_files", "Open files of log and queues";
+    STORAGE_DAMAGED = gauge "skua_storage_damaged", "Damaged blocks or records of the commit log that are not healed yet";
+    STORAGE_HEALED_BYTES = counter "skua_storage_healed_bytes", "Bytes of the commit log that were replaced from other brokers";
     STORAGE_FAILED = gauge "skua_storage_failed", "1 if the store accepts no writes until the next start";
     DISK_FULL = gauge "skua_disk_full", "1 while sends are refused because the disk is full";
     STORAGE_GROWTH_BYTES_PER_SECOND = gauge "skua_storage_growth_bytes_per_second", "Growth of the commit log";

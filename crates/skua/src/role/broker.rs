@@ -23,11 +23,11 @@ use super::fast_port::FastPort;
 use super::grpc::Grpc;
 use super::grpc::metrics::Node;
 use super::guarded::guarded;
+use super::healing::Copies;
 use super::java_slaves::JavaSlaves;
 use super::name_servers::NameServers;
 use super::neighbours::Neighbours;
 use super::outside::OutboundCalls;
-use super::raft::copies::Copies;
 use super::raft::{self, Raft};
 use super::refill;
 use super::registration::Registrar;
@@ -59,7 +59,7 @@ pub struct BrokerRole {
     raft: Option<Raft>,
     outbound: Arc<OutboundCalls>,
     door: Arc<Door>,
-    /// The tasks that read changed files of access control and TLS.
+    /// The tasks that read changed files of access control and TLS, and the scrub of the log.
     following: Vec<JoinHandle<()>>,
     threads: Vec<thread::JoinHandle<()>>,
 }
@@ -96,23 +96,19 @@ impl BrokerRole {
         let mut store_options = store_options(&settings)?;
         let is_slave = settings.store.broker_role == BrokerRoleKey::Slave && group.is_none();
         refill::set_aside_at_start(&store_options, is_slave, group.is_some())?;
-        let mut copies = None;
+        let copies = Copies::of_broker(&settings, &addrs, &given.text, tls);
+        let replace_if_broken = |error| raft::replace_if_broken(error, &settings, &copies);
         if let Some(group) = &group {
-            let hint =
-                skua_raft::log_hint(Arc::new(RealDisk), group).context("the group's files")?;
+            let hint = skua_raft::log_hint(Arc::new(RealDisk), group).context("the group's files");
+            let hint = hint.map_err(replace_if_broken)?;
             store_options.confirmed = Some(hint.confirmed);
             store_options.may_lack_confirmed = hint.confirmed == 0;
             store_options.void_from = hint.void_from;
-            let others = Copies::new(group, &hint, tls.clone());
-            store_options.other_copies = Some(others.source());
-            copies = Some(others);
         }
         let root = store_options.root.clone();
         let ends_at = refill::truncation_at_start(&root, is_slave)?;
         store_options.ends_at = ends_at;
-        // If the log is damaged, this waits for other brokers.
-        let opening = move || Store::open(store_options, Arc::new(RealDisk), clock::now());
-        let store = tokio::task::spawn_blocking(opening).await?;
+        let store = copies.open_store(store_options).await;
         let store = Arc::new(store.with_context(|| {
             format!("cannot open the store (storePathRootDir={})", root.display())
         })?);
@@ -164,12 +160,10 @@ impl BrokerRole {
         }
         broker.follow_store();
 
-        let raft = match group.zip(copies) {
-            Some((options, copies)) => {
-                let opened = copies.clone();
-                let raft =
-                    Raft::start(options, &broker, &store, &outbound, &settings, copies).await?;
-                opened.opened();
+        let raft = match group {
+            Some(options) => {
+                let raft = Raft::start(options, &broker, &store, &outbound, &settings, tls).await;
+                let raft = raft.map_err(replace_if_broken)?;
                 let _ = outbound.group.set(raft.control());
                 Some(raft)
             }
@@ -177,7 +171,8 @@ impl BrokerRole {
         };
         let (door, following) = open_door(&settings, &broker)?;
         let java_slaves = Arc::<JavaSlaves>::default();
-        let following: Vec<_> = following.into_iter().chain([tls.follow()]).collect();
+        let scrub = tokio::spawn(copies.scrub(broker.clone(), store.clone()));
+        let following: Vec<_> = following.into_iter().chain([tls.follow(), scrub]).collect();
         let mut threads = store_threads(&store)?;
         let (timed, wake) = (broker.clone(), outbound.clone());
         threads.push(spawn("due", move || wake.due.run(|now| timed.run_due(now)))?);

@@ -7,6 +7,7 @@ mod due;
 mod fast_port;
 mod grpc;
 mod guarded;
+pub mod healing;
 mod java_slaves;
 mod name_servers;
 pub mod namesrv;

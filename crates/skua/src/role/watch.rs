@@ -323,6 +323,8 @@ impl WatchedBroker {
                 .with(labels, appended.saturating_sub(dispatched)),
             Family::of(metric::STORAGE_APPENDED_BYTES).with(node, appended),
             Family::of(metric::STORAGE_OPEN_FILES).with(node, store.open_files()),
+            Family::of(metric::STORAGE_DAMAGED).with(node, store.log_health().damaged),
+            Family::of(metric::STORAGE_HEALED_BYTES).with(node, store.log_health().healed_bytes),
             Family::of(metric::STORAGE_FAILED).with(node, u32::from(store.failure().is_some())),
             Family::of(metric::DISK_FULL).with(node, u32::from(usage.full.is_some())),
             Family::of(metric::STORAGE_GROWTH_BYTES_PER_SECOND).with(node, usage.bytes_per_second),

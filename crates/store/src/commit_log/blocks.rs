@@ -186,7 +186,13 @@ impl CommitLog {
                 return self.read_into(at, rest, wait, out).inspect_err(|_| out.truncate(filled));
             }
             if last.as_ref().is_none_or(|block| block.start != start) {
-                let block = self.block(base, start, end, wait).map_err(|cause| {
+                let block = self.block(base, start, end, wait);
+                if block.as_ref().is_err_and(|cause| cause.waits_for_copy()) {
+                    // The damage may be in another part of the block.
+                    out.truncate(filled);
+                    return self.read_into(from, len, wait, out);
+                }
+                let block = block.map_err(|cause| {
                     out.truncate(filled);
                     // The file may have been deleted since the range was checked.
                     match cause.is_not_found() && base < self.min() {
@@ -273,7 +279,7 @@ impl CommitLog {
     fn read_block(&self, base: u64, start: u64, end: u64, wait: Wait) -> DiskResult<Block> {
         let cuts = self.blocks.cuts.load(Ordering::Relaxed);
         let mut bytes = self.blocks.memory((end - start) as usize);
-        self.file(base)?.read(&mut bytes, start - base, wait)?;
+        self.read_file(base, start, &mut bytes, wait)?;
         let block = Block { start, bytes: Arc::new(bytes) };
         self.blocks.keep(block.clone(), cuts);
         Ok(block)

@@ -10,6 +10,7 @@ use crate::disk::DiskResult;
 impl CommitLog {
     /// Deletes the first file if it begins at `base` and is not the last one.
     pub(crate) fn remove_first(&self, base: u64) -> DiskResult<()> {
+        let rewriting = lock(&self.rewriting);
         {
             // Remove the file from the list first, so that no reader opens it.
             let mut files = write_lock(&self.files);
@@ -18,7 +19,10 @@ impl CommitLog {
             }
             files.remove(0);
         }
-        if let Err(cause) = self.disk.remove(&self.path(base)) {
+        // The checksums go first. Otherwise the next start might restore the file.
+        let forgotten = self.forget_sums(0..base + self.file_size);
+        drop(rewriting);
+        if let Err(cause) = forgotten.and_then(|()| self.disk.remove(&self.path(base))) {
             // The file still exists. Without it in the list, the next deletion would leave a gap in
             // the log.
             write_lock(&self.files).insert(0, base);

@@ -1,13 +1,16 @@
-//! Repairs damaged records of the log with the bytes of another broker's copy.
+//! Heals the log with the bytes of another broker's copy.
 //!
-//! All copies of a log are equal byte for byte: on the members of a group, and on a master and its
-//! slaves. A record that is damaged here is fetched from another broker, checked and written to its
-//! place. The reader that found the damage waits for this. Nobody is shown damaged bytes, and no
-//! consumer skips a message that another broker still has.
+//! Copies of a log are equal byte for byte, up to the offset where a former master has diverged. So
+//! every fetched byte needs a proof that it belongs here. Usually the checksum of its block is that
+//! proof (`checked.rs`). This file heals records whose blocks have no checksum.
+//!
+//! The reader that finds damage waits for the healing. If a broker that may have the bytes cannot
+//! be reached, the read fails with a temporary error, so that no consumer skips the message.
 
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use skua_protocol::PhysicalOffset;
@@ -16,36 +19,36 @@ use skua_protocol::sync::lock;
 
 use super::CommitLog;
 use super::window::HotWindow;
-use crate::disk::Wait;
+use crate::disk::{DiskError, DiskResult, Wait};
 use crate::dispatch::{Checks, RECORD_LEN_MAX, Trust, check};
-use crate::error::{ReadError, ReplicateError};
+use crate::error::ReadError;
+use crate::{LogHealth, damage};
 
 /// Maximum bytes of one fetched piece, unless a single record is longer.
 pub(crate) const PIECE_MAX: usize = 1 << 20;
 /// Size and magic of a record, or of the filler that ends a file.
 const HEAD_LEN: usize = 8;
+/// These first bytes identify a record. They have its CRC, its offsets and both of its times.
+const IDENTITY_LEN: u64 = 76;
 
-/// Answer of the other copies for one offset.
+/// The answer of another broker for a range of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fetched {
-    /// One or more whole records from that offset on. If the file ends there, the filler is
-    /// included with its first 8 bytes only.
-    Records(Bytes),
-    /// No copy has an intact record there, so it is lost.
-    Nobody,
-    /// Some copy cannot be reached at the moment. Ask again later.
+    /// The whole range, or its first bytes.
+    Bytes(Bytes),
+    /// The broker does not have the first byte, or its copy is damaged there.
+    Missing,
+    /// The broker cannot be reached or cannot answer at the moment.
     NotNow,
 }
 
-/// Fetches records from another copy of the log. Arguments: the first offset, and about how many
-/// bytes. The call may wait for some seconds.
-#[derive(Clone)]
-pub struct OtherCopies(pub Arc<dyn Fn(PhysicalOffset, usize) -> Fetched + Send + Sync>);
+/// The other brokers that have a copy of the log. Calls may wait for some seconds.
+pub trait OtherCopies: fmt::Debug + Send + Sync {
+    /// Returns the addresses of these brokers, also of those that are away.
+    fn members(&self) -> Vec<String>;
 
-impl fmt::Debug for OtherCopies {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OtherCopies").finish_non_exhaustive()
-    }
+    /// Returns the result of [`Store::bytes_for_copy`](crate::Store::bytes_for_copy) at a member.
+    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> Fetched;
 }
 
 /// Result of a repair.
@@ -60,7 +63,7 @@ pub enum Healed {
 
 /// Returns the length of the intact records at the beginning of `bytes`, which belong at offset
 /// `start`.
-pub(crate) fn intact_len(bytes: &[u8], start: u64, file_size: u64, checks: Checks) -> usize {
+fn intact_len(bytes: &[u8], start: u64, file_size: u64, checks: Checks) -> usize {
     let file_end = (start / file_size + 1) * file_size;
     let mut at = 0;
     while let Some(head) = bytes.get(at..at + HEAD_LEN) {
@@ -95,47 +98,82 @@ impl CommitLog {
 
     /// Returns intact records from `at` on that end before `end`: at least one, and about `len`
     /// bytes. `None` if no intact record begins at `at`.
-    pub(crate) fn intact(&self, at: u64, len: usize, end: u64) -> Option<Bytes> {
-        let base = self.file_of(at)?;
-        let room = end.min(base + self.file_size).checked_sub(at)?;
-        let mut wanted = len.clamp(HEAD_LEN, PIECE_MAX);
-        loop {
-            let there = wanted.min(usize::try_from(room).unwrap_or(usize::MAX));
-            let bytes = self.bytes(at, there, Wait::ForDisk).ok()?;
-            let intact = intact_len(&bytes, at, self.file_size, self.strict_checks());
-            if intact > 0 {
-                return Some(bytes.slice(..intact));
-            }
-            // The first record may be longer than the bytes that were read.
-            let size = match record::next(&bytes) {
-                Err(record::RecordError::Truncated { size, .. }) if size <= RECORD_LEN_MAX => size,
-                _ => return None,
-            };
-            if size <= there || size as u64 > room {
-                return None;
-            }
-            wanted = size;
+    pub(crate) fn intact(&self, at: u64, len: usize, end: u64) -> DiskResult<Option<Bytes>> {
+        self.intact_from(at, len, end, |range| self.own(range))
+    }
+
+    /// Like [`intact`](Self::intact), for the copy of the log that `read` reads.
+    fn intact_from(
+        &self,
+        at: u64,
+        len: usize,
+        end: u64,
+        read: impl Fn(Range<u64>) -> DiskResult<Bytes>,
+    ) -> DiskResult<Option<Bytes>> {
+        let Some(base) = self.file_of(at).filter(|_| at < end) else { return Ok(None) };
+        let end = end.min(base + self.file_size);
+        let mut bytes = read(at..end.min(at + len.clamp(HEAD_LEN, PIECE_MAX) as u64))?;
+        // The first record may be longer than the bytes that were read.
+        if let Err(record::RecordError::Truncated { size, .. }) = record::next(&bytes)
+            && size <= RECORD_LEN_MAX
+            && at + size as u64 <= end
+        {
+            bytes = read(at..at + size as u64)?;
+        }
+        let intact = intact_len(&bytes, at, self.file_size, self.strict_checks());
+        Ok((intact > 0).then(|| bytes.slice(..intact)))
+    }
+
+    /// Returns the bytes of `range`; none if they are not in the log.
+    fn own(&self, range: Range<u64>) -> DiskResult<Bytes> {
+        match self.bytes(range.start, (range.end - range.start) as usize, Wait::ForDisk) {
+            Err(ReadError::Disk(cause)) => Err(cause),
+            read => Ok(read.unwrap_or_default()),
         }
     }
 
-    pub(crate) fn has_other_copies(&self) -> bool {
-        self.other_copies.is_some()
+    /// Returns as many bytes from the start of `range` as the member has.
+    fn theirs(&self, member: &str, range: Range<u64>) -> DiskResult<Bytes> {
+        let mut all = Vec::new();
+        while range.start + (all.len() as u64) < range.end {
+            match self.fetch(member, range.start + all.len() as u64..range.end) {
+                Fetched::Bytes(bytes) => all.extend_from_slice(&bytes),
+                Fetched::NotNow if all.is_empty() => return Err(self.no_copy_now(range.start)),
+                Fetched::Missing | Fetched::NotNow => break,
+            }
+        }
+        Ok(all.into())
     }
 
-    /// Overwrites the log at `at` with the intact records at the beginning of `bytes`, durably.
-    /// Returns their length.
-    fn replace(&self, at: u64, bytes: &[u8]) -> Result<usize, ReplicateError> {
-        let len = intact_len(bytes, at, self.file_size, self.strict_checks());
-        let end = at + len as u64;
-        if len == 0 {
-            return Err(ReplicateError::BadRecord { offset: at });
+    pub(super) fn members(&self) -> Vec<String> {
+        self.other_copies.as_ref().map(|others| others.members()).unwrap_or_default()
+    }
+
+    /// Asks a member once. The answer has at least one byte, and none after `range`.
+    pub(super) fn fetch(&self, member: &str, range: Range<u64>) -> Fetched {
+        let Some(others) = &self.other_copies else { return Fetched::Missing };
+        let len = (range.end - range.start).min(PIECE_MAX as u64) as usize;
+        match others.read(member, PhysicalOffset(range.start), len) {
+            Fetched::Bytes(bytes) if !(1..=len).contains(&bytes.len()) => Fetched::Missing,
+            fetched => fetched,
         }
-        if self.file_of(at).is_none() || end > self.appended() {
-            return Err(ReplicateError::NotTheEnd { at, end: self.appended() });
-        }
-        self.overwrite(at, &bytes[..len]).map_err(|cause| self.fail(cause))?;
-        self.forget_read(at..end);
-        Ok(len)
+    }
+
+    /// The error of a read that finds damage at `at` and has to wait for another broker.
+    pub(crate) fn no_copy_now(&self, at: u64) -> DiskError {
+        DiskError::no_copy(&self.path(self.file_of(at).unwrap_or(at)), at)
+    }
+
+    pub(super) fn note_healed(&self, offset: u64, bytes: usize, from: &str) {
+        self.blocks.clear();
+        self.healed_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        tracing::warn!(offset, bytes, from, "damaged bytes of the commit log were replaced");
+    }
+
+    /// `records` is the number of damaged records that the scrub has found.
+    pub(crate) fn health(&self, records: usize) -> LogHealth {
+        let healed_bytes = self.healed_bytes.load(Ordering::Relaxed);
+        LogHealth { healed_bytes, damaged: lock(&self.damaged).len().max(records) }
     }
 
     /// Removes `range` from all caches, because its bytes have changed in the file.
@@ -153,42 +191,79 @@ impl CommitLog {
     }
 
     /// Replaces the bytes `at..at + len` with those of another copy. A record must begin at `at`.
-    pub(crate) fn refetch(&self, at: u64, len: u64) -> Result<Healed, ReadError> {
-        let Some(others) = &self.other_copies else { return Ok(Healed::Lost) };
+    pub(crate) fn refetch(&self, at: u64, len: u64) -> DiskResult<Healed> {
         let (mut from, to) = (at, at + len);
-        while from < to {
-            let wanted = usize::try_from(to - from).unwrap_or(PIECE_MAX).min(PIECE_MAX);
-            let records = match (others.0)(PhysicalOffset(from), wanted) {
-                Fetched::Records(records) => records,
-                Fetched::Nobody => return Ok(Healed::Lost),
-                Fetched::NotNow => return Ok(Healed::NotYet),
-            };
-            match self.replace(from, &records) {
-                Ok(replaced) => {
-                    tracing::warn!(
-                        offset = from,
-                        bytes = replaced,
-                        "damaged bytes of the commit log were replaced from another copy"
-                    );
-                    // The first bytes of a filler stand for the rest of the file.
-                    let is_end = replaced >= HEAD_LEN
-                        && records[replaced - HEAD_LEN..replaced][4..]
-                            == MAGIC_END_OF_FILE.to_be_bytes();
-                    from = match self.file_of(from) {
-                        Some(base) if is_end => base + self.file_size,
-                        _ => from + replaced as u64,
-                    };
-                }
-                Err(ReplicateError::Failed(failure)) => {
-                    return Err(ReadError::Disk(crate::DiskError::clone(&failure.0)));
-                }
-                Err(cause) => {
-                    tracing::warn!(%cause, "the bytes of another copy do not fit into the log");
-                    return Ok(Healed::Lost);
+        let mut otherwise = Healed::Lost;
+        for member in self.members() {
+            loop {
+                match self.replace_records(&member, from..to) {
+                    Ok(Some(next)) if next >= to => return Ok(Healed::Yes),
+                    Ok(Some(next)) => from = next,
+                    Ok(None) => break,
+                    Err(cause) if cause.waits_for_copy() => {
+                        otherwise = Healed::NotYet;
+                        break;
+                    }
+                    Err(cause) => return Err(cause),
                 }
             }
         }
-        Ok(Healed::Yes)
+        Ok(otherwise)
+    }
+
+    /// Replaces the first records of `range` with those of the member. Returns the offset after
+    /// them; `None` if the member has no intact records of this log there.
+    fn replace_records(&self, member: &str, range: Range<u64>) -> DiskResult<Option<u64>> {
+        let (at, len) = (range.start, (range.end - range.start) as usize);
+        let read = |range| self.theirs(member, range);
+        let Some(records) = self.intact_from(at, len, self.appended(), read)? else {
+            return Ok(None);
+        };
+        let (mut last, mut end) = (at, at);
+        while let Ok(Peek::Message { size }) = record::next(&records[(end - at) as usize..]) {
+            (last, end) = (end, end + size as u64);
+        }
+        let fetched = at..at + records.len() as u64;
+        if end < fetched.end {
+            // The first bytes of a filler stand for the rest of the file.
+            (last, end) = (end, (at / self.file_size + 1) * self.file_size);
+        }
+        if self.own(fetched.clone())? != records {
+            if !self.has_same_history(member, at, last)? {
+                tracing::warn!(
+                    member,
+                    offset = at,
+                    "a broker has another log, so its bytes are not used"
+                );
+                return Ok(None);
+            }
+            self.overwrite(at, &records).inspect_err(|cause| {
+                if !cause.is_full() {
+                    self.fail(cause.clone());
+                }
+            })?;
+            self.forget_read(fetched);
+            self.note_healed(at, records.len(), member);
+        }
+        Ok(Some(end))
+    }
+
+    /// True if the member's records from offset `first` to the one at `last` belong into this log.
+    /// Two logs that have one record in common also have all earlier records in common.
+    fn has_same_history(&self, member: &str, first: u64, last: u64) -> DiskResult<bool> {
+        let is_same = |range: Range<u64>| {
+            let own = self.own(range.clone())?;
+            let says_something = own.iter().skip(HEAD_LEN).any(|byte| *byte != 0);
+            Ok::<_, DiskError>(says_something && own == self.theirs(member, range)?)
+        };
+        if is_same(last..last + IDENTITY_LEN)? {
+            return Ok(true);
+        }
+        match damage::next_offset(self, last)? {
+            Some(next) => is_same(next..next + IDENTITY_LEN),
+            // The damage reaches to the end of the log, so only earlier bytes can be compared.
+            None => is_same(first.saturating_sub(PIECE_MAX as u64).max(self.min())..first),
+        }
     }
 
     /// Like [`record_at`](Self::record_at), but also checks the record's checksum. A damaged record
@@ -207,10 +282,10 @@ impl CommitLog {
         if self.other_copies.is_none() || (size.is_none() && !self.looks_like_record(offset)) {
             return Err(cause);
         }
-        match self.refetch(offset, size.unwrap_or(1) as u64)? {
+        match self.refetch(offset, 1)? {
             Healed::Yes => self.checked_record_at(offset, size, buffer),
             Healed::Lost => Err(cause),
-            Healed::NotYet => Err(ReadError::Damaged { offset: PhysicalOffset(offset) }),
+            Healed::NotYet => Err(self.no_copy_now(offset).into()),
         }
     }
 

@@ -33,7 +33,7 @@ impl CommitLog {
     /// window.
     pub(crate) fn hot_bytes(&self, from: u64, len: usize) -> Option<Bytes> {
         let hot = self.hot.load();
-        let window = holding(&hot, from)?;
+        let window = self.unsummed_window(&hot, from)?;
         let start = (from - window.range.start) as usize;
         Some(Bytes::from_owner(WindowSlice::new(&window.reader, start..start + len)?))
     }
@@ -69,7 +69,7 @@ impl CommitLog {
         let hot = self.hot.load();
         let mut at = from;
         while at < to {
-            if let Some(window) = holding(&hot, at) {
+            if let Some(window) = self.unsummed_window(&hot, at) {
                 let end = to.min(window.range.end);
                 let in_window =
                     (at - window.range.start) as usize..(end - window.range.start) as usize;
@@ -86,9 +86,7 @@ impl CommitLog {
             }
             let filled = out.len();
             out.resize(filled + (end - at) as usize, 0);
-            if let Err(cause) =
-                self.file(base).and_then(|f| f.read(&mut out[filled..], at - base, wait))
-            {
+            if let Err(cause) = self.read_file(base, at, &mut out[filled..], wait) {
                 out.truncate(filled);
                 // The file may have been deleted since the range was checked.
                 return Err(if cause.is_not_found() && base < self.min() {
@@ -117,7 +115,7 @@ impl CommitLog {
         self.check_range(from, to.max(from))?;
         let together = (to - from).min(most as u64) as usize;
         let hot = self.hot.load();
-        if let Some(window) = holding(&hot, from) {
+        if let Some(window) = self.unsummed_window(&hot, from) {
             let start = (from - window.range.start) as usize;
             let end = window.reader.published().min(start + together);
             if end - start >= least.min(together)
@@ -189,9 +187,11 @@ impl CommitLog {
     pub(super) fn not_there(&self, from: u64, to: u64) -> ReadError {
         ReadError::NotThere { from, to, min: self.min(), max: self.appended() }
     }
-}
 
-fn holding(hot: &[HotWindow], offset: u64) -> Option<&HotWindow> {
-    let window = hot[..hot.partition_point(|window| window.range.start <= offset)].last()?;
-    (offset < window.range.end).then_some(window)
+    /// Returns the window that has `offset`, if the bytes are too new for a checksum. Older bytes
+    /// must be checked, because the kernel may have read them from the disk again.
+    fn unsummed_window<'a>(&self, hot: &'a [HotWindow], offset: u64) -> Option<&'a HotWindow> {
+        let window = hot[..hot.partition_point(|window| window.range.start <= offset)].last()?;
+        (self.summed()..window.range.end).contains(&offset).then_some(window)
+    }
 }

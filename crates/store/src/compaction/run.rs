@@ -163,10 +163,6 @@ impl Store {
                 let record = match self.log.repaired_record_at(at, Some(size), &mut bytes) {
                     Ok(()) => Record::parse_with(&bytes, true).ok(),
                     Err(ReadError::Disk(cause)) => return Err(cause),
-                    Err(cause @ ReadError::Damaged { .. }) => {
-                        let cause = std::io::Error::other(cause);
-                        return Err(DiskError::new("compact", &self.log.path(at), cause));
-                    }
                     Err(_) => None,
                 };
                 if !visit(entry, record)? {

@@ -407,6 +407,8 @@ impl Queues {
         let mut bytes = Vec::new();
         match self.log.record_at(slot.physical_offset, Some(slot.size as usize), &mut bytes) {
             Ok(()) => {}
+            // The entry must stay until its record is healed.
+            Err(ReadError::Disk(cause)) if cause.waits_for_copy() => return Ok(true),
             Err(ReadError::Disk(cause)) => return Err(cause),
             Err(_) => return Ok(false),
         }

@@ -46,6 +46,17 @@ impl Queues {
         self.handles.get(FileKey { owner: queue.owner, base }, || self.path(queue, base))
     }
 
+    /// Like [`file`](Self::file), but replaces a file that has vanished by an empty one. Reads then
+    /// rebuild its entries.
+    pub(super) fn file_or_new(&self, queue: &Queue, base: u64) -> DiskResult<Arc<dyn DiskFile>> {
+        match self.file(queue, base) {
+            Err(cause) if cause.is_not_found() && self.can_heal(queue) && !queue.is_deleted() => {
+                self.disk.create(&cause.path, self.file_size(queue), Allocation::Sparse)
+            }
+            file => file,
+        }
+    }
+
     /// Creates the file at `base` and adds it to the queue's files.
     pub(super) fn add_file(
         &self,

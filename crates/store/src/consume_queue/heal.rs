@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use skua_protocol::QueueId;
 use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, Peek, Record, RecordError, next};
 use skua_protocol::sync::lock;
 
@@ -15,7 +16,7 @@ use super::entry::{ENTRY_LEN, Slot};
 use super::queue::Queue;
 use super::{Entry, Queues, has_place};
 use crate::disk::{DiskError, DiskResult};
-use crate::dispatch::tags_code;
+use crate::dispatch::{SCHEDULE_TOPIC, tags_code};
 use crate::error::ReadError;
 use crate::multi_dispatch::is_lmq;
 
@@ -82,6 +83,43 @@ impl Queues {
             unrepairable.extend(wrong.iter().map(|entry| (queue.owner, entry.queue_offset.0)));
         }
         Ok(changed)
+    }
+
+    /// Compares an intact record with its entry, if the queue is loaded. A read cannot notice a
+    /// wrong tags code, because its filter then skips the record.
+    pub(crate) fn check_entry(&self, record: &Record<'_>) -> DiskResult<()> {
+        let queue = self.get_loaded(record.topic(), QueueId(record.queue_id() as u32));
+        let queue = queue.filter(|queue| !queue.is_batch() && has_place(record.sys_flag()));
+        let entry = self.entry_of(record, record.physical_offset() as u64);
+        let Some((queue, (index, right))) = queue.zip(entry) else { return Ok(()) };
+        let is_in_file = {
+            let state = queue.state();
+            (queue.min()..queue.max() - state.unwritten as u64).contains(&index)
+        };
+        // A read restores the file if the entry cannot be read.
+        let Some(Ok(slot)) = is_in_file.then(|| self.slot(&queue, index)) else { return Ok(()) };
+        let is_wrong = if slot.physical_offset == right.physical_offset {
+            // Delivery times depend on the delay levels, which may have changed.
+            slot != right && !slot.at(index).has_extension() && record.topic() != SCHEDULE_TOPIC
+        } else {
+            // The record may belong to an earlier topic of the same name.
+            self.matches_record(&queue, index).is_ok_and(|matches| !matches)
+        };
+        if is_wrong {
+            self.heal_entries(&queue, &[slot.at(index)])?;
+        }
+        Ok(())
+    }
+
+    /// Gives the files with these entries their length again, after they were deleted or shortened.
+    pub(crate) fn restore_files(&self, queue: &Queue, entries: Range<u64>) -> DiskResult<()> {
+        let (state, len) = (queue.state(), self.file_size(queue));
+        let bytes = entries.start * ENTRY_LEN as u64..entries.end * ENTRY_LEN as u64;
+        let bases = (self.base(queue, bytes.start)..bytes.end).step_by(len as usize);
+        for base in bases.filter(|base| state.files.contains(base)) {
+            self.file_or_new(queue, base)?.set_len(len)?;
+        }
+        Ok(())
     }
 
     fn heal_between_neighbours(&self, queue: &Arc<Queue>, wanted: &Range<u64>) -> DiskResult<bool> {

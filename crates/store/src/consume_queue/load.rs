@@ -85,8 +85,17 @@ impl Queues {
             let slot = self.slot(queue, index)?;
             Ok(slot.is_blank() || slot.physical_offset < log_min)
         })?;
+        let known = self.bounds.of(queue).filter(|known| known.end > log_min);
+        if known.is_some_and(|known| known.log_min == log_min && min > known.min) {
+            self.restart(queue, &mut state, 0)?;
+            return Ok(Some(log_min));
+        }
+        // If later records of the queue follow, recovery notices the gap before them.
+        let is_short = known.is_some_and(|known| known.end <= trusted && end < known.max);
         let is_damaged = self.can_heal(queue)
-            && (has_bad_files || self.has_valid_entry_after_end(queue, &state, end, trusted)?);
+            && (has_bad_files
+                || is_short
+                || self.has_valid_entry_after_end(queue, &state, end, trusted)?);
         if is_damaged || !self.recovering.load(Ordering::SeqCst) {
             self.cut_after(queue, &mut state, end)?;
         }
@@ -196,6 +205,8 @@ impl Queues {
         let mut bytes = Vec::new();
         match self.log.record_at(slot.physical_offset, Some(slot.size as usize), &mut bytes) {
             Ok(()) => {}
+            // The entry must stay until its record is healed.
+            Err(ReadError::Disk(cause)) if cause.waits_for_copy() => return Ok(true),
             Err(ReadError::Disk(cause)) => return Err(cause),
             Err(_) => return Ok(false),
         }

@@ -6,6 +6,7 @@
 //! their number is limited.
 
 mod batch;
+mod bounds;
 mod entry;
 mod expire;
 mod extension;
@@ -95,6 +96,7 @@ pub(crate) struct Queues {
     /// Owner number and queue offset of entries that cannot be rebuilt, because their records are
     /// damaged as well.
     unrepairable: Mutex<HashSet<(u64, u64)>>,
+    bounds: bounds::KnownBounds,
     /// Queues with entries that are not durable.
     dirty: Mutex<Vec<Arc<Queue>>>,
     /// The file system of the store's root. Open since the start, so that its sync reports writes
@@ -140,6 +142,7 @@ impl Queues {
         let file_system = disk.file_system(&options.root)?;
         let deleted = options.deleted_topics.iter();
         Ok(Self {
+            bounds: bounds::KnownBounds::read(&*disk, &options.root)?,
             disk,
             log,
             handles,
@@ -406,6 +409,7 @@ impl Queues {
 
     /// Deletes the topic's files, after [`detach`](Self::detach).
     pub(crate) fn delete_files(&self, topic: &str) -> DiskResult<()> {
+        self.forget_bounds(|name| name == topic)?;
         let is_batch = self.is_batch(topic);
         let dir = self.topic_dir(topic, is_batch);
         if is_batch {
@@ -431,6 +435,7 @@ impl Queues {
 
     /// Deletes the files of all queues.
     pub(crate) fn delete_all(&self) -> DiskResult<()> {
+        self.forget_bounds(|_| true)?;
         self.disk.remove_dir(&self.batch_dir)?;
         self.disk.remove_dir(&self.extension_dir)?;
         self.disk.remove_dir(&self.dir)?;

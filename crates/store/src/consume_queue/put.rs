@@ -166,6 +166,7 @@ impl Queues {
             let queue = self.get(topic, id)?;
             let mut state = queue.state();
             if queue.max() > 0 && state.physical_end <= end {
+                self.forget_bounds(|name| name == topic)?;
                 self.restart(&queue, &mut state, 0)?;
                 queue.set_next(0);
                 any = true;
@@ -219,8 +220,11 @@ impl Queues {
             let here = rest.len().min((per_file - index % per_file) as usize);
             let (now, later) = rest.split_at(here);
             let exists = state.files.contains(&base);
-            let file =
-                if exists { self.file(queue, base)? } else { self.add_file(queue, state, base)? };
+            let file = if exists {
+                self.file_or_new(queue, base)?
+            } else {
+                self.add_file(queue, state, base)?
+            };
             bytes.clear();
             bytes.reserve(now.len() * ENTRY_LEN);
             now.iter().for_each(|slot| bytes.extend_from_slice(&slot.encode()));

@@ -32,17 +32,32 @@ pub struct DiskError {
     pub cause: Arc<io::Error>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("physical offset {0} is damaged, and a broker that may have a copy cannot be reached")]
+struct NoCopy(u64);
+
 impl DiskError {
     pub fn new(call: &'static str, path: &Path, cause: impl Into<io::Error>) -> Self {
         Self { call, path: path.to_owned(), cause: Arc::new(cause.into()) }
     }
 
-    /// Returns true if something is missing that comes back: space on the disk, room in a quota, or
-    /// file descriptors.
+    /// The error of a read that finds damage at physical offset `at` and waits for another broker.
+    pub(crate) fn no_copy(path: &Path, at: u64) -> Self {
+        Self::new("read", path, io::Error::other(NoCopy(at)))
+    }
+
+    /// Returns true if bytes are damaged, and a broker that may have them cannot be reached now.
+    pub fn waits_for_copy(&self) -> bool {
+        self.cause.get_ref().is_some_and(|cause| cause.is::<NoCopy>())
+    }
+
+    /// Returns true if something is missing that comes back: space on the disk, room in a quota,
+    /// file descriptors, or the broker that has a copy of damaged bytes.
     pub fn is_full(&self) -> bool {
         let kind = self.cause.kind();
         matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
             || self.wants_descriptors()
+            || self.waits_for_copy()
     }
 
     /// The process, or the machine, has as many files open as it may. The disk was not asked.
@@ -68,7 +83,10 @@ pub type DiskResult<T> = Result<T, DiskError>;
 /// Whether a read may wait for the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
+    /// The read also waits for other brokers if it finds damage in the log.
     ForDisk,
+    /// Like `Never` if the read finds damage in the log.
+    OnlyForDisk,
     /// If the disk would be needed, the read fails with an error for which
     /// [`would_block`](DiskError::would_block) is true.
     Never,
@@ -78,7 +96,7 @@ impl dyn DiskFile {
     /// Reads into `into` from `offset` on.
     pub(crate) fn read(&self, into: &mut [u8], offset: u64, wait: Wait) -> DiskResult<()> {
         match wait {
-            Wait::ForDisk => self.read_at(into, offset),
+            Wait::ForDisk | Wait::OnlyForDisk => self.read_at(into, offset),
             Wait::Never => self.read_cached(into, offset),
         }
     }

@@ -2,6 +2,7 @@
 
 mod log;
 mod queues;
+mod sums;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;
@@ -98,6 +99,7 @@ impl Directory {
         verify.checkpoint()?;
         verify.log_files();
         verify.log()?;
+        verify.sums()?;
         verify.lacking();
         verify.queues()?;
         for file in self.index_files()? {

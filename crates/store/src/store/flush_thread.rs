@@ -127,6 +127,9 @@ impl Store {
         };
         self.checkpoint_file.write(&*self.disk, &next)?;
         *checkpoint = next;
+        if let Err(cause) = self.queues.save_bounds() {
+            tracing::warn!(%cause, "the bounds of the queues are not saved");
+        }
         if self.disk_failed.swap(false, Ordering::SeqCst) {
             self.disk.remove(&self.end.failed_path)?;
             self.disk.sync_dir(&self.options.root)?;

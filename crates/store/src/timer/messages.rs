@@ -123,10 +123,6 @@ pub(super) fn found(read: Result<(), ReadError>) -> Result<bool, DiskError> {
     match read {
         Ok(()) => Ok(true),
         Err(ReadError::Disk(cause)) => Err(cause),
-        Err(cause @ ReadError::Damaged { .. }) => {
-            let path = std::path::Path::new("commitlog");
-            Err(DiskError::new("read", path, std::io::Error::other(cause)))
-        }
         Err(_) => Ok(false),
     }
 }

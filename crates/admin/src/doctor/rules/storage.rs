@@ -1,4 +1,4 @@
-//! Disks that are full or fill up, logs that are not dispatched, and file descriptors.
+//! Disks that are full or fill up, logs that are damaged or not dispatched, and file descriptors.
 
 use super::{Finding, Level, Tell, duration, mebibytes};
 use crate::doctor::facts::{Answer, Facts};
@@ -23,7 +23,27 @@ pub(super) fn examine(facts: &Facts, out: &mut Vec<Finding>) {
             let advice = "consumers get these messages late: check the disk";
             out.tell(Level::Warning, "dispatch-behind", key, what, advice);
         }
+        damage(key, answer, out);
         descriptors(key, answer, out);
+    }
+}
+
+fn damage(key: &impl std::fmt::Display, answer: &Answer, out: &mut Vec<Finding>) {
+    let count = |name| answer.number(name).filter(|count| *count > 0.0);
+    if let Some(places) = count("commitLogDamaged") {
+        let what = format!("the commit log is damaged in {places} places that are not healed");
+        let advice =
+            "start the other brokers of this name; if they all run, see `skua store verify`";
+        out.tell(Level::Critical, "log-damaged", key, what, advice);
+    } else if let Some(bytes) = count("commitLogHealedBytes") {
+        let what = format!("{bytes} damaged bytes of the commit log were replaced from a copy");
+        out.tell(
+            Level::Warning,
+            "log-healed",
+            key,
+            what,
+            "check the disk, because it may be failing",
+        );
     }
 }
 

@@ -1,4 +1,5 @@
-//! Gives a member a new store if the rest of its group has lost messages that it still has.
+//! Gives a member a new store if the rest of its group has lost messages that it still has,
+//! or if its own files in `raft/` are damaged.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,11 +7,13 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use skua_config::{Settings, SlaveRefill};
-use skua_store::Store;
+use skua_store::{Disk, RealDisk, Store};
 use tokio::sync::Notify;
 
 use super::member::Handle;
+use crate::role::healing::Copies;
 use crate::role::refill;
+use crate::role::store_options::store_options;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 const CAUSE: &str = "the other members went on without acknowledged messages that this member has";
@@ -29,9 +32,7 @@ pub fn replace_store(
         ensure!(is_allowed, "slaveRefill is NEVER");
         ensure!(!syncs, "a power failure cannot be the cause with SYNC_FLUSH");
         let needed = store.appended().0 - store.min_physical_offset().0;
-        let free = store.space()?.available;
-        // Twice the log, because a nearly full disk makes the store delete messages early.
-        ensure!(free / 2 > needed, "{free} free bytes are too few for a second log of {needed}");
+        check_space(store.space()?.available, needed)?;
         Ok(refill::request_new_store(&root, CAUSE)?)
     };
     async move {
@@ -49,4 +50,39 @@ pub fn replace_store(
             ),
         }
     }
+}
+
+/// If `error` says that the member's files are damaged, starts the process again with a new store,
+/// because no other member has these files. Returns the error if that is not safe.
+pub fn replace_if_broken(
+    error: anyhow::Error,
+    settings: &Settings,
+    copies: &Copies,
+) -> anyhow::Error {
+    let Some(skua_raft::OpenError::Broken { path, cause }) = error.downcast_ref() else {
+        return error;
+    };
+    let cause = format!("{}: {cause}", path.display());
+    let replace = || {
+        ensure!(settings.store.slave_refill != SlaveRefill::Never, "slaveRefill is NEVER");
+        let options = store_options(settings)?;
+        let needed: u64 = RealDisk.list(&options.commit_log)?.iter().map(|file| file.len).sum();
+        let space = RealDisk.space(&options.commit_log).or_else(|_| RealDisk.space(&options.root));
+        check_space(space?.available, needed)?;
+        // A master that was elected without this member has all acknowledged messages.
+        copies.wait_for_master()?;
+        refill::request_new_store(&options.root, &cause)?;
+        tracing::error!("{cause}; this member moves its store to a folder and starts again");
+        crate::server::start_again_if(true)
+    };
+    match tokio::task::block_in_place(replace) {
+        Ok(()) => error,
+        Err(why) => error.context(format!("the store is not replaced, because {why}")),
+    }
+}
+
+/// Asks for twice the log, because a nearly full disk makes the store delete messages early.
+fn check_space(free: u64, log: u64) -> anyhow::Result<()> {
+    ensure!(free / 2 > log, "{free} free bytes are too few for a second log of {log}");
+    Ok(())
 }

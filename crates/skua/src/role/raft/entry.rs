@@ -5,7 +5,7 @@
 //! the member that listens:  | 32 nonce |
 //! the member that connects: | 32 proof |
 //! the member that listens:  | 32 proof |
-//! the member that connects: its greeting or question
+//! the member that connects: its greeting
 //! ```
 //! The proofs show that both have the account in `innerClientAuthenticationCredentials`. They cover both
 //! nonces and the member that listens, so that nobody can use a proof at another member.
@@ -84,7 +84,7 @@ pub async fn show(
 }
 
 /// Checks the account of the member that connects, if necessary. Returns the first 8 bytes of its
-/// greeting or question.
+/// greeting.
 pub async fn first_word(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: Listening,

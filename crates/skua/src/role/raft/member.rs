@@ -10,17 +10,15 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use skua_protocol::PhysicalOffset;
 use skua_protocol::sync::lock;
 use skua_raft::{
     Change, ChangeError, ColdReader, Effect, Group, GroupError, LogRead, PeerId, Role, Status,
     is_append_or_heartbeat,
 };
-use skua_store::{Fetched, Store};
+use skua_store::Store;
 use tokio::sync::{oneshot, watch};
 
 use super::combiner::Combiner;
-use super::copies::LogId;
 use super::net::{PeerEvent, PeerNetwork};
 
 /// The most events that wait for the member's thread.
@@ -63,7 +61,6 @@ struct Inner {
     /// The term after the last turn.
     term: AtomicU64,
     status: Mutex<Status>,
-    log: Mutex<LogId>,
 }
 
 /// A handle through which other tasks use the member.
@@ -121,14 +118,6 @@ impl Handle {
         self.0.is_dispatch_due.load(Ordering::SeqCst)
     }
 
-    /// Intact records for another member whose log is damaged at `at`.
-    pub fn records(&self, log: LogId, at: PhysicalOffset, len: usize) -> Fetched {
-        if *lock(&self.0.log) != log {
-            return Fetched::NotNow;
-        }
-        self.0.store.records_for_copy(at, len)
-    }
-
     /// The member's status, which may be some milliseconds old.
     pub fn status(&self) -> Status {
         lock(&self.0.status).clone()
@@ -173,7 +162,6 @@ impl Member {
         store: Arc<Store>,
         net: Arc<PeerNetwork>,
         roles: watch::Sender<Role>,
-        group_hash: u64,
         tick: Duration,
     ) -> std::io::Result<Self> {
         let (sender, events) = sync_channel(EVENTS_MAX);
@@ -196,7 +184,6 @@ impl Member {
             is_dispatch_due: AtomicBool::default(),
             term: AtomicU64::new(group.term()),
             status: Mutex::new(group.status()),
-            log: Mutex::new(LogId { group: group_hash, origin: group.status().origin }),
             core: Combiner::new(Core { group, syncs, reads, roles, is_closed: false }),
         };
         Ok(Self { handle: Handle(Arc::new(inner)), events, tick })
@@ -326,8 +313,6 @@ impl Inner {
         let peers: BTreeMap<PeerId, String> =
             status.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
         self.net.set_peers(&peers);
-        self.net.copies.set(&peers, status.origin);
-        lock(&self.log).origin = status.origin;
         *lock(&self.status) = status;
     }
 }

@@ -4,7 +4,6 @@
 
 mod combiner;
 mod control;
-pub mod copies;
 mod diverged;
 mod entry;
 mod member;
@@ -28,8 +27,9 @@ use tokio::task::JoinHandle;
 
 use super::outside::OutboundCalls;
 use crate::clock;
+use crate::security::Tls;
 pub use control::Control;
-use copies::Copies;
+pub use diverged::replace_if_broken;
 use member::{Handle, Member};
 use net::PeerNetwork;
 
@@ -50,7 +50,7 @@ impl Raft {
         store: &Arc<Store>,
         outbound: &Arc<OutboundCalls>,
         settings: &Settings,
-        copies: Arc<Copies>,
+        tls: &Tls,
     ) -> anyhow::Result<Self> {
         let preferred = peers::preferred(settings)?;
         let (host, port) = (&settings.server.bind_address, peers::own_port(&options)?);
@@ -60,10 +60,10 @@ impl Raft {
         let address = broker.registration().header.broker_addr.to_string();
         let own = options.peers.iter().find(|peer| peer.id == options.id);
         let own = own.context("a member of its own group")?.address.clone();
-        let net = PeerNetwork::new(options.id, address, own, copies.tls.clone(), copies);
+        let net = PeerNetwork::new(options.id, address, own, tls.clone(), options.group_hash());
         let tick = Duration::from_millis(options.tick_ms);
         let known = options.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
-        let (id, group_hash, syncs) = (options.id, options.group_hash(), options.sync);
+        let (id, syncs) = (options.id, options.sync);
         let disk = Arc::new(RealDisk);
         let opened = store.clone();
         let group =
@@ -73,7 +73,7 @@ impl Raft {
         net.set_peers(&known);
         let roles = watch::Sender::new(Role::Candidate);
         let changes = roles.subscribe();
-        let member = Member::new(group, store.clone(), net.clone(), roles, group_hash, tick)?;
+        let member = Member::new(group, store.clone(), net.clone(), roles, tick)?;
         let handle = member.handle();
         let grown = handle.clone();
         store.on_round(Box::new(move || grown.grew()));

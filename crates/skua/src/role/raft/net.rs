@@ -8,8 +8,8 @@
 //! then frames:  of the group (`skua_raft::frame_len`), or
 //!               | 4 "SKNW" | 5 x 8 versions of the leader's tables |
 //! ```
-//! A connection may instead carry one question for intact records ([`copies`]). Frames go in one
-//! direction only. A frame that cannot be sent now is dropped, because the group repeats it.
+//! Frames go in one direction only. A frame that cannot be sent now is dropped, because the group
+//! repeats it.
 //!
 //! A broker that is not a known member may still be one: a member that was away, or is new, learns
 //! the members from the log, which it gets from a member that it does not know yet. Such a broker
@@ -33,7 +33,6 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
 
-use super::copies::{self, Copies};
 use super::entry::{self, Listening};
 use super::member::Handle;
 use super::peer_queue::{PeerQueue, send_all};
@@ -102,8 +101,8 @@ pub struct PeerNetwork {
     /// of its tables.
     pub news: watch::Sender<Option<(PeerId, Versions)>>,
     held: Arc<AtomicUsize>,
-    /// The way to intact copies of damaged records.
-    pub copies: Arc<Copies>,
+    /// The hash of the group's name.
+    group: u64,
 }
 
 impl PeerNetwork {
@@ -112,7 +111,7 @@ impl PeerNetwork {
         client_address: String,
         peer_address: String,
         tls: Tls,
-        copies: Arc<Copies>,
+        group: u64,
     ) -> Arc<Self> {
         Arc::new(Self {
             id,
@@ -127,7 +126,7 @@ impl PeerNetwork {
             clients: Mutex::default(),
             news: watch::Sender::new(None),
             held: Arc::default(),
-            copies,
+            group,
         })
     }
 
@@ -175,7 +174,7 @@ impl PeerNetwork {
     }
 
     fn listening(&self, id: PeerId) -> Listening {
-        Listening { group: self.copies.group(), id }
+        Listening { group: self.group, id }
     }
 
     fn greeting(&self) -> Vec<u8> {
@@ -289,9 +288,6 @@ impl PeerNetwork {
         if self.tls.brokers.guarded && self.tls.brokers.account.is_some() {
             // It has proved the brokers' account.
             place.prove();
-        }
-        if magic == *copies::MAGIC {
-            return copies::answer(stream, member).await;
         }
         if magic != *MAGIC {
             return Err(io::Error::other("the other side is not a member of a Skua group"));

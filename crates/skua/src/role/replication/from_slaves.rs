@@ -22,7 +22,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use skua_broker::{SlaveView, TRUNCATED_SPAN_MAX_MS, log_age_ms};
+use skua_broker::{SlaveView, log_age_ms};
 use skua_config::Settings;
 use skua_protocol::body::{ClusterInfo, KvTable};
 use skua_protocol::names::MASTER_ID;
@@ -54,6 +54,8 @@ const SURVEY_MS: u64 = 2_400;
 const LATE: Duration = Duration::from_millis(100);
 /// How long a master that waits for copies waits for the slaves that it has asked, in milliseconds.
 const SLAVES_COME_MS: i64 = 5_000;
+/// A crash loses at most the records of this many milliseconds.
+const CRASH_LOSES_MS: i64 = 60_000;
 /// How often a master that does not serve logs the reason.
 const SAY: Duration = Duration::from_secs(30);
 
@@ -106,7 +108,7 @@ impl Slaves {
         }
         noted?;
         let addrs = self.addresses().await.unwrap_or_default();
-        let surveys = join_all(addrs.iter().map(|addr| self.survey(addr, CALL_MS))).await;
+        let surveys = join_all(addrs.iter().map(|addr| survey(&self.client, addr, CALL_MS))).await;
         let have_more = surveys.iter().flatten().filter(|slave| slave.end > store.appended().0);
         match have_more.count() {
             0 => {
@@ -120,6 +122,12 @@ impl Slaves {
     /// The addresses of this broker's slaves, as the name servers know them. `None` if no name
     /// server answers.
     async fn addresses(&self) -> Option<BTreeSet<String>> {
+        let slaves = self.other_brokers().await?.into_iter().filter(|(id, _)| *id != MASTER_ID);
+        Some(slaves.map(|(_, addr)| addr).collect())
+    }
+
+    /// The ids and addresses of all other brokers of this name. `None` if no name server answers.
+    pub async fn other_brokers(&self) -> Option<Vec<(i64, String)>> {
         let ask = |namesrv: &String| {
             let namesrv = namesrv.clone();
             async move {
@@ -146,48 +154,48 @@ impl Slaves {
         let groups = groups.filter_map(|mut told| told.broker_addr_table.remove(&self.broker_name));
         let groups = groups.filter(|group| group.cluster == self.cluster);
         let addrs = groups.flat_map(|group| group.broker_addrs);
-        let slaves = addrs.filter(|(id, addr)| *id != MASTER_ID && *addr != self.own_addr);
-        Some(slaves.map(|(_, addr)| addr).collect())
-    }
-
-    /// The part of the log that the slave has, and the address of its replication port.
-    async fn survey(&self, addr: &str, limit_ms: u64) -> anyhow::Result<Survey> {
-        let info = GetBrokerRuntimeInfo {};
-        let ((), body) = self.client.request_with_body(addr, &info, "", limit_ms).await?;
-        let KvTable { table } = json::from_trusted(&body)?;
-        let offset = |key: &str| table.get(key)?.parse::<i64>().ok();
-        let end =
-            offset("commitLogMaxOffset").context("its answer does not say where its log ends")?;
-        let min = offset("commitLogMinOffset").unwrap_or(0);
-        let config = GetBrokerConfig {};
-        let answer = self.client.call(addr, skua_protocol::Command::request(&config), limit_ms);
-        let answer = answer.await?;
-        let text = String::from_utf8_lossy(&answer.body);
-        let value = |key: &str| {
-            let given = text.lines().filter_map(|line| line.split_once('='));
-            given.filter(|(name, _)| name.trim() == key).map(|(_, value)| value.trim()).next_back()
-        };
-        let (host, port) = addr.rsplit_once(':').context("an address without a port")?;
-        let ha_host = value("brokerIP2").filter(|host| !host.is_empty()).unwrap_or(host);
-        let ha_port = match value("haListenPort").and_then(|port| port.parse::<u16>().ok()) {
-            Some(port) if port > 0 => port,
-            _ => port.parse::<u16>()?.saturating_add(1),
-        };
-        Ok(Survey {
-            min: min.max(0) as u64,
-            end: end.max(0) as u64,
-            ha: crate::role::address::host_and_port(ha_host, i32::from(ha_port)),
-            // Only Skua has this key.
-            is_skua: value("slaveRefill").is_some(),
-        })
+        Some(addrs.filter(|(_, addr)| *addr != self.own_addr).collect())
     }
 }
 
-struct Survey {
-    min: u64,
-    end: u64,
-    ha: String,
-    is_skua: bool,
+/// The part of the log that a broker has, and the address of its replication port.
+pub async fn survey(client: &Client, addr: &str, limit_ms: u64) -> anyhow::Result<Survey> {
+    let info = GetBrokerRuntimeInfo {};
+    let ((), body) = client.request_with_body(addr, &info, "", limit_ms).await?;
+    let KvTable { table } = json::from_trusted(&body)?;
+    let offset = |key: &str| table.get(key)?.parse::<i64>().ok();
+    let end = offset("commitLogMaxOffset").context("its answer does not say where its log ends")?;
+    let min = offset("commitLogMinOffset").unwrap_or(0);
+    let config = GetBrokerConfig {};
+    let answer = client.call(addr, skua_protocol::Command::request(&config), limit_ms);
+    let answer = answer.await?;
+    let text = String::from_utf8_lossy(&answer.body);
+    let value = |key: &str| {
+        let given = text.lines().filter_map(|line| line.split_once('='));
+        given.filter(|(name, _)| name.trim() == key).map(|(_, value)| value.trim()).next_back()
+    };
+    let (host, port) = addr.rsplit_once(':').context("an address without a port")?;
+    let ha_host = value("brokerIP2").filter(|host| !host.is_empty()).unwrap_or(host);
+    let ha_port = match value("haListenPort").and_then(|port| port.parse::<u16>().ok()) {
+        Some(port) if port > 0 => port,
+        _ => port.parse::<u16>()?.saturating_add(1),
+    };
+    Ok(Survey {
+        min: min.max(0) as u64,
+        end: end.max(0) as u64,
+        ha: crate::role::address::host_and_port(ha_host, i32::from(ha_port)),
+        // Only Skua has this key.
+        is_skua: value("slaveRefill").is_some(),
+        has_controller: value("enableControllerMode") == Some("true"),
+    })
+}
+
+pub struct Survey {
+    pub min: u64,
+    pub end: u64,
+    pub ha: String,
+    pub is_skua: bool,
+    pub has_controller: bool,
 }
 
 /// Fetches the missing records and then lets the broker serve. Sets `serves` to true when it does.
@@ -327,7 +335,7 @@ impl LogCompletion {
     async fn take(&mut self, addr: &str) -> anyhow::Result<()> {
         let store = self.shared.store.clone();
         let was_empty = self.is_empty();
-        let survey = self.slaves.survey(addr, SURVEY_MS).await?;
+        let survey = survey(&self.slaves.client, addr, SURVEY_MS).await?;
         if survey.end <= store.appended().0 && !self.must {
             return Ok(());
         }
@@ -392,7 +400,7 @@ impl LogCompletion {
             return Ok(true);
         }
         let age = tokio::task::spawn_blocking(move || log_age_ms(&store, from, to)).await?;
-        Ok(age? > TRUNCATED_SPAN_MAX_MS)
+        Ok(age? > CRASH_LOSES_MS)
     }
 }
 

@@ -3,6 +3,7 @@
 
 pub(super) mod from_slaves;
 mod holders;
+pub(super) mod java;
 mod master;
 mod slave;
 pub(super) mod tables;

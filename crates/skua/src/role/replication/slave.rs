@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::master::Rate;
 use super::truncation::{self, Cut};
-use super::{MasterAddresses, MasterNews, Shared, entry_key, reverse_group, write_or_flush};
+use super::{MasterAddresses, MasterNews, Shared, entry_key, java, reverse_group, write_or_flush};
 use crate::clock;
 use crate::role::refill;
 
@@ -192,9 +192,8 @@ impl Slave {
         {
             return Cut::Refused(Some(why.clone()));
         }
-        let of_any_age = rule == RefillRule::Diverged;
         let rules = |to| self.rules(to);
-        match truncation::cut_back(&self.shared, addr, rules, master, of_any_age).await {
+        match truncation::cut_back(&self.shared, addr, rules, master).await {
             Ok(Cut::Refused(Some(why))) => {
                 self.refused_cut = Some((Instant::now(), why.clone()));
                 Cut::Refused(Some(why))
@@ -313,6 +312,7 @@ impl Slave {
         let mut is_empty = own.end == 0;
         let mut flushing: Option<Flushed> = None;
         let mut said = false;
+        let mut must_compare = own.min < own.end;
         loop {
             while let Some(piece) = link.take() {
                 let offset = PhysicalOffset(piece.offset);
@@ -349,6 +349,20 @@ impl Slave {
                     }
                 }
             };
+            // The first report is still pending, and the master would count it as a copy.
+            if link.is_java() && std::mem::take(&mut must_compare) {
+                let address = addresses.borrow().address.clone();
+                tokio::select! {
+                    compared = java::compare(&shared, addr, address, own, &mut self.master) => {
+                        // A slow Skua master refuses such a comparison. The next try waits longer.
+                        if matches!(compared, Err(End::Io(_))) {
+                            self.knock_ms = self.knock_ms.max(4 * KNOCK_MS);
+                        }
+                        compared?;
+                    }
+                    _ = addresses.changed() => return Err(End::Moved),
+                }
+            }
             if link.is_accepted() {
                 self.news.send_if_modified(|news| !std::mem::replace(&mut news.follows, true));
             }

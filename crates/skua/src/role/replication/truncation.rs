@@ -25,6 +25,11 @@ use super::slave::{End, connect, tail};
 use crate::clock;
 use crate::role::refill;
 
+/// This file marks a folder with truncated records. It has their range.
+const RANGE_FILE: &str = "truncated";
+/// The most folders with truncated records. The oldest ones are deleted.
+const KEPT_MAX: usize = 16;
+
 /// The result of the search.
 pub(super) enum Cut {
     /// The next start truncates the log. The process must restart now.
@@ -38,15 +43,14 @@ pub(super) enum Cut {
 }
 
 /// Searches for the offset where the logs start to differ, and prepares the truncation. `master` is
-/// the part of the log that the master has. `of_any_age` allows the removal of old records, too.
+/// the part of the log that the master has.
 pub(super) async fn cut_back(
     shared: &Arc<Shared>,
     addr: &str,
     rules: impl Fn(SocketAddr) -> SlaveRules,
     master: Span,
-    of_any_age: bool,
 ) -> Result<Cut, End> {
-    let begin = move |store: &Store| Ok(TruncationSearch::begin(store, master, of_any_age)?);
+    let begin = move |store: &Store| Ok(TruncationSearch::begin(store, master)?);
     let mut step = blocking(shared, begin).await?;
     let (at, end) = loop {
         let search = match step {
@@ -55,17 +59,24 @@ pub(super) async fn cut_back(
             SearchStep::Refused(why) => return Ok(Cut::Refused(Some(why.to_owned()))),
             SearchStep::Nothing => return Ok(Cut::Later),
         };
-        let result = match probe(shared, addr, &rules, search.divergence()).await {
+        let result = match probe(shared, addr, &rules, search.divergence(), master).await {
             Ok(result) => result,
             Err(cause) => {
                 tracing::info!(master = addr, %cause, "the offset where the logs start to differ is not found yet");
                 return Ok(Cut::Later);
             }
         };
-        step = blocking(shared, move |store| Ok(search.answered(store, result)?)).await?;
+        step = search.answered(result);
     };
+    cut_at(shared, at, format!("the master's log has no records from {at} to {end}")).await?;
+    Ok(Cut::Asked)
+}
+
+/// Keeps the records from `at` on in a folder, and has the next start remove them from the log.
+/// Nothing may be appended any more, and the caller restarts the process.
+pub(super) async fn cut_at(shared: &Arc<Shared>, at: u64, why: String) -> Result<(), End> {
     let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
-    let why = format!("the master's log has no records from {at} to {end}");
+    let end = shared.store.appended().0;
     let kept = blocking(shared, move |store| {
         let kept = keep(store, &root, at, end)?;
         refill::request_truncation(&root, at, &kept, &why)?;
@@ -79,7 +90,7 @@ pub(super) async fn cut_back(
         "the master does not have the last records of this slave: they are moved to a folder and removed \
          from the log; the process starts again"
     );
-    Ok(Cut::Asked)
+    Ok(())
 }
 
 async fn blocking<T: Send + 'static>(
@@ -96,9 +107,10 @@ async fn probe(
     addr: &str,
     rules: &impl Fn(SocketAddr) -> SlaveRules,
     search: DivergenceSearch,
+    master: Span,
 ) -> Result<ProbeResult, End> {
     let (stream, to) = connect(shared, addr).await?;
-    let mut probe = Probe::new(rules(to), search, clock::now());
+    let mut probe = Probe::new(rules(to), search, master, clock::now());
     let (mut reader, mut writer) = tokio::io::split(stream);
     let mut input = BytesMut::with_capacity(256 << 10);
     loop {
@@ -159,8 +171,24 @@ fn keep(store: &Store, root: &Path, from: u64, to: u64) -> Result<PathBuf, End> 
     for file in files.into_values() {
         file.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()?;
     }
+    fs::write(folder.join(RANGE_FILE), format!("{from}..{to}\n"))?;
+    delete_oldest(root, &folder)?;
     for dir in [&log, &folder, root] {
         RealDisk.sync_dir(dir).map_err(io::Error::other)?;
     }
     Ok(folder)
+}
+
+/// Limits the folders with truncated records to [`KEPT_MAX`], including `newest`. Stores that were
+/// set aside as a whole stay.
+fn delete_oldest(root: &Path, newest: &Path) -> io::Result<()> {
+    let paths = fs::read_dir(root)?.flatten().map(|entry| entry.path());
+    let mut older: Vec<_> =
+        paths.filter(|path| path != newest && path.join(RANGE_FILE).exists()).collect();
+    older.sort();
+    for folder in older.iter().rev().skip(KEPT_MAX - 1) {
+        tracing::warn!(folder = %folder.display(), "the oldest folder with truncated records is deleted");
+        fs::remove_dir_all(folder)?;
+    }
+    Ok(())
 }

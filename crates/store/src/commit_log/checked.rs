@@ -1,0 +1,298 @@
+//! Reads of the log's files that compare every block with its checksum (`sums.rs`).
+//!
+//! All readers of the files come through here. So consumers, slaves, queues, the index and the
+//! timer get healed bytes, and need no code for that.
+
+use std::io;
+use std::ops::Range;
+
+use skua_protocol::sync::lock;
+
+use super::heal::PIECE_MAX;
+use super::sums::{SUM_BLOCK, Sum};
+use super::{CommitLog, Fetched, Healed, LOG};
+use crate::disk::{Allocation, DiskError, DiskResult, Wait};
+use crate::handles::FileKey;
+
+/// The most damaged blocks that are remembered.
+const DAMAGED_MAX: usize = 1 << 20;
+
+/// Whole blocks of one file, as the disk returned them.
+struct ReadBlocks {
+    start: u64,
+    bytes: Vec<u8>,
+    /// First offsets and checksums of the blocks that are unreadable or do not match.
+    damaged: Vec<(u64, Sum)>,
+}
+
+impl CommitLog {
+    /// Returns the offset from which on no byte has a checksum.
+    pub(crate) fn summed(&self) -> u64 {
+        self.sums.end()
+    }
+
+    /// Reads from the file at `base`. Damaged blocks are healed first. If no broker has a block any
+    /// more, it is returned as it is, so that its intact records can be served.
+    pub(super) fn read_file(
+        &self,
+        base: u64,
+        at: u64,
+        into: &mut [u8],
+        wait: Wait,
+    ) -> DiskResult<()> {
+        if at < self.summed() {
+            let mut read = self.read_blocks(base, at..at + into.len() as u64, wait)?;
+            if read.damaged.is_empty() {
+                into.copy_from_slice(&read.bytes[(at - read.start) as usize..][..into.len()]);
+                return Ok(());
+            }
+            read.damaged.retain(|(at, _)| lock(&self.damaged).get(at) != Some(&Healed::Lost));
+            if let Some((first, _)) = read.damaged.first().copied() {
+                if wait != Wait::ForDisk {
+                    return Err(DiskError::new(
+                        "read",
+                        &self.path(base),
+                        io::ErrorKind::WouldBlock,
+                    ));
+                }
+                if self.heal_blocks(base, read)? == Healed::NotYet {
+                    return Err(self.no_copy_now(first));
+                }
+            }
+        }
+        self.file(base)?.read(into, at - base, wait)
+    }
+
+    fn read_blocks(&self, base: u64, range: Range<u64>, wait: Wait) -> DiskResult<ReadBlocks> {
+        let sums = self.sums.get(base, range.clone(), wait)?;
+        let start = sums.first().map_or(range.start, |(at, _)| *at);
+        let end = (start + sums.len() as u64 * SUM_BLOCK).min(base + self.file_size);
+        let read = |at: u64, into: &mut [u8]| self.file(base)?.read(into, at - base, wait);
+        let mut bytes = vec![0; (end - start) as usize];
+        let is_read = match read(start, &mut bytes) {
+            Err(cause) if cause.would_block() || cause.is_full() || base < self.min() => {
+                return Err(cause);
+            }
+            result => result.is_ok(),
+        };
+        let mut damaged = Vec::new();
+        for ((at, sum), block) in sums.into_iter().zip(bytes.chunks_mut(SUM_BLOCK as usize)) {
+            let result = if is_read { Ok(()) } else { read(at, block) };
+            match sum {
+                Some(sum) if result.is_err() || !sum.matches(block) => damaged.push((at, sum)),
+                _ => result?,
+            }
+        }
+        Ok(ReadBlocks { start, bytes, damaged })
+    }
+
+    /// Returns the bytes of `range` before the first damaged block, and from one file only. Heals
+    /// nothing, so that two brokers never wait for each other.
+    pub(crate) fn undamaged(&self, range: Range<u64>) -> Fetched {
+        let Some(base) = self.file_of(range.start) else { return Fetched::Missing };
+        let end = range.end.min(base + self.file_size).min(range.start + PIECE_MAX as u64);
+        let read = match self.read_blocks(base, range.start..end, Wait::ForDisk) {
+            Ok(read) => read,
+            Err(cause) if cause.is_full() => return Fetched::NotNow,
+            Err(_) => return Fetched::Missing,
+        };
+        let end = read.damaged.first().map_or(end, |(at, _)| *at);
+        if end <= range.start {
+            return Fetched::Missing;
+        }
+        let part = (range.start - read.start) as usize..(end - read.start) as usize;
+        Fetched::Bytes(bytes::Bytes::from(read.bytes).slice(part))
+    }
+
+    /// Replaces the damaged blocks with bytes from other brokers that match their checksums.
+    fn heal_blocks(&self, base: u64, mut read: ReadBlocks) -> DiskResult<Healed> {
+        let mut otherwise = Healed::Lost;
+        for member in self.members() {
+            let Some(end) = read.damaged.last().map(|(at, sum)| at + sum.len as u64) else { break };
+            let (mut piece_at, mut piece) = (0, bytes::Bytes::new());
+            let mut healed = Vec::new();
+            for (at, sum) in read.damaged.iter().copied() {
+                if at >= piece_at + piece.len() as u64 {
+                    (piece_at, piece) = match self.fetch(&member, at..end) {
+                        Fetched::Bytes(bytes) => (at, bytes),
+                        Fetched::Missing => continue,
+                        Fetched::NotNow => {
+                            otherwise = Healed::NotYet;
+                            break;
+                        }
+                    };
+                }
+                // A member that lags has only the start of the block, which may be enough.
+                let own = &read.bytes[(at - read.start) as usize..];
+                let mut block = own[..sum.len.min(own.len())].to_vec();
+                let theirs = &piece[(at - piece_at) as usize..];
+                block.iter_mut().zip(theirs).for_each(|(own, theirs)| *own = *theirs);
+                if sum.matches(&block) {
+                    healed.push((at, block));
+                }
+            }
+            self.write_blocks(base, &healed, &member)?;
+            read.damaged.retain(|(at, _)| healed.binary_search_by_key(at, |(at, _)| *at).is_err());
+        }
+        let Some((offset, _)) = read.damaged.first().copied() else { return Ok(Healed::Yes) };
+        let mut noted = lock(&self.damaged);
+        if noted.get(&offset).is_none_or(|before| ![otherwise, Healed::Lost].contains(before)) {
+            let why = match otherwise {
+                Healed::Lost => "no other broker has these bytes; see `skua store verify`",
+                _ => "readers wait until another broker that has these bytes can be reached",
+            };
+            let (file, blocks) = (self.path(base), read.damaged.len());
+            tracing::error!(file = %file.display(), offset, blocks, "the commit log is damaged: {why}");
+        }
+        for (at, _) in read.damaged {
+            if noted.len() < DAMAGED_MAX && noted.get(&at) != Some(&Healed::Lost) {
+                noted.insert(at, otherwise);
+            }
+        }
+        Ok(otherwise)
+    }
+
+    fn write_blocks(&self, base: u64, blocks: &[(u64, Vec<u8>)], member: &str) -> DiskResult<()> {
+        let Some((first, _)) = blocks.first() else { return Ok(()) };
+        let _rewriting = lock(&self.rewriting);
+        if self.file_of(base).is_none() {
+            return Ok(());
+        }
+        let file = match self.file(base) {
+            // Appends would not reach a new file in the place of the active one.
+            Err(cause) if cause.is_not_found() && base + self.file_size <= self.summed() => {
+                self.create_again(base)?;
+                self.file(base)?
+            }
+            opened => opened?,
+        };
+        file.set_len(self.file_size)?;
+        let mut bytes = 0;
+        for (at, block) in blocks {
+            // The log may have been truncated while the bytes were fetched.
+            if self.sum_at(base, *at)?.is_some() {
+                file.write_at(block, at - base)?;
+                bytes += block.len();
+            }
+            lock(&self.damaged).remove(at);
+        }
+        // A failed sync may have lost other writes, and the next sync would not report that.
+        file.sync().inspect_err(|cause| drop(self.fail(cause.clone())))?;
+        self.note_healed(*first, bytes, member);
+        Ok(())
+    }
+
+    fn sum_at(&self, base: u64, at: u64) -> DiskResult<Option<Sum>> {
+        Ok(self.sums.get(base, at..at + 1, Wait::ForDisk)?.pop().and_then(|(_, sum)| sum))
+    }
+
+    /// Tries again to heal the first blocks from `from` on that are known to be damaged. Returns
+    /// the result and the offset for the next call; `None` if there are no such blocks.
+    pub(crate) fn heal_known(&self, from: u64) -> DiskResult<Option<(Healed, u64)>> {
+        let first = lock(&self.damaged).range(from..).next().map(|(at, _)| *at);
+        let Some((at, base)) = first.and_then(|at| Some((at, self.file_of(at)?))) else {
+            return Ok(None);
+        };
+        let end = (at + PIECE_MAX as u64).min(base + self.file_size);
+        let read = self.read_blocks(base, at..end, Wait::ForDisk)?;
+        let is_damaged = |block: &u64| read.damaged.iter().any(|(at, _)| at == block);
+        lock(&self.damaged).retain(|block, _| !(at..end).contains(block) || is_damaged(block));
+        Ok(Some((self.heal_blocks(base, read)?, end)))
+    }
+
+    /// Gives checksums to the bytes of `range` that have none. `settled` returns the offset before
+    /// which the log is durable and will not be rolled back.
+    pub(crate) fn add_sums(&self, range: Range<u64>, settled: impl Fn() -> u64) -> DiskResult<()> {
+        let mut from = range.start;
+        let mut bytes = Vec::new();
+        loop {
+            let _rewriting = lock(&self.rewriting);
+            let end = range.end.min(settled());
+            let Some(base) = self.file_of(from).filter(|_| from < end) else { return Ok(()) };
+            let to = end.min(base + self.file_size).min(from + PIECE_MAX as u64);
+            let old = self.sums.get(base, from..to, Wait::ForDisk)?;
+            let old = old.into_iter().map(|(at, sum)| (at, sum.unwrap_or_default()));
+            let is_whole = |(at, sum): &(u64, Sum)| sum.len as u64 >= SUM_BLOCK.min(to - at);
+            let mut sums: Vec<_> = old.skip_while(is_whole).collect();
+            if let Some((start, _)) = sums.first().copied() {
+                bytes.resize((to - start) as usize, 0);
+                self.file(base)?.read_at(&mut bytes, start - base)?;
+                for ((_, sum), block) in sums.iter_mut().zip(bytes.chunks(SUM_BLOCK as usize)) {
+                    *sum = sum.extended(block);
+                }
+                self.sums.put(base, &sums)?;
+            }
+            from = to;
+        }
+    }
+
+    /// Must be called before the bytes of `range` are changed or removed. While the store is open,
+    /// the caller holds `rewriting`.
+    pub(crate) fn forget_sums(&self, range: Range<u64>) -> DiskResult<()> {
+        lock(&self.damaged).retain(|at, _| !range.contains(at));
+        self.sums.forget(range)
+    }
+
+    /// Closes a full file, so that the next read notices if it was deleted or replaced.
+    pub(crate) fn reopen(&self, base: u64) {
+        if base + self.file_size <= self.summed() {
+            self.handles.forget(FileKey { owner: LOG, base });
+        }
+    }
+
+    fn create_again(&self, base: u64) -> DiskResult<()> {
+        self.disk.create(&self.path(base), self.file_size, Allocation::Reserved)?;
+        self.disk.sync_dir(self.folders.of(base))
+    }
+
+    /// Creates missing files again at the start, and corrects wrong lengths. The checksums show
+    /// which files there were. Their content is then healed like other damage.
+    pub(super) fn restore_files(&self) -> DiskResult<()> {
+        if self.other_copies.is_none() || self.summed() == 0 {
+            return Ok(());
+        }
+        let mut found = Vec::new();
+        for (path, listed) in self.folders.list(&*self.disk, super::base_of)? {
+            let Some(base) = super::base_of(&listed.name) else { continue };
+            found.push(base);
+            if listed.len != self.file_size && (listed.len > 0 || base < self.summed()) {
+                tracing::warn!(file = %path.display(), bytes = listed.len, "a commit log file has a wrong length");
+                self.disk.open(&path)?.set_len(self.file_size)?;
+                self.suspect(base, listed.len);
+            }
+        }
+        for base in self.sums.files().into_iter().rev() {
+            if base >= self.summed() || found.contains(&base) {
+                continue;
+            }
+            // An operator may have deleted the oldest files to gain space.
+            let is_oldest = found.first().is_none_or(|first| base < *first);
+            if is_oldest && !self.can_restore(base)? {
+                break;
+            }
+            tracing::warn!(file = %self.path(base).display(), "a commit log file is missing");
+            self.create_again(base)?;
+            self.suspect(base, 0);
+        }
+        Ok(())
+    }
+
+    /// True if the disk has much space, and another broker has the file at `base` now.
+    fn can_restore(&self, base: u64) -> DiskResult<bool> {
+        const USED_PERCENT_MAX: u8 = 75;
+        let Some(sum) = self.sum_at(base, base)? else { return Ok(false) };
+        let has_it = |member: &String| match self.fetch(member, base..base + sum.len as u64) {
+            Fetched::Bytes(bytes) => sum.matches(&bytes),
+            Fetched::Missing | Fetched::NotNow => false,
+        };
+        let space = self.disk.space(self.dir());
+        let is_full = space.is_ok_and(|space| space.available_until(USED_PERCENT_MAX) == 0);
+        Ok(!is_full && self.members().iter().any(has_it))
+    }
+
+    /// Has the file at `base` healed from byte `from` on, even if nobody reads it.
+    fn suspect(&self, base: u64, from: u64) {
+        let rest = base + from - from % SUM_BLOCK..self.summed().min(base + self.file_size);
+        lock(&self.damaged).extend(rest.step_by(PIECE_MAX).map(|at| (at, Healed::NotYet)));
+    }
+}

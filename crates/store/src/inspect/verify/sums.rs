@@ -1,0 +1,39 @@
+//! Compares the blocks of a replicated log with their checksums.
+
+use std::sync::Arc;
+
+use super::Verify;
+use crate::commit_log::{SUM_BLOCK, Sums};
+use crate::disk::{DiskResult, Wait};
+use crate::handles::Handles;
+
+impl Verify<'_> {
+    pub(super) fn sums(&mut self) -> DiskResult<()> {
+        let directory = self.directory;
+        let file_size = directory.log.iter().map(|file| file.len).max();
+        // Java may have changed the log since the checksums were made.
+        let Some(file_size) = file_size.filter(|_| self.checkpoint.own.is_some()) else {
+            return Ok(());
+        };
+        let handles = Arc::new(Handles::new(Arc::clone(&directory.disk), 1));
+        let sums = Sums::open(Arc::clone(&directory.disk), handles, directory.root(), file_size)?;
+        let mut block = [0; SUM_BLOCK as usize];
+        for log in &directory.log {
+            let Some(base) = log.base.filter(|base| *base < sums.end()) else { continue };
+            let file = directory.disk.open_read(&log.path)?;
+            let mut damaged = Vec::new();
+            for (at, sum) in sums.get(base, base..base + file_size, Wait::ForDisk)? {
+                let Some(sum) = sum else { continue };
+                if file.read_at(&mut block[..sum.len], at - base).is_err() || !sum.matches(&block) {
+                    damaged.push(at - base);
+                }
+            }
+            for run in damaged.chunk_by(|a, b| a + SUM_BLOCK == *b) {
+                let bytes = run.len() as u64 * SUM_BLOCK;
+                let what = format!("{bytes} bytes do not match their checksums");
+                self.damage(log.path.clone(), run[0], what);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,320 @@
+//! Damages the files of one store among several copies. Every read must be right, also while the
+//! other copies are away. In the end all logs must be equal.
+//!
+//! The stores and their healing are real. This test does the replication itself, and leaves the
+//! stores in the states that each mode can produce.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+
+use skua_protocol::record::{Record, tags_code};
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset, QueueId};
+use skua_seeds::Random;
+use skua_store::disk::{Crash, SimDisk};
+use skua_store::{
+    Disk, Entry, Fetched, FileSize, IndexOptions, OpenError, OtherCopies, ReadLimits, Store,
+    StoreOptions, heal_log,
+};
+
+use crate::common::{NOW, message, small_options};
+
+/// Not a multiple of the 4096 bytes that have one checksum.
+const FILE: u64 = 10_000;
+const QUEUES: u32 = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    Pair,
+    /// The third member has entries that were never committed.
+    Group,
+    /// The third member is a former master, which has diverged and shows its records.
+    Controller,
+}
+
+#[derive(Debug, Default)]
+struct Network {
+    stores: Mutex<[Weak<Store>; 3]>,
+    is_down: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Others(Vec<usize>, Arc<Network>);
+
+impl OtherCopies for Others {
+    fn members(&self) -> Vec<String> {
+        self.0.iter().map(usize::to_string).collect()
+    }
+
+    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> Fetched {
+        let store = lock(&self.1.stores)[member.parse::<usize>().expect("a number")].upgrade();
+        let store = store.filter(|_| !self.1.is_down.load(Ordering::Relaxed));
+        store.map_or(Fetched::NotNow, |store| store.bytes_for_copy(at, len))
+    }
+}
+
+fn plain_options() -> StoreOptions {
+    StoreOptions { commit_log_file_size: FileSize::Exactly(FILE), ..small_options() }
+}
+
+struct Brokers {
+    mode: Mode,
+    disks: Vec<SimDisk>,
+    network: Arc<Network>,
+}
+
+impl Brokers {
+    fn options(&self, nth: usize, confirmed: u64) -> StoreOptions {
+        // The member with the wrong records is asked first.
+        let others = (0..self.disks.len()).rev().filter(|other| *other != nth).collect();
+        StoreOptions {
+            other_copies: Some(Arc::new(Others(others, self.network.clone()))),
+            confirmed: (self.mode == Mode::Group).then_some(confirmed),
+            is_copy: true,
+            index: Some(IndexOptions { hash_slots: 7, entries: 100 }),
+            ..plain_options()
+        }
+    }
+
+    fn open(&self, nth: usize, options: StoreOptions) -> Result<Arc<Store>, OpenError> {
+        let store = Arc::new(Store::open(options, Arc::new(self.disks[nth].clone()), NOW)?);
+        lock(&self.network.stores)[nth] = Arc::downgrade(&store);
+        Ok(store)
+    }
+}
+
+/// Stores messages. Another `term` gives other records of the same sizes.
+fn write(store: &Store, mut random: Random, count: u64, term: u8) {
+    for _ in 0..count {
+        let most = if random.one_in(20) { 6000 } else { 300 };
+        let body = vec![b'a' + term; 1 + random.below(most) as usize];
+        let record = message("Topic", random.below(QUEUES.into()) as u32, &body);
+        store.append(&record, Millis(NOW.0 + i64::from(term))).expect("stored");
+    }
+    while store.dispatch() > 0 {}
+}
+
+fn replicate(from: &Store, to: &Store, commits: bool) {
+    while to.appended() < from.appended() {
+        let at = to.appended();
+        let len = from.appended().0.min((at.0 / FILE + 1) * FILE) - at.0;
+        to.append_copy(at, &from.log_bytes(at, len as usize).expect("read")).expect("copied");
+    }
+    if commits && to.has_gate() {
+        to.confirm(to.appended());
+    }
+    while to.dispatch() > 0 || to.index(NOW) > 0 {}
+    to.flush_now().expect("flushed");
+    to.scrub(0).expect("summed");
+}
+
+/// Returns the records that a consumer gets until it has to wait.
+fn consume(store: &Store, queue: u32, filters: bool) -> Vec<u8> {
+    let (mut all, mut from) = (Vec::new(), 0);
+    let keep = &mut |entry: &Entry| !filters || entry.tags_code == tags_code("TagA");
+    loop {
+        let read = store.read("Topic", QueueId(queue), from, ReadLimits { max_messages: 8 }, keep);
+        assert_eq!(read.next_offset, from + i64::from(read.count), "{:?} skips", read.status);
+        if read.count == 0 {
+            return all;
+        }
+        all.extend_from_slice(&read.body);
+        from = read.next_offset;
+    }
+}
+
+fn files_in(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
+    let listed = disk.list(dir).expect("listed").into_iter();
+    listed
+        .flat_map(|entry| match entry.is_dir {
+            true => files_in(disk, &dir.join(entry.name)),
+            false => vec![dir.join(entry.name)],
+        })
+        .collect()
+}
+
+fn log_file(at: u64) -> PathBuf {
+    format!("/store/commitlog/{:020}", at / FILE * FILE).into()
+}
+
+/// Damages a file within its first `used` bytes.
+fn damage(disk: &SimDisk, path: &Path, used: u64, may_delete: bool, random: &mut Random) {
+    let Ok(file) = disk.open(path) else { return };
+    let used = used.min(file.len());
+    let (at, most) = (random.below(used), *random.pick(&[8, 512, 4096, used]));
+    let mut bytes = vec![0; (1 + random.below(most)).min(used - at) as usize];
+    let kind = *random.pick(&["flip", "flip", "zeros", "noise", "moved", "shorten", "delete"]);
+    println!("{kind} {} {at}+{}", path.display(), bytes.len());
+    match kind {
+        "delete" if may_delete => return disk.remove(path).expect("deleted"),
+        "shorten" => return file.set_len(at).expect("shortened"),
+        "noise" => bytes.fill_with(|| random.number() as u8),
+        "moved" => file.read_at(&mut bytes, 0).expect("read"),
+        "flip" if used > 0 => {
+            file.read_at(&mut bytes, at).expect("read");
+            bytes[0] ^= 1 << random.below(8);
+        }
+        _ => {}
+    }
+    file.write_at(&bytes, at).expect("written");
+}
+
+/// Returns the healed bytes.
+fn run(seed: u64) -> u64 {
+    let mut random = Random(seed);
+    let mode = [Mode::Pair, Mode::Group, Mode::Controller][(seed % 3) as usize];
+    let count = if mode == Mode::Pair { 2 } else { 3 };
+    let disks = (0..count).map(|_| SimDisk::new(seed)).collect();
+    let brokers = Brokers { mode, disks, network: Arc::default() };
+    let open = |nth, confirmed| brokers.open(nth, brokers.options(nth, confirmed));
+    let mut stores: Vec<_> = (0..count).map(|nth| open(nth, 0).expect("it opens")).collect();
+    let plain = || Store::open(plain_options(), Arc::new(SimDisk::new(0)), NOW).expect("it opens");
+    let (truth, former) = (plain(), plain());
+
+    let (sizes, messages) = (Random(random.number()), 30 + random.below(30));
+    write(&truth, sizes.clone(), messages, 0);
+    write(&former, sizes, messages, 0);
+    let common = truth.appended();
+    stores.iter().for_each(|store| replicate(&truth, store, true));
+    let sizes = Random(random.number());
+    write(&truth, sizes.clone(), 25, 2);
+    write(&former, sizes, 1 + random.below(40), 1);
+    for (nth, store) in stores.iter().enumerate() {
+        replicate(if nth < 2 { &truth } else { &former }, store, nth < 2);
+    }
+    let end = truth.appended().0;
+
+    // The first store is damaged: while it runs, after a stop, or after a kill.
+    let when = *random.pick(&["running", "stopped", "killed"]);
+    let is_alone = random.one_in(3);
+    println!("seed {seed}: {mode:?}, {when}, alone: {is_alone}, the log ends at {end}");
+    match when {
+        "stopped" => stores[0].close().expect("closed"),
+        "running" => stores[0].flush().expect("flushed"),
+        _ => {}
+    }
+    let disk = &brokers.disks[0];
+    if when != "running" {
+        disk.reboot(Crash::Process);
+    }
+    let mut damage_in = |folder: &str| {
+        let mut files = files_in(disk, Path::new("/store"));
+        files.retain(|path| path.starts_with(Path::new("/store").join(folder)));
+        let path = random.pick(&files);
+        damage(disk, path, u64::MAX, true, &mut random);
+    };
+    let also = ["", "", "consumequeue", "consumequeue", "index", "checksums", "checkpoint"];
+    let also = also[(seed / 3 % 7) as usize];
+    if !also.is_empty() {
+        damage_in(also);
+    }
+    if also.starts_with("check") {
+        // Without checksums, only the checks of a record itself are left.
+        let records = consume(&truth, 0, false);
+        let (mut rest, step) = (&records[..], 2 + random.below(4) as i64);
+        while let Ok(record) = Record::parse(rest) {
+            rest = &rest[record.size()..];
+            let (at, magic, body) = (record.physical_offset() as u64, 4, 88);
+            if record.queue_offset() % step == 1 && !rest.is_empty() {
+                disk.damage(&log_file(at), at % FILE + random.pick(&[magic, body]), b"!");
+            }
+        }
+    } else {
+        for _ in 0..=random.below(3) {
+            let base = random.below(end) / FILE * FILE;
+            // Missing oldest files count as expired unless another broker has them at the start.
+            let may_delete =
+                if when == "running" { base + FILE < end } else { base > 0 || !is_alone };
+            damage(disk, &log_file(base), end - base, may_delete, &mut random);
+        }
+    }
+
+    let network = &brokers.network;
+    let mut healed = 0;
+    if when != "running" && !is_alone && random.one_in(5) {
+        let by_hand = heal_log(&brokers.options(0, end), Arc::new(disk.clone())).expect("healed");
+        assert_eq!(by_hand.damaged, 0);
+        assert_log(disk, &truth);
+        healed = by_hand.healed_bytes;
+    }
+    network.is_down.store(is_alone, Ordering::Relaxed);
+    if when != "running" {
+        stores[0] = open(0, end).unwrap_or_else(|error| {
+            assert!(is_alone && error.waits_for_copy(), "{error}");
+            network.is_down.store(false, Ordering::Relaxed);
+            open(0, end).expect("it opens with the others")
+        });
+    }
+    let store = stores[0].clone();
+    if when == "killed" && also.starts_with("check") && store.appended().0 < end {
+        // Nothing says that these bytes were durable, so they count as a torn end.
+        network.is_down.store(false, Ordering::Relaxed);
+        replicate(&stores[1], &store, true);
+    }
+    assert_eq!(store.appended().0, end, "nothing is cut");
+    for queue in (0..QUEUES).filter(|_| is_alone) {
+        assert!(consume(&truth, queue, false).starts_with(&consume(&store, queue, false)));
+    }
+    network.is_down.store(false, Ordering::Relaxed);
+    // The scrub has to find the damage in queues that nobody reads.
+    for queue in 0..QUEUES {
+        let id = QueueId(queue);
+        assert_eq!(store.max_offset("Topic", id), truth.max_offset("Topic", id));
+        let is_right = || consume(&store, queue, false) == consume(&truth, queue, false);
+        assert!(random.one_in(2) || is_right());
+    }
+    if also.starts_with("check") {
+        store.scrub(u64::MAX).expect("checked");
+    }
+    if count == 3 {
+        // The third member cuts its log, and copies the rest from the damaged one.
+        if mode == Mode::Group {
+            stores[2].truncate_to(common).expect("truncated");
+        } else {
+            stores[2].close().expect("closed");
+            let options = StoreOptions { ends_at: Some(common.0), ..brokers.options(2, 0) };
+            stores[2] = brokers.open(2, options).expect("it opens");
+        }
+        replicate(&store, &stores[2], true);
+    }
+    store.scrub(u64::MAX).expect("checked");
+    assert_log(disk, &truth);
+    for queue in 0..QUEUES {
+        assert!(consume(&store, queue, true) == consume(&truth, queue, true));
+    }
+
+    // The healed store goes on as a master or as a slave.
+    let sizes = Random(random.number());
+    write(&truth, sizes.clone(), 10, 3);
+    if mode != Mode::Group && random.one_in(2) {
+        store.become_own();
+        write(&store, sizes, 10, 3);
+    }
+    for (store, disk) in stores.iter().zip(&brokers.disks) {
+        replicate(&truth, store, true);
+        store.scrub(u64::MAX).expect("checked");
+        assert_log(disk, &truth);
+        assert_eq!(store.log_health().damaged, 0);
+        assert!(store.failure().is_none(), "{:?}", store.failure());
+    }
+    assert!(stores[1..].iter().all(|store| store.log_health().healed_bytes == 0));
+    healed + store.log_health().healed_bytes
+}
+
+/// Compares the files themselves, because a read through the store would heal them.
+fn assert_log(disk: &SimDisk, truth: &Store) {
+    let end = truth.appended().0;
+    for base in (0..end).step_by(FILE as usize) {
+        let right = truth.log_bytes(PhysicalOffset(base), FILE.min(end - base) as usize);
+        let found = disk.read_whole(&log_file(base)).expect("read").unwrap_or_default();
+        assert!(found.starts_with(&right.expect("read")), "the file at {base} differs");
+    }
+}
+
+#[test]
+fn damage_in_one_copy_heals_and_is_never_served() {
+    let runs = skua_seeds::each(10_000, run);
+    let healed = runs.iter().filter(|bytes| **bytes > 0).count();
+    assert!(runs.len() < 100 || healed > runs.len() * 3 / 4, "only {healed} runs healed something");
+}
