@@ -154,6 +154,30 @@ groups:
         annotations:
           summary: "{{ $labels.node_id }} knows no leader of its group"
           description: "Producers cannot send. See docs/help/no-leader.md and skua raft status."
+      - alert: SkuaControllerWithoutLeader
+        expr: "skua_controller_has_leader == 0"
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Controller {{ $labels.address }} knows no leader"
+          description: "More than half of the controllers must run and reach each other. See docs/run/controller.md."
+      - alert: SkuaNoElectableReplica
+        expr: "skua_controller_has_master == 0"
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.broker_set }} has no master"
+          description: "Start a broker of the sync-state set. See docs/run/controller.md."
+      - alert: SkuaMasterAlone
+        expr: "skua_controller_in_sync_replicas == 1"
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Only the master of {{ $labels.broker_set }} is in sync"
+          description: "No broker can replace this master. See docs/run/controller.md."
       - alert: SkuaGroupMemberLags
         expr: "skua_raft_lag_bytes > 268435456"
         for: 5m

@@ -57,7 +57,7 @@ pub struct GroupArgs {
     /// Name of the brokers.
     #[arg(short, long)]
     broker: Option<String>,
-    /// Address of one of them, in place of its name.
+    /// Address of one of them, in place of its name; or the address of a controller.
     #[arg(short, long)]
     address_of_broker: Option<String>,
     /// Print what the broker answers as JSON.

@@ -179,6 +179,10 @@ pub(crate) fn proxy_mode(text: &str) -> Result<(), String> {
     one_of(text, &["CLUSTER", "LOCAL"])
 }
 
+pub(crate) fn controller_type(text: &str) -> Result<(), String> {
+    one_of(text, &["DLedger", "jRaft"])
+}
+
 pub(crate) fn client_auth(text: &str) -> Result<(), String> {
     one_of(text, &["none", "optional", "require"])
 }

@@ -83,6 +83,8 @@ fn no_other_key_is_in_the_table_but_those_with_a_reason() {
     // rmq-proxy.json.
     let is_listed =
         |row: &&Key| !["TlsSystemConfig", "ProxyConfig"].contains(&row.class) && !row.is_newer();
+    // The list has the keys of jRaft only as one object.
+    let is_listed = |row: &&Key| is_listed(row) && !row.name.starts_with("jRaft");
     let others = rows().filter(is_listed).filter(|row| !rocketmq.contains(&(row.class, row.name)));
     let others: BTreeSet<_> = others.map(|row| row.name).collect();
     assert_eq!(others, BTreeSet::from(IN_NO_CLASS));

@@ -30,9 +30,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
 use crate::blocking::Turn;
-use crate::http2::{self, Http2Client};
 use crate::limits::PROGRESS_BYTES;
 use crate::link::Link;
+use crate::other_protocol::OtherClient;
 use crate::proxy_protocol::{self, Preamble};
 use crate::read_buffer::ReadBuffer;
 use crate::shared::{Registration, Shared, Stage, wall_clock};
@@ -69,8 +69,8 @@ struct Connection {
     /// True until the first bytes are recognized: a PROXY preamble, a TLS handshake or a frame.
     opening: bool,
     preamble_expected: bool,
-    /// True while the next bytes may be the start of HTTP/2.
-    http2_expected: bool,
+    /// True while the next bytes may be the start of another protocol.
+    other_expected: bool,
     /// The time by which the TLS handshake must be complete.
     handshake_due: Option<Instant>,
     /// True if the socket has accepted bytes that it has not sent yet. TLS does that.
@@ -119,7 +119,7 @@ pub(crate) fn spawn(
         bytes_in_flight: 0,
         opening: shared.is_server,
         preamble_expected: shared.is_server,
-        http2_expected: shared.http2.is_some(),
+        other_expected: shared.other_protocol.is_some(),
         handshake_due: None,
         unflushed: false,
         last_progress: Instant::now(),
@@ -151,7 +151,7 @@ fn run(mut connection: Connection) -> impl Future<Output = ()> {
                 // An error means that the client is gone, which is what this waits for.
                 let _ = timeout(LINGER, linger(&mut connection.socket)).await;
             }
-            End::Http2 => connection.hand_over(),
+            End::OtherProtocol => connection.hand_over(),
             _ => {}
         }
     }
@@ -262,12 +262,14 @@ impl Connection {
         outgoing.close_asked
     }
 
-    /// Gives the socket to whoever serves HTTP/2.
+    /// Gives the socket to whoever serves the other protocol.
     fn hand_over(self) {
         let Self { socket, read, peer, registration, .. } = self;
-        if let (Some(http2), Ok(local_addr)) = (&registration.shared.http2, socket.local_addr()) {
+        if let (Some(other), Ok(local_addr)) =
+            (&registration.shared.other_protocol, socket.local_addr())
+        {
             let (read, remote_addr) = (read.bytes.freeze(), peer.remote_addr());
-            (http2.0)(Http2Client { stream: socket, read, remote_addr, local_addr });
+            (other.serve)(OtherClient { stream: socket, read, remote_addr, local_addr });
         }
     }
 
@@ -293,13 +295,19 @@ impl Connection {
             self.count_drip(now);
             return Ok(Buffered::Served);
         }
-        if self.http2_expected
+        if self.other_expected
             && let Some(start) = self.read.bytes.first_chunk()
         {
-            if *start == http2::START {
-                return Err(End::Http2);
+            if self
+                .registration
+                .shared
+                .other_protocol
+                .as_ref()
+                .is_some_and(|other| other.start == *start)
+            {
+                return Err(End::OtherProtocol);
             }
-            self.http2_expected = false;
+            self.other_expected = false;
         }
         let frame_len_max = self.limits().frame_len_max;
         let half = self.read.half_of_few();

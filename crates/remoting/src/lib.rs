@@ -12,11 +12,11 @@ mod client;
 mod connection;
 pub mod descriptors;
 mod dial;
-mod http2;
 mod limits;
 mod link;
 mod listener;
 mod metrics;
+mod other_protocol;
 pub mod proxy_protocol;
 mod read_buffer;
 mod shared;
@@ -26,11 +26,11 @@ mod write_queue;
 
 pub use client::{CallError, Client, ClientOptions, Hook};
 pub use dial::{DialError, dial};
-pub use http2::{Http2, Http2Client};
 pub use limits::{Limits, PROGRESS_BYTES};
 pub use link::canonical;
 pub use listener::{BindError, BindOptions, Listener, Proxies, Server, ServerOptions, StopReport};
 pub use metrics::Metrics;
+pub use other_protocol::{OtherClient, OtherProtocol};
 
 /// The header encoding of answers. Every client reads both encodings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

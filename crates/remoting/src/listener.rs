@@ -17,7 +17,7 @@ use crate::connection;
 use crate::descriptors::{self, Use, is_reserved};
 use crate::shared::{Accepts, Shared};
 use crate::tls::{ServerTls, Stream};
-use crate::{AnswerCodec, Http2, Limits, Metrics};
+use crate::{AnswerCodec, Limits, Metrics, OtherProtocol};
 
 /// Pause after `accept` has failed, usually because there are no file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -119,8 +119,8 @@ pub struct ServerOptions {
     pub proxies: Proxies,
     /// Bounds what is sent to clients by itself. Several ports of a server can share it.
     pub pushes: Arc<Pushes>,
-    /// Without it connections that begin with HTTP/2 are closed.
-    pub http2: Option<Http2>,
+    /// Without it connections that speak another protocol are closed.
+    pub other_protocol: Option<OtherProtocol>,
 }
 
 /// The proxies whose PROXY preamble is believed.
@@ -172,8 +172,8 @@ impl Server {
         options: ServerOptions,
     ) -> io::Result<Self> {
         let local_addr = listener.local_addr()?;
-        let ServerOptions { limits, answer_codec, tls, proxies, pushes, http2 } = options;
-        let accepts = Accepts { tls, proxies, pushes: Some(pushes), http2 };
+        let ServerOptions { limits, answer_codec, tls, proxies, pushes, other_protocol } = options;
+        let accepts = Accepts { tls, proxies, pushes: Some(pushes), other_protocol };
         let shared = Shared::new(service, limits, answer_codec, Some(accepts));
         let accepting = tokio::spawn(accept(listener.0, Arc::clone(&shared), local_addr));
         Ok(Self { shared, local_addr, accepting })

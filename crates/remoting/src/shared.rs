@@ -19,7 +19,7 @@ use crate::blocking::BlockingPool;
 use crate::link::Link;
 use crate::listener::Proxies;
 use crate::tls::ServerTls;
-use crate::{AnswerCodec, Http2, Limits, Metrics};
+use crate::{AnswerCodec, Limits, Metrics, OtherProtocol};
 
 /// State that all connections of one server or client share.
 pub(crate) struct Shared {
@@ -33,7 +33,7 @@ pub(crate) struct Shared {
     pub proxies: Proxies,
     /// Counts what a server sends to its clients without a request.
     pub pushes: Option<Arc<Pushes>>,
-    pub http2: Option<Http2>,
+    pub other_protocol: Option<OtherProtocol>,
     /// True after the first warning about an ignored preamble. There is only one.
     pub preamble_warned: AtomicBool,
     /// Unfinished TLS handshakes.
@@ -72,7 +72,7 @@ pub(crate) struct Accepts {
     pub tls: Option<Arc<ServerTls>>,
     pub proxies: Proxies,
     pub pushes: Option<Arc<Pushes>>,
-    pub http2: Option<Http2>,
+    pub other_protocol: Option<OtherProtocol>,
 }
 
 impl Shared {
@@ -83,7 +83,7 @@ impl Shared {
         server: Option<Accepts>,
     ) -> Arc<Self> {
         let is_server = server.is_some();
-        let Accepts { tls, proxies, pushes, http2 } = server.unwrap_or_default();
+        let Accepts { tls, proxies, pushes, other_protocol } = server.unwrap_or_default();
         Arc::new(Self {
             blocking: BlockingPool::new(limits.blocking_threads_max, limits.blocking_waiting_max),
             service,
@@ -94,7 +94,7 @@ impl Shared {
             tls,
             proxies,
             pushes,
-            http2,
+            other_protocol,
             preamble_warned: AtomicBool::new(false),
             handshakes: AtomicUsize::new(0),
             stage: AtomicU8::new(Stage::Running as u8),

@@ -30,6 +30,9 @@ pub enum Program {
     /// Start a broker (RocketMQ's mqbroker)
     #[command(alias = "mqbroker")]
     Broker(Broker),
+    /// Start a controller, which elects the masters of brokers (RocketMQ's mqcontroller)
+    #[command(alias = "mqcontroller")]
+    Controller(Common),
     /// Serve clients of RocketMQ 5 (gRPC) in front of a whole cluster (RocketMQ's mqproxy)
     #[command(alias = "mqproxy")]
     Proxy(Proxy),
@@ -213,7 +216,7 @@ pub struct Proxy {
 const PROXY_OPTIONS: [(&str, &str); 3] =
     [("-pc", "--proxyConfigPath"), ("-pm", "--proxyMode"), ("-bc", "--brokerConfigPath")];
 
-/// Options that Java's mqnamesrv and mqbroker share.
+/// Options that Java's mqnamesrv, mqbroker and mqcontroller share.
 #[derive(Args)]
 pub struct Common {
     /// Configuration file with `key=value` lines
@@ -232,8 +235,8 @@ pub struct Common {
     pub log: LogArgs,
 }
 
-/// The arguments for `skua`. If it is called through a link named `mqnamesrv`, `mqbroker`, `mqproxy` or
-/// `mqadmin`, the name of the link is the program.
+/// The arguments for `skua`. If it is called through a link named `mqnamesrv`, `mqbroker`, `mqproxy`,
+/// `mqcontroller` or `mqadmin`, the name of the link is the program.
 pub fn arguments(given: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut given = given.into_iter();
     let called = given.next().unwrap_or_else(|| "skua".into());
@@ -241,6 +244,7 @@ pub fn arguments(given: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let program = match name.as_deref() {
         Some("mqnamesrv") => Some("namesrv"),
         Some("mqbroker") => Some("broker"),
+        Some("mqcontroller") => Some("controller"),
         Some("mqproxy") => Some("proxy"),
         Some("mqadmin") => Some("mqadmin"),
         _ => None,

@@ -66,6 +66,7 @@ pub fn main() -> ExitCode {
         Program::Playground(args) => server::playground(args),
         Program::Namesrv(args) => server::namesrv(args),
         Program::Broker(args) => server::broker(args),
+        Program::Controller(args) => server::controller(args),
         Program::Proxy(args) => server::proxy(args),
         Program::Console(args) => server::console(args),
         Program::Mqadmin { args } => {

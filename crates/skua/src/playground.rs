@@ -42,6 +42,9 @@ pub enum Mode {
     /// Three brokers that elect their master
     #[value(name = "raft")]
     Raft,
+    /// Three controllers, and two brokers whose master they elect
+    #[value(name = "controller")]
+    Controller,
 }
 
 #[derive(Args)]
@@ -56,7 +59,7 @@ pub struct Playground {
     /// Port of the first name server; the others follow
     #[arg(long, value_name = "PORT", default_value_t = 9876)]
     pub namesrv_port: u16,
-    /// Port of the first broker; the others follow in steps of ten
+    /// Port of the first broker; other brokers and controllers follow in steps of ten
     #[arg(long, value_name = "PORT", default_value_t = 10911)]
     pub listen_port: u16,
 }
@@ -84,6 +87,7 @@ impl Node {
         let own = self.port;
         let (ports, option) = match self.program {
             "namesrv" => (vec![own, own + PORT_STEP], "--namesrv-port"),
+            "controller" => (vec![own, own + 3], "--listen-port"),
             _ => (vec![own, own.saturating_sub(2), own + 1, own + 2, own + 3], "--listen-port"),
         };
         for port in ports {
@@ -106,7 +110,7 @@ impl Node {
         let found = fs::read(&self.file).with_context(|| format!("cannot read {path}"))?;
         let [found, wanted] =
             [&found[..], self.text.as_bytes()].map(|text| Properties::parse(text, ""));
-        for key in ["listenPort", "namesrvAddr"] {
+        for key in ["listenPort", "namesrvAddr", "controllerDLegerPeers"] {
             let Some(wanted) = wanted.get(key) else { continue };
             ensure!(
                 addresses::split(found.get(key).unwrap_or_default()).eq(addresses::split(wanted)),
@@ -196,6 +200,8 @@ impl Node {
 struct Cluster {
     nodes: Vec<Node>,
     namesrv: String,
+    /// The value of `controllerAddr`; empty without controllers.
+    controllers: String,
 }
 
 impl Cluster {
@@ -220,27 +226,45 @@ impl Cluster {
             addrs.push(addr);
         }
         let namesrv = addrs.join(";");
-        let ports = (0..brokers(args.mode).len()).map(|nth| {
+        let more = if args.mode == Mode::Controller { 3 } else { 0 };
+        let ports = (0..brokers(args.mode).len() + more).map(|nth| {
             let steps = u16::try_from(nth).ok().and_then(|nth| nth.checked_mul(PORT_STEP));
             let port = steps.and_then(|steps| args.listen_port.checked_add(steps));
             port.filter(|port| *port < u16::MAX - PORT_STEP).context("--listen-port is too high")
         });
         let ports = ports.collect::<anyhow::Result<Vec<u16>>>()?;
+        let of_controllers = &ports[ports.len() - more..];
+        for (nth, port) in of_controllers.iter().enumerate() {
+            let name = format!("controller-{nth}");
+            let folder = dir.join(&name);
+            let text = format!(
+                "bindAddress=127.0.0.1\ncontrollerDLegerGroup=playground\ncontrollerDLegerPeers={}\n\
+                 controllerDLegerSelfId=n{nth}\ncontrollerStorePath={}\n",
+                peers(of_controllers, 0),
+                folder.display()
+            );
+            nodes.push(node(&name, "controller", *port, folder, "controller", text));
+        }
+        let controllers = of_controllers.iter().map(|port| format!("127.0.0.1:{port}"));
+        let controllers = controllers.collect::<Vec<_>>().join(";");
         for ((name, broker_name, role), port) in brokers(args.mode).iter().zip(&ports) {
             let port = *port;
             let folder = dir.join(name);
-            let text = if args.mode == Mode::Raft {
-                let own = broker_conf(broker_name, "ASYNC_MASTER", port, &namesrv, &folder);
-                own + &member_conf(role, &ports)
-            } else {
-                broker_conf(broker_name, role, port, &namesrv, &folder)
+            let conf = |role| broker_conf(broker_name, role, port, &namesrv, &folder);
+            let text = match args.mode {
+                Mode::Raft => conf("ASYNC_MASTER") + &member_conf(role, &ports),
+                Mode::Controller => format!(
+                    "{}enableControllerMode=true\ncontrollerAddr={controllers}\n",
+                    conf("SLAVE")
+                ),
+                _ => conf(role),
             };
             nodes.push(node(name, role, port, folder, "broker", text));
         }
         nodes.iter().try_for_each(Node::check_ports)?;
         keep_mode(&dir, args.mode)?;
         nodes.iter().try_for_each(Node::prepare)?;
-        Ok(Self { nodes, namesrv })
+        Ok(Self { nodes, namesrv, controllers })
     }
 
     fn node(&mut self, name: Option<&str>) -> anyhow::Result<&mut Node> {
@@ -319,6 +343,9 @@ fn brokers(mode: Mode) -> &'static [(&'static str, &'static str, &'static str)] 
             ("broker-b", "broker-b", "SYNC_MASTER"),
             ("broker-b-s", "broker-b", "SLAVE"),
         ],
+        Mode::Controller => {
+            &[("broker-1", "broker-a", "replica"), ("broker-2", "broker-a", "replica")]
+        }
         Mode::Raft => &[
             ("broker-n0", "broker-a", "n0"),
             ("broker-n1", "broker-a", "n1"),
@@ -329,12 +356,16 @@ fn brokers(mode: Mode) -> &'static [(&'static str, &'static str, &'static str)] 
 
 /// The keys for the group member `self_id`.
 fn member_conf(self_id: &str, ports: &[u16]) -> String {
-    let peers =
-        ports.iter().enumerate().map(|(nth, port)| format!("n{nth}-127.0.0.1:{}", port + 2));
     format!(
         "enableDLegerCommitLog=true\ndLegerGroup=broker-a\ndLegerPeers={}\ndLegerSelfId={self_id}\n",
-        peers.collect::<Vec<_>>().join(";")
+        peers(ports, 2)
     )
+}
+
+/// The list of members that listen `above` these ports.
+fn peers(ports: &[u16], above: u16) -> String {
+    let peer = |(nth, port): (usize, &u16)| format!("n{nth}-127.0.0.1:{}", above + port);
+    ports.iter().enumerate().map(peer).collect::<Vec<_>>().join(";")
 }
 
 fn broker_conf(broker_name: &str, role: &str, port: u16, namesrv: &str, folder: &Path) -> String {
@@ -387,6 +418,9 @@ pub async fn run(args: Playground, mut signals: Signals) -> anyhow::Result<()> {
     cluster.show();
     tell!("\nconfiguration, data and logs: {}", args.dir.display());
     tell!("try: skua mqadmin clusterList -n '{}'", cluster.namesrv);
+    if args.mode == Mode::Controller {
+        tell!("try: skua mqadmin getSyncStateSet -a '{}' -b broker-a", cluster.controllers);
+    }
     tell!("{HELP}");
     let mut lines = typed();
     loop {

@@ -15,6 +15,7 @@ use crate::logging::LogArgs;
 use crate::playground::{self, Playground};
 use crate::role::address::{host_and_port, wait_for_own_name};
 use crate::role::broker::BrokerRole;
+use crate::role::controller::ControllerRole;
 use crate::role::namesrv::NameServer as NameServerRole;
 use crate::role::proxy::Proxy as ProxyRole;
 use crate::security::{Tls, tool_options};
@@ -42,15 +43,57 @@ pub fn namesrv(args: NameServer) -> anyhow::Result<()> {
         let http = Http::start(&settings, health.clone())?;
         let tls = Tls::of(&settings)?;
         warn_of_openness(&settings, "namesrv.conf");
-        let role = NameServerRole::start(settings, &tls)?;
+        let role = NameServerRole::start(settings.clone(), &tls)?;
         health.watch(role.watched());
+        let controller = match settings.has_controller() {
+            true => Some(start_controller(settings, &health).await?),
+            false => None,
+        };
         health.all_started();
         tell!("The Name Server boot success. serializeType=JSON, address {}", role.local_addr());
         until_signal(signals).await;
         role.stop().await;
+        if let Some(controller) = controller {
+            controller.stop().await?;
+        }
         stop_http(http);
         Ok(())
     })
+}
+
+pub fn controller(args: Common) -> anyhow::Result<()> {
+    let (env, _) = surroundings(None, &args.log)?;
+    let settings = load(Role::Controller, args.config.as_deref(), &[], &env)?;
+    warn_of_words(&args.words, &settings);
+    if args.print_all {
+        skua_admin::say(&settings.listing(false));
+        return Ok(());
+    }
+    run(async {
+        let signals = Signals::listen()?;
+        signals::on_hangup(args.config.clone())?;
+        let health = Arc::<Health>::default();
+        let http = Http::start(&settings, health.clone())?;
+        warn_of_readers(&settings, args.config.as_deref());
+        let role = start_controller(settings, &health).await?;
+        health.all_started();
+        until_signal(signals).await;
+        let stopped = role.stop().await;
+        stop_http(http);
+        stopped
+    })
+}
+
+async fn start_controller(
+    mut settings: Settings,
+    health: &Health,
+) -> anyhow::Result<ControllerRole> {
+    settings.become_controller();
+    warn_of_openness(&settings, "the controller's file");
+    let role = ControllerRole::start(settings).await?;
+    health.watch(role.watched());
+    tell!("The Controller Server boot success. serializeType=JSON, address {}", role.local_addr());
+    Ok(role)
 }
 
 pub fn broker(args: Broker) -> anyhow::Result<()> {
@@ -399,7 +442,7 @@ fn warn_of_openness(settings: &Settings, file: &str) {
             "set authenticationEnabled=true and authorizationEnabled=true",
         ),
         // A name server without accounts in its file asks its brokers who may change something.
-        Role::NameServer => (
+        Role::NameServer | Role::Controller => (
             auth.inner_client_authentication_credentials.is_some(),
             "set innerClientAuthenticationCredentials as on your brokers",
         ),
@@ -442,7 +485,9 @@ fn load(
             match role {
                 Role::Proxy => Properties::parse_json(&bytes, &source)
                     .with_context(|| format!("{source}: accepted is a JSON object"))?,
-                Role::Broker | Role::NameServer => Properties::parse(&bytes, &source),
+                Role::Broker | Role::NameServer | Role::Controller => {
+                    Properties::parse(&bytes, &source)
+                }
             }
         }
         None => Properties::default(),

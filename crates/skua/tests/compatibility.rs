@@ -29,7 +29,8 @@ fn the_table_of_request_codes_says_what_is_served() {
         let by = match code.server() {
             Server::Broker => "broker",
             Server::NameServer => "name server",
-            Server::Client | Server::Controller | Server::Container | Server::Nobody => "–",
+            Server::Controller => "controller",
+            Server::Client | Server::Container | Server::Nobody => "–",
         };
         let note = notes.get(number.as_str()).unwrap_or(&"");
         table.push_str(&format!("| {number} | {} | {by} | {note} |\n", code.name()));

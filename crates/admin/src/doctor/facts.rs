@@ -4,13 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use skua_protocol::Millis;
-use skua_protocol::body::{HaRuntimeInfo, RaftStatus};
+use skua_protocol::body::{HaRuntimeInfo, RaftStatus, ReplicasInfo};
 
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     pub name_servers: Vec<NameServer>,
     pub brokers: Vec<Broker>,
+    pub controllers: Vec<Controllers>,
     pub files: Vec<ConfigFile>,
+}
+
+/// The controllers that brokers name in `controllerAddr`.
+#[derive(Clone, Debug, Default)]
+pub struct Controllers {
+    /// The value of that key.
+    pub listed: String,
+    pub broker_names: BTreeSet<String>,
+    /// The addresses that did not answer, with the causes.
+    pub silent: Vec<(String, String)>,
+    /// The size of the controllers' group; 0 if none has answered.
+    pub members: usize,
+    pub allows_unclean: bool,
+    /// The replicas by broker name; `None` if no leader has answered.
+    pub sets: Option<BTreeMap<String, ReplicasInfo>>,
 }
 
 /// A name server of option `-n`.
@@ -96,6 +112,10 @@ impl Answer {
     /// True if the broker is in a group that elects its master.
     pub fn elects(&self) -> bool {
         self.setting("enableDLegerCommitLog").is_some_and(|on| on.eq_ignore_ascii_case("true"))
+    }
+
+    pub fn has_controller(&self) -> bool {
+        self.setting("enableControllerMode").is_some_and(|on| on.eq_ignore_ascii_case("true"))
     }
 
     /// True for Skua, because Java's broker does not have the key `httpPort`.

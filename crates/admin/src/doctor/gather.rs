@@ -5,22 +5,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use skua_protocol::Command;
 use skua_protocol::body::{
-    AclInfo, BrokerConsumeStats, ClusterInfo, PolicyEntryInfo, TopicConfigSerializeWrapper,
-    TopicList, UserInfo,
+    AclInfo, BrokerConsumeStats, BrokerReplicasInfo, ClusterInfo, PolicyEntryInfo,
+    TopicConfigSerializeWrapper, TopicList, UserInfo,
 };
 use skua_protocol::names::{
     DLQ_PREFIX, RETRY_PREFIX, SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER,
 };
 use skua_protocol::request::{
-    AuthListAcl, AuthListUser, GetAllTopicListFromNameServer, GetBrokerClusterInfo,
-    GetBrokerConsumeStats, GetBrokerHaStatus, GetSystemTopicListFromBroker, RaftControl,
+    AuthListAcl, AuthListUser, ControllerGetMetadataInfo, ControllerGetMetadataInfoResponse,
+    ControllerGetSyncStateData, GetAllTopicListFromNameServer, GetBrokerClusterInfo,
+    GetBrokerConsumeStats, GetBrokerHaStatus, GetControllerConfig, GetSystemTopicListFromBroker,
+    RaftControl,
 };
+use skua_protocol::{Command, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::facts::{Answer, Broker, BrokerKey, ConfigFile, Facts, Group, NameServer, Seen};
+use super::facts::{
+    Answer, Broker, BrokerKey, ConfigFile, Controllers, Facts, Group, NameServer, Seen,
+};
 use crate::client::{self, Cluster};
 use crate::failure::{Failure, Role};
 use crate::offsets;
@@ -62,7 +66,7 @@ pub async fn facts_through(
         .flat_map(|seen| seen.brokers.clone())
         .collect();
     let answers = client::all(addresses.iter().map(|(key, addr)| broker(cluster, key, addr))).await;
-    let brokers = addresses
+    let brokers: Vec<Broker> = addresses
         .into_iter()
         .zip(answers)
         .map(|((key, addr), answer)| Broker {
@@ -78,7 +82,53 @@ pub async fn facts_through(
             content: std::fs::read(path).map_err(|cause| cause.to_string()),
         })
         .collect();
-    Facts { name_servers, brokers, files }
+    let mut managed = BTreeMap::<String, BTreeSet<String>>::new();
+    for broker in &brokers {
+        if let Some(answer) = broker.answer.as_ref().ok().filter(|answer| answer.has_controller()) {
+            let listed = answer.setting("controllerAddr").unwrap_or_default();
+            managed.entry(listed.to_owned()).or_default().insert(broker.key.name.clone());
+        }
+    }
+    let asked = managed.into_iter().map(|(listed, names)| controllers(cluster, listed, names));
+    Facts { name_servers, brokers, controllers: client::all(asked).await, files }
+}
+
+async fn controllers(
+    cluster: &Cluster,
+    listed: String,
+    broker_names: BTreeSet<String>,
+) -> Controllers {
+    async fn ask(
+        cluster: &Cluster,
+        addr: &str,
+        request: Command,
+    ) -> Result<client::Answer, Failure> {
+        cluster.call(addr, request).await?.accepted(Role::Controller)
+    }
+    let mut group = Controllers { listed, broker_names, ..Controllers::default() };
+    for addr in client::split_addresses(&group.listed) {
+        let told = ask(cluster, &addr, Command::request(&ControllerGetMetadataInfo {})).await;
+        let told: ControllerGetMetadataInfoResponse = match told.and_then(|told| told.header()) {
+            Ok(told) => told,
+            Err(cause) => {
+                group.silent.push((addr, cause.to_string()));
+                continue;
+            }
+        };
+        group.members = client::split_addresses(&told.peers.unwrap_or_default()).len();
+        if let Ok(config) = ask(cluster, &addr, Command::request(&GetControllerConfig {})).await {
+            let unclean = config.properties().remove("enableElectUncleanMaster");
+            group.allows_unclean |= unclean.as_deref() == Some("true");
+        }
+        if let Some(leader) = told.controller_leader_address.filter(|_| group.sets.is_none()) {
+            let request = Command::request(&ControllerGetSyncStateData {});
+            let sets =
+                ask(cluster, &leader, request.with_body(json::to_vec(&group.broker_names))).await;
+            let sets = sets.and_then(|sets| sets.json::<BrokerReplicasInfo>());
+            group.sets = sets.ok().map(|sets| sets.replicas_info_table);
+        }
+    }
+    group
 }
 
 async fn name_server(cluster: &Cluster, addr: &str) -> Result<Seen, Failure> {

@@ -52,12 +52,17 @@ impl Settings {
             Role::NameServer if !file.source.is_empty() => {
                 settings.namesrv.config_store_path = file.source.clone();
             }
-            Role::NameServer => {}
+            Role::NameServer | Role::Controller => {}
             Role::Proxy => settings.derive_proxy(&file.source)?,
         }
-        for exporter in
-            [settings.broker.metrics_exporter_type, settings.proxy.metrics_exporter_type]
-        {
+        if settings.has_controller() {
+            settings.derive_controller(&file.source)?;
+        }
+        for exporter in [
+            settings.broker.metrics_exporter_type,
+            settings.proxy.metrics_exporter_type,
+            settings.controller.metrics_exporter_type,
+        ] {
             if matches!(exporter, MetricsExporterType::OtlpGrpc | MetricsExporterType::Log) {
                 warnings.push(Warning::Overruled {
                     key: "metricsExporterType",
@@ -80,7 +85,7 @@ impl Settings {
                 store.ha_listen_port = 0;
             }
             Role::NameServer => server.listen_port = 9876,
-            Role::Proxy => {}
+            Role::Proxy | Role::Controller => {}
         }
         Self {
             role,

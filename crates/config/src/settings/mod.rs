@@ -1,5 +1,6 @@
 //! The checked configuration of a role.
 
+mod controller;
 mod load;
 mod report;
 
@@ -22,6 +23,7 @@ use crate::{Environment, table};
 pub enum Role {
     Broker,
     NameServer,
+    Controller,
     /// Serves gRPC clients in front of a cluster.
     Proxy,
 }
@@ -113,6 +115,7 @@ impl Settings {
         let listed: Vec<&dyn Part> = match self.role {
             Role::Broker => vec![&self.broker, &self.server, &self.client, &self.store],
             Role::NameServer => vec![&self.namesrv, &self.server],
+            Role::Controller => vec![&self.controller, &self.server],
             Role::Proxy => vec![&self.proxy, &self.server],
         };
         for part in listed {
@@ -229,6 +232,9 @@ impl Settings {
                     &self.auth,
                 ]
             }
+            Role::Controller => {
+                vec![&self.controller, &self.server, &self.client, &self.auth, &self.tls]
+            }
             Role::Proxy => {
                 vec![&self.proxy, &self.server, &self.client, &self.auth, &self.tls]
             }
@@ -255,6 +261,13 @@ impl Settings {
                     &mut self.auth,
                 ]
             }
+            Role::Controller => vec![
+                &mut self.controller,
+                &mut self.server,
+                &mut self.client,
+                &mut self.auth,
+                &mut self.tls,
+            ],
             Role::Proxy => vec![
                 &mut self.proxy,
                 &mut self.server,

@@ -1,6 +1,7 @@
 //! Keys of the controller.
 
 use super::config_table;
+use crate::check::controller_type;
 use crate::value::MetricsExporterType;
 
 config_table! {
@@ -9,33 +10,47 @@ config_table! {
     pub struct ControllerConfig("ControllerConfig");
 
     /// Keys that no request may change, separated by `;`.
-    inert file "configBlackList": String = "configBlackList;configStorePath".into();
-    /// File that updateControllerConfig writes.
-    inert file @important "configStorePath": String = env.under_home("controller/controller.properties"), shown "${user.home}/controller/controller.properties";
+    restart file config_black_list "configBlackList": String = "configBlackList;configStorePath".into();
+    /// File that updateControllerConfig writes. With the option -c, it is the file given there.
+    restart file @important config_store_path "configStorePath": String = env.under_home("controller/controller.properties"), shown "${user.home}/controller/controller.properties";
     /// Name of the controllers' Raft group.
-    inert guarded @important "controllerDLegerGroup": Option<String> = None;
+    restart guarded @important group "controllerDLegerGroup": Option<String> = None;
     /// Members of the controllers' Raft group, as id-host:port, separated by `;`.
-    inert guarded @important "controllerDLegerPeers": Option<String> = None;
+    restart guarded @important peers "controllerDLegerPeers": Option<String> = None;
     /// This controller's id in controllerDLegerPeers.
-    inert guarded @important "controllerDLegerSelfId": Option<String> = None;
+    restart guarded @important self_id "controllerDLegerSelfId": Option<String> = None;
     /// Requests that may wait for a thread.
     needless open "controllerRequestThreadPoolQueueCapacity": i32 = 50_000;
     /// Folder of the controller's log; the default is `{user.home}/{controllerType}Controller`.
-    inert file @important "controllerStorePath": String = String::new();
+    restart file @important store_path "controllerStorePath": String = String::new();
     /// Threads for requests.
     needless open "controllerThreadPoolNums": i32 = 16;
-    /// Raft library of the controllers: DLedger or jRaft.
-    inert open @important "controllerType": String = "DLedger".into();
+    /// The keys that name the controllers: DLedger or jRaft. Skua uses its own Raft with both.
+    restart file @important controller_type "controllerType": String = "DLedger".into(), checked controller_type;
     /// Attempts in one election.
-    inert open "electMasterMaxRetryCount": i32 = 3;
-    /// Allows a slave that lags to become master.
-    inert open @important "enableElectUncleanMaster": bool = false;
+    needless open "electMasterMaxRetryCount": i32 = 3;
+    /// Allows a slave that lags to become master, which loses acknowledged messages.
+    live open @important enable_elect_unclean_master "enableElectUncleanMaster": bool = false;
     /// Passes reads through the Raft log.
     unset open "isProcessReadEvent": bool = false;
     /// Settings of the jRaft library.
     unset open "jraftConfig": String = "<object>".into();
+    /// With controllerType=jRaft: the addresses of all controllers, separated by commas.
+    restart guarded jraft_addresses "jRaftControllerRPCAddr": String = "localhost:9770,localhost:9771,localhost:9772".into();
+    /// Milliseconds without a leader before jRaft elects one.
+    needless open "jRaftElectionTimeoutMs": i32 = 1000;
+    /// With controllerType=jRaft: name of the controllers' Raft group.
+    restart guarded jraft_group "jRaftGroupId": String = "jRaft-Controller".into();
+    /// With controllerType=jRaft: all controllers, in the order of jRaftControllerRPCAddr. Skua does not open these ports.
+    restart guarded jraft_ids "jRaftInitConf": String = "localhost:9880,localhost:9881,localhost:9882".into();
+    /// Milliseconds that a new leader of jRaft waits for heartbeats.
+    needless open "jRaftScanWaitTimeoutMs": i32 = 1000;
+    /// With controllerType=jRaft: this controller's entry in jRaftInitConf.
+    restart guarded jraft_self_id "jRaftServerId": String = "localhost:9880".into();
+    /// Seconds between two snapshots of jRaft.
+    needless open "jRaftSnapshotIntervalSecs": i32 = 3600;
     /// Bytes of one file of the controller's log.
-    inert open "mappedFileSize": i32 = 1_073_741_824;
+    needless open "mappedFileSize": i32 = 1_073_741_824;
     /// Milliseconds between two exports to an OpenTelemetry collector.
     inert open "metricGrpcExporterIntervalInMills": i64 = 60_000;
     /// Milliseconds that an export to an OpenTelemetry collector may take.
@@ -43,7 +58,7 @@ config_table! {
     /// Milliseconds between two exports of metrics to the log.
     inert open "metricLoggingExporterIntervalInMills": i64 = 10_000;
     /// The exporter of metrics: DISABLE, OTLP_GRPC, PROM or LOG.
-    inert guarded "metricsExporterType": MetricsExporterType = MetricsExporterType::Disable;
+    restart guarded metrics_exporter_type "metricsExporterType": MetricsExporterType = MetricsExporterType::Disable;
     /// Headers of exports to an OpenTelemetry collector.
     inert guarded "metricsGrpcExporterHeader": String = String::new();
     /// Address of the OpenTelemetry collector.
@@ -53,17 +68,17 @@ config_table! {
     /// Labels of all metrics, as key:value, separated by commas.
     inert open "metricsLabel": String = String::new();
     /// Address that Prometheus reads metrics from.
-    inert guarded "metricsPromExporterHost": String = String::new();
+    restart guarded metrics_prom_exporter_host "metricsPromExporterHost": String = String::new();
     /// Port that Prometheus reads metrics from.
-    inert guarded "metricsPromExporterPort": i32 = 5557;
+    restart guarded metrics_prom_exporter_port "metricsPromExporterPort": i32 = 5557;
     /// Tells brokers when their role has changed.
-    inert open "notifyBrokerRoleChanged": bool = true;
+    live open notify_broker_role_changed "notifyBrokerRoleChanged": bool = true;
     /// Passes reads through the Raft log.
-    inert open "processReadEvent": bool = false;
+    needless open "processReadEvent": bool = false;
     /// Folder of the RocketMQ installation.
     needless file @important "rocketmqHome": Option<String> = env.installation(), shown "$ROCKETMQ_HOME";
-    /// Milliseconds between two scans for groups without a master.
-    inert open "scanInactiveMasterInterval": i64 = 5000;
-    /// Milliseconds between two scans for silent brokers.
-    inert open @important "scanNotActiveBrokerInterval": i64 = 5000;
+    /// Milliseconds between two scans for groups without a master. Skua elects at once.
+    needless open "scanInactiveMasterInterval": i64 = 5000;
+    /// Milliseconds between two scans for silent brokers. Skua notices them at once.
+    needless open @important "scanNotActiveBrokerInterval": i64 = 5000;
 }

@@ -27,8 +27,8 @@ config_table! {
     live open delete_topic_with_broker_registration "deleteTopicWithBrokerRegistration": bool = false;
     /// Answers requests for the list of all topics.
     live open enable_all_topic_list "enableAllTopicList": bool = true;
-    /// Runs a controller in the name server.
-    inert open "enableControllerInNamesrv": bool = false;
+    /// Runs a controller in the name server, on its own port from controllerDLegerPeers.
+    restart file enable_controller "enableControllerInNamesrv": bool = false;
     /// Answers requests for the topics of a cluster or of a kind.
     live open enable_topic_list "enableTopicList": bool = true;
     /// File of the key-value configuration.

@@ -36,8 +36,8 @@ pub(super) enum End {
     HandshakeTime(u64),
     #[error("no memory for a frame of {frame_len} bytes: {held} of {limit} bytes are buffered")]
     BufferLimit { frame_len: usize, limit: usize, held: u64 },
-    #[error("it speaks HTTP/2 and is served elsewhere")]
-    Http2,
+    #[error("it speaks another protocol and is served elsewhere")]
+    OtherProtocol,
     #[error("closed by this side")]
     Closed,
     #[error("this side is stopping")]

@@ -97,6 +97,17 @@ metrics! {
     RAFT_HAS_LEADER = gauge "skua_raft_has_leader", "1 while this broker knows a leader of its group";
     RAFT_VOTERS = gauge "skua_raft_voters", "Members of the group that vote; fewer than three survive no failure";
     RAFT_LAG_BYTES = gauge "skua_raft_lag_bytes", "Bytes of log that a member lacks, as the leader knows";
+    CONTROLLER_ROLE = gauge "role", "Role of a controller: 1 candidate, 2 follower, 3 leader";
+    CONTROLLER_BROKERS = gauge "active_broker_num", "Brokers that send heartbeats to the leading controller";
+    CONTROLLER_REQUESTS = counter "request", "Requests to a controller";
+    CONTROLLER_REQUEST_LATENCY = histogram "request_latency" in microseconds, "Microseconds until a controller has answered";
+    CONTROLLER_ELECTIONS = counter "election", "Elections that this controller has decided";
+    CONTROLLER_APPENDS = counter "dledger_op", "Changes that this controller has proposed";
+    CONTROLLER_APPEND_LATENCY = histogram "dledger_op_latency" in microseconds, "Microseconds until the controllers have agreed on a change";
+    CONTROLLER_DISK_USAGE = gauge "dledger_disk_usage" in bytes, "Bytes of a controller's log";
+    CONTROLLER_HAS_LEADER = gauge "skua_controller_has_leader", "1 while this controller knows a leading controller";
+    CONTROLLER_HAS_MASTER = gauge "skua_controller_has_master", "1 while the broker name has a master";
+    CONTROLLER_IN_SYNC = gauge "skua_controller_in_sync_replicas", "Members of the sync-state set, with the master";
     STORAGE_SIZE = gauge "rocketmq_storage_size" in bytes, "Bytes of the commit log";
     STORAGE_FLUSH_BEHIND_BYTES = gauge "rocketmq_storage_flush_behind_bytes", "Bytes that are not durable yet";
     STORAGE_DISPATCH_BEHIND_BYTES = gauge "rocketmq_storage_dispatch_behind_bytes", "Bytes that are in no consume queue yet";

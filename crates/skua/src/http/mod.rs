@@ -153,7 +153,12 @@ fn address(settings: &Settings) -> anyhow::Result<Option<(String, u16, bool)>> {
             &proxy.metrics_prom_exporter_host,
             proxy.metrics_prom_exporter_port,
         ),
-        Role::Broker | Role::NameServer => (
+        _ if settings.has_controller() => (
+            settings.controller.metrics_exporter_type,
+            &settings.controller.metrics_prom_exporter_host,
+            settings.controller.metrics_prom_exporter_port,
+        ),
+        Role::Broker | Role::NameServer | Role::Controller => (
             broker.metrics_exporter_type,
             &broker.metrics_prom_exporter_host,
             broker.metrics_prom_exporter_port,

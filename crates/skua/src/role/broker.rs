@@ -99,11 +99,7 @@ impl BrokerRole {
         let copies = Copies::of_broker(&settings, &addrs, &given.text, tls);
         let replace_if_broken = |error| raft::replace_if_broken(error, &settings, &copies);
         if let Some(group) = &group {
-            let hint = skua_raft::log_hint(Arc::new(RealDisk), group).context("the group's files");
-            let hint = hint.map_err(replace_if_broken)?;
-            store_options.confirmed = Some(hint.confirmed);
-            store_options.may_lack_confirmed = hint.confirmed == 0;
-            store_options.void_from = hint.void_from;
+            raft::prepare_store(group, &mut store_options).map_err(replace_if_broken)?;
         }
         let root = store_options.root.clone();
         let ends_at = refill::truncation_at_start(&root, is_slave)?;
@@ -179,8 +175,8 @@ impl BrokerRole {
         let service = guarded(broker.clone(), &door, &java_slaves);
         let pushes = options.pushes.clone();
         let grpc = Grpc::start(&settings, broker.clone(), &door, tls, pushes).await?;
-        let http2 = grpc.as_ref().map(Grpc::guests);
-        let main = ServerOptions { http2, ..options.clone() };
+        let other_protocol = grpc.as_ref().map(Grpc::guests);
+        let main = ServerOptions { other_protocol, ..options.clone() };
         let mut servers = vec![Server::start(listener, service, main)?];
         if let Some(fast) = fast {
             let service = guarded(Arc::new(FastPort(broker.clone())), &door, &java_slaves);
@@ -319,7 +315,7 @@ impl BrokerRole {
 }
 
 /// Starts the loops of the store. Each runs in its own thread until the store is closed.
-fn store_threads(store: &Arc<Store>) -> std::io::Result<Vec<thread::JoinHandle<()>>> {
+pub fn store_threads(store: &Arc<Store>) -> std::io::Result<Vec<thread::JoinHandle<()>>> {
     type Loop = fn(&Store);
     let loops: [(&str, Loop); 5] = [
         ("dispatch", |store| store.run_dispatch()),

@@ -27,7 +27,9 @@ use skua_protocol::share::Holder;
 use skua_protocol::{Command, Millis};
 use skua_remoting::proxy_protocol::{self, PREAMBLE_LEN_MAX, Preamble};
 use skua_remoting::tls::{HANDSHAKE, Mode, ServerTls, Stream};
-use skua_remoting::{BindOptions, Http2, Http2Client, Listener, Proxies, canonical, descriptors};
+use skua_remoting::{
+    BindOptions, Listener, OtherClient, OtherProtocol, Proxies, canonical, descriptors,
+};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -185,10 +187,10 @@ impl Grpc {
     }
 
     /// Serves gRPC clients that have connected to a port of the remoting protocol.
-    pub fn guests(&self) -> Http2 {
+    pub fn guests(&self) -> OtherProtocol {
         let shared = self.shared.clone();
-        Http2(Arc::new(move |client: Http2Client| {
-            let Http2Client { stream, read, remote_addr, local_addr } = client;
+        OtherProtocol::http2(Arc::new(move |client: OtherClient| {
+            let OtherClient { stream, read, remote_addr, local_addr } = client;
             let ends = Ends { remote: canonical(remote_addr), local: canonical(local_addr) };
             let Some(place) = shared.connections.enter(Holder::at(ends.remote.ip()), false) else {
                 tracing::debug!(%remote_addr, "gRPC connection refused: limit reached");

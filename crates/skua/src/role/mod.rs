@@ -3,6 +3,7 @@
 mod access;
 pub mod address;
 pub mod broker;
+pub mod controller;
 mod due;
 mod fast_port;
 mod grpc;

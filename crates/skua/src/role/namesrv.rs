@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use skua_config::Settings;
 use skua_namesrv::{Namesrv, NamesrvOptions, Outbound};
-use skua_protocol::Command;
+use skua_protocol::{Command, RequestCode, request_code};
 use skua_remoting::{Client, ClientOptions, Server};
 use tokio::task::JoinHandle;
 
@@ -45,7 +45,8 @@ impl NameServer {
             outbound: Arc::new(ToBrokers(to_brokers.clone())),
             now: clock::now(),
         })?);
-        let service = guarded(namesrv.clone(), accounts, to_brokers)?;
+        let serves = |code: RequestCode| code.server() == request_code::Server::NameServer;
+        let service = guarded(namesrv.clone(), serves, accounts, to_brokers)?;
         let server = Server::start(listener, service, options)
             .context("cannot start the name server's listener")?;
         let due = tokio::spawn(async move {

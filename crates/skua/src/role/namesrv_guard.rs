@@ -26,7 +26,7 @@ use skua_broker::{brokers_administer, configured_users, inner_credentials};
 use skua_config::Settings;
 use skua_namesrv::PendingRegistrations;
 use skua_protocol::request::{RegisterBroker, Vouch, VouchResponse};
-use skua_protocol::request_code::{Effect, Server};
+use skua_protocol::request_code::Effect;
 use skua_protocol::right::Right;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::sync::lock;
@@ -85,9 +85,11 @@ impl Accounts {
     }
 }
 
-/// Returns `service` itself if everybody may change everything.
+/// Returns `service` itself if everybody may change everything. `serves` names the requests of the
+/// service, which is a name server or a controller.
 pub fn guarded(
     service: Arc<dyn Service>,
+    serves: fn(RequestCode) -> bool,
     accounts: Accounts,
     client: Client,
 ) -> anyhow::Result<Arc<dyn Service>> {
@@ -98,6 +100,7 @@ pub fn guarded(
     };
     Ok(Arc::new(Guard {
         service,
+        serves,
         accounts,
         client,
         brokers: Mutex::default(),
@@ -110,6 +113,7 @@ pub fn guarded(
 
 struct Guard {
     service: Arc<dyn Service>,
+    serves: fn(RequestCode) -> bool,
     accounts: Option<Box<Door>>,
     client: Client,
     brokers: Mutex<Brokers>,
@@ -208,7 +212,7 @@ impl Service for Guard {
     fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
         let code = RequestCode::from_i32(request.code);
         let is_guarded = |code: &RequestCode| {
-            code.server() == Server::NameServer
+            (self.serves)(*code)
                 && (code.effect() == Effect::Changes || matches!(code.right(), Right::Cluster(_)))
         };
         let Some(code) = code.filter(is_guarded) else {
@@ -300,13 +304,13 @@ impl Guard {
         let mut why: String = refused.why.chars().take(256).collect();
         if code.is_from_brokers() {
             why += " (brokers need the innerClientAuthenticationCredentials of the cluster, or \
-                    authenticationEnabled=false in namesrv.conf)";
+                    authenticationEnabled=false in this server's file)";
         }
         if let Some(unlogged) = self.denials.count(Check::Authentication, now) {
             tracing::warn!(what = code.name(), %from, %why, unlogged_before = unlogged, "change refused");
         }
         let remark =
-            format!("this name server accepts changes only from brokers and administrators: {why}");
+            format!("this server accepts changes only from brokers and administrators: {why}");
         Command::error(ResponseCode::NoPermission, remark)
     }
 

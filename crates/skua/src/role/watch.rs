@@ -355,7 +355,7 @@ impl Watched for WatchedNameServer {
     }
 }
 
-fn of_ports(ports: &Ports) -> Vec<Family> {
+pub fn of_ports(ports: &Ports) -> Vec<Family> {
     type Get = fn(&Metrics) -> &AtomicU64;
     let rows: [(Metric, Get); 15] = [
         (metric::CONNECTIONS, |m| &m.connections_now),

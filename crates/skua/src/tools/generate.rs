@@ -23,6 +23,7 @@ pub enum What {
 pub enum Server {
     Broker,
     Namesrv,
+    Controller,
 }
 
 macro_rules! packaged {
@@ -38,6 +39,9 @@ pub fn text(what: &What) -> &'static str {
         What::Scrape => packaged!("prometheus/scrape.yml"),
         What::Systemd { server: Server::Broker } => packaged!("systemd/skua-broker.service"),
         What::Systemd { server: Server::Namesrv } => packaged!("systemd/skua-namesrv.service"),
+        What::Systemd { server: Server::Controller } => {
+            packaged!("systemd/skua-controller.service")
+        }
         What::K8s => packaged!("k8s/skua.yaml"),
     }
 }

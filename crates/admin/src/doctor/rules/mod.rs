@@ -5,6 +5,7 @@
 
 mod access;
 mod config;
+mod controller;
 mod groups;
 mod names;
 mod raft;
@@ -70,6 +71,7 @@ pub fn examine(facts: &Facts, bounds: &Bounds) -> Vec<Finding> {
     reach::examine(facts, bounds, &mut findings);
     replication::examine(facts, &mut findings);
     raft::examine(facts, &mut findings);
+    controller::examine(facts, &mut findings);
     storage::examine(facts, &mut findings);
     groups::examine(facts, bounds, &mut findings);
     config::examine(facts, &mut findings);

@@ -34,7 +34,8 @@ fn master(
 ) {
     let key = &broker.key;
     let in_sync = ha.ha_connection_info.iter().filter(|slave| slave.in_sync).count();
-    if is(answer, "brokerRole", "SYNC_MASTER") && in_sync == 0 && !answer.elects() {
+    let is_elected = answer.elects() || answer.has_controller();
+    if is(answer, "brokerRole", "SYNC_MASTER") && in_sync == 0 && !is_elected {
         let what = match ha.ha_connection_info.len() {
             0 => "brokerRole=SYNC_MASTER promises two copies, but no slave is connected".to_owned(),
             some => format!(
@@ -68,7 +69,7 @@ fn master(
         .filter(|other| other.key.name == key.name && other.key.cluster == key.cluster)
         .filter(|other| !other.is_master())
         .count();
-    if registered > ha.ha_connection_info.len() && !answer.elects() {
+    if registered > ha.ha_connection_info.len() && !is_elected {
         let what = format!(
             "{registered} slaves are registered, but {} are connected to the master",
             ha.ha_connection_info.len()

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use skua_protocol::Millis;
-use skua_protocol::body::{HaConnectionInfo, HaRuntimeInfo, RaftMember, RaftStatus};
+use skua_protocol::body::{HaConnectionInfo, HaRuntimeInfo, RaftMember, RaftStatus, ReplicasInfo};
 
 use super::*;
-use crate::doctor::facts::{Answer, Broker, BrokerKey, ConfigFile, Group, NameServer, Seen};
+use crate::doctor::facts::{
+    Answer, Broker, BrokerKey, ConfigFile, Controllers, Group, NameServer, Seen,
+};
 
 const NOW: i64 = 1_800_000_000_000;
 
@@ -83,7 +85,7 @@ fn healthy() -> Facts {
     Facts {
         name_servers: vec![server("10.0.0.8:9876"), server("10.0.0.9:9876")],
         brokers,
-        files: Vec::new(),
+        ..Facts::default()
     }
 }
 
@@ -396,4 +398,32 @@ fn users_and_rules_that_a_broker_lacks_are_told() {
     let what = examine(&facts, &Bounds::default()).remove(0);
     assert!(what.of == "a:0" && what.what.ends_with(": User:ann"), "{what:?}");
     assert!(what.advice.contains("-f 10.0.0.2:10911 -t 10.0.0.1:10911"), "{what:?}");
+}
+
+#[test]
+fn controllers_and_replicas_that_cannot_replace_a_master_are_reported() {
+    let codes = |change: fn(&mut Controllers, &mut ReplicasInfo)| {
+        let in_sync_replicas = vec![Default::default(); 2];
+        let mut set =
+            ReplicasInfo { master_broker_id: Some(1), in_sync_replicas, ..Default::default() };
+        let (broker_names, sets) = (["a".to_owned()].into(), Some([].into()));
+        let mut group = Controllers { members: 3, broker_names, sets, ..Default::default() };
+        change(&mut group, &mut set);
+        group.sets = group.sets.map(|_| [("a".to_owned(), set)].into());
+        let found = told(&Facts { controllers: vec![group], ..healthy() });
+        found.into_iter().map(|(_, code)| code).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(codes(|_, _| {}), "");
+    assert_eq!(codes(|group, _| group.sets = None), "controller-no-leader");
+    assert_eq!(codes(|group, _| group.members = 1), "controller-peers");
+    assert_eq!(codes(|group, _| group.allows_unclean = true), "election-can-lose");
+    assert_eq!(
+        codes(|group, _| group.silent.push(("c:1".into(), "no".into()))),
+        "controller-unreachable"
+    );
+    assert_eq!(codes(|_, set| set.master_broker_id = None), "no-electable-replica");
+    assert_eq!(
+        codes(|_, set| set.not_in_sync_replicas.extend(set.in_sync_replicas.pop())),
+        "master-alone replica-not-in-sync"
+    );
 }

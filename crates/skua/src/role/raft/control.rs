@@ -7,6 +7,7 @@ use skua_broker::Broker;
 use skua_protocol::body::{RaftMember, RaftStatus};
 use skua_protocol::request::RaftControl;
 use skua_raft::{Change, Peer, PeerId, PeerStatus, Role, Status};
+use skua_store::Epoch;
 use tokio::time::sleep;
 
 use super::member::Handle;
@@ -36,7 +37,8 @@ const NEAR: u64 = 1 << 20;
 const CATCH_UP: Duration = Duration::from_secs(600);
 
 pub struct Control {
-    broker: Weak<Broker>,
+    /// `None` in a controller.
+    broker: Option<Weak<Broker>>,
     handle: Handle,
     preferred: Vec<PeerId>,
     busy: tokio::sync::Mutex<()>,
@@ -47,9 +49,9 @@ fn name(id: PeerId) -> String {
 }
 
 impl Control {
-    pub fn new(broker: &Arc<Broker>, handle: Handle, preferred: Vec<PeerId>) -> Self {
+    pub fn new(broker: Option<&Arc<Broker>>, handle: Handle, preferred: Vec<PeerId>) -> Self {
         Self {
-            broker: Arc::downgrade(broker),
+            broker: broker.map(Arc::downgrade),
             handle,
             preferred,
             busy: tokio::sync::Mutex::default(),
@@ -58,6 +60,11 @@ impl Control {
 
     pub fn status(&self) -> Status {
         self.handle.status()
+    }
+
+    /// Runs `append` unless the store's `epoch` has ended. May wait for the disk.
+    pub fn append_in<T>(&self, epoch: Epoch, append: impl FnOnce() -> T) -> Option<T> {
+        self.handle.append_in(epoch, append)
     }
 
     pub async fn handle(&self, asked: RaftControl) -> Result<Vec<u8>, String> {
@@ -88,9 +95,10 @@ impl Control {
     /// Hands the leadership to another member. Requests wait until then.
     async fn transfer(&self, to: PeerId) -> Result<(), String> {
         let _busy = self.busy.lock().await;
-        let broker = self.broker.upgrade().ok_or("the broker is stopping")?;
+        let broker = self.broker.as_ref().map(|own| own.upgrade().ok_or("the broker is stopping"));
+        let broker = broker.transpose()?;
         let status = self.status();
-        if !broker.is_master() {
+        if !broker.as_ref().map_or(status.leader == Some(status.id), |own| own.is_master()) {
             let leader = status.leader.map_or("nobody".to_owned(), name);
             return Err(format!("this member does not lead; {leader} does"));
         }
@@ -100,6 +108,10 @@ impl Control {
         if !status.peers.iter().any(|peer| peer.id == to && peer.votes) {
             return Err(format!("{} is not a voting member", name(to)));
         }
+        let Some(broker) = broker else {
+            self.handle.transfer(to).await?;
+            return self.wait_transferred(to).await;
+        };
         broker.stop_accepting();
         let began = Instant::now();
         while !broker.is_idle() && began.elapsed() < IDLE {
@@ -217,6 +229,7 @@ impl Control {
         let status = self.status();
         if let (Role::Leader { .. }, Some(to)) = (status.role, Self::successor(&status)) {
             match self.transfer(to).await {
+                Ok(()) if self.broker.is_none() => {}
                 // Producers get time to move to the new leader.
                 Ok(()) => sleep(Duration::from_millis(QUIET_MS as u64)).await,
                 Err(cause) => tracing::warn!(cause, "the leadership could not be handed over"),
@@ -227,7 +240,7 @@ impl Control {
     /// Before the process ends, forwards requests of clients that do not know the new leader yet.
     /// Returns when no more requests come.
     pub async fn forward_late_requests(&self) {
-        let Some(broker) = self.broker.upgrade() else { return };
+        let Some(broker) = self.broker.as_ref().and_then(Weak::upgrade) else { return };
         let began = Instant::now();
         loop {
             let follows = matches!(self.status().role, Role::Follower { leader: Some(_) });

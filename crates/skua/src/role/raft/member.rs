@@ -15,7 +15,7 @@ use skua_raft::{
     Change, ChangeError, ColdReader, Effect, Group, GroupError, LogRead, PeerId, Role, Status,
     is_append_or_heartbeat,
 };
-use skua_store::Store;
+use skua_store::{Epoch, Store};
 use tokio::sync::{oneshot, watch};
 
 use super::combiner::Combiner;
@@ -75,6 +75,20 @@ impl Handle {
         // A group with one member commits at once. In a larger group a later frame brings the
         // commit.
         self.dispatch();
+    }
+
+    /// Runs `append` unless the store's `epoch` has ended. The leadership cannot change meanwhile. May
+    /// wait for the disk.
+    pub fn append_in<T>(&self, epoch: Epoch, append: impl FnOnce() -> T) -> Option<T> {
+        let (mut append, mut result) = (Some(append), None);
+        self.0.core.work_waiting(|core| {
+            if let Some(append) = append.take().filter(|_| self.0.store.epoch() == Some(epoch)) {
+                result = Some(append());
+            }
+            self.0.turn(core);
+        });
+        self.grew();
+        result
     }
 
     /// Processes an event from a peer. If that commits entries, they must be dispatched soon

@@ -1,6 +1,5 @@
-//! Runs a broker as a member of a group that elects its master (RocketMQ's DLedger keys). This
-//! module has the connections, the threads, and the changes of the broker's role. The rules are in
-//! `skua_raft`.
+//! Runs a broker or a controller as a member of a Raft group (RocketMQ's DLedger keys). This module
+//! has the connections, the threads, and the changes of a broker's role. The rules are in `skua_raft`.
 
 mod combiner;
 mod control;
@@ -20,8 +19,8 @@ use anyhow::Context;
 use skua_broker::Broker;
 use skua_config::Settings;
 use skua_raft::{Group, GroupOptions, Role};
-use skua_remoting::{BindOptions, Listener};
-use skua_store::{RealDisk, Store};
+use skua_remoting::{BindOptions, Listener, OtherProtocol};
+use skua_store::{RealDisk, Store, StoreOptions};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
@@ -32,6 +31,43 @@ pub use control::Control;
 pub use diverged::replace_if_broken;
 use member::{Handle, Member};
 use net::PeerNetwork;
+
+/// Sets the options that a member's store needs.
+pub fn prepare_store(group: &GroupOptions, options: &mut StoreOptions) -> anyhow::Result<()> {
+    let hint = skua_raft::log_hint(Arc::new(RealDisk), group).context("the group's files")?;
+    options.confirmed = Some(hint.confirmed);
+    options.may_lack_confirmed = hint.confirmed == 0;
+    options.void_from = hint.void_from;
+    Ok(())
+}
+
+/// Opens the group's files and connects to the members. `address` is the address for clients.
+async fn open_member(
+    options: GroupOptions,
+    store: &Arc<Store>,
+    settings: &Settings,
+    address: String,
+    tls: &Tls,
+) -> anyhow::Result<(Member, Arc<PeerNetwork>, watch::Receiver<Role>)> {
+    let own = options.peers.iter().find(|peer| peer.id == options.id);
+    let own = own.context("a member of its own group")?.address.clone();
+    let net = PeerNetwork::new(options.id, address, own, tls.clone(), options.group_hash());
+    let tick = Duration::from_millis(options.tick_ms);
+    let known = options.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
+    let disk = Arc::new(RealDisk);
+    let opened = store.clone();
+    let group =
+        tokio::task::spawn_blocking(move || Group::open(options, disk, opened, clock::now()));
+    let group = group.await?.context("the group's files")?;
+    peers::warn_of_members(settings, &group.status());
+    net.set_peers(&known);
+    let roles = watch::Sender::new(Role::Candidate);
+    let changes = roles.subscribe();
+    let member = Member::new(group, store.clone(), net.clone(), roles, tick)?;
+    let grown = member.handle();
+    store.on_round(Box::new(move || grown.grew()));
+    Ok((member, net, changes))
+}
 
 pub struct Raft {
     handle: Handle,
@@ -58,29 +94,13 @@ impl Raft {
             .context("dLegerPeers")?
             .into_socket();
         let address = broker.registration().header.broker_addr.to_string();
-        let own = options.peers.iter().find(|peer| peer.id == options.id);
-        let own = own.context("a member of its own group")?.address.clone();
-        let net = PeerNetwork::new(options.id, address, own, tls.clone(), options.group_hash());
-        let tick = Duration::from_millis(options.tick_ms);
-        let known = options.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
         let (id, syncs) = (options.id, options.sync);
-        let disk = Arc::new(RealDisk);
-        let opened = store.clone();
-        let group =
-            tokio::task::spawn_blocking(move || Group::open(options, disk, opened, clock::now()));
-        let group = group.await?.context("the group's files")?;
-        peers::warn_of_members(settings, &group.status());
-        net.set_peers(&known);
-        let roles = watch::Sender::new(Role::Candidate);
-        let changes = roles.subscribe();
-        let member = Member::new(group, store.clone(), net.clone(), roles, tick)?;
+        let (member, net, changes) = open_member(options, store, settings, address, tls).await?;
         let handle = member.handle();
-        let grown = handle.clone();
-        store.on_round(Box::new(move || grown.grew()));
         broker.forward_to_master();
         let mut tasks = vec![tokio::spawn(net.clone().listen(listener, handle.clone()))];
         tasks.extend(roles::follow_group(id, broker, outbound, &net, changes));
-        let control = Arc::new(Control::new(broker, handle.clone(), preferred));
+        let control = Arc::new(Control::new(Some(broker), handle.clone(), preferred));
         tasks.push(tokio::spawn(control.clone().move_to_preferred()));
         tasks.push(tokio::spawn(control.clone().hand_over_without_space()));
         let restart = Arc::<Notify>::default();
@@ -94,6 +114,23 @@ impl Raft {
         tasks.push(tokio::spawn(replacing));
         let thread = thread::Builder::new().name("raft".into()).spawn(move || member.run())?;
         Ok(Self { handle, control, restart, tasks, thread })
+    }
+
+    /// Starts a controller's part in its group. The controller's port must pass the connections of
+    /// members to the second result.
+    pub async fn of_controller(
+        options: GroupOptions,
+        store: &Arc<Store>,
+        settings: &Settings,
+        tls: &Tls,
+    ) -> anyhow::Result<(Self, OtherProtocol)> {
+        let (member, net, _) = open_member(options, store, settings, String::new(), tls).await?;
+        let handle = member.handle();
+        let control = Arc::new(Control::new(None, handle.clone(), Vec::new()));
+        let tasks = vec![tokio::spawn(control.clone().hand_over_without_space())];
+        let members = net.on_shared_port(handle.clone());
+        let thread = thread::Builder::new().name("raft".into()).spawn(move || member.run())?;
+        Ok((Self { handle, control, restart: Arc::default(), tasks, thread }, members))
     }
 
     /// Returns when the process must restart, because the store must be replaced.

@@ -25,10 +25,10 @@ use std::time::Duration;
 use skua_ha::Versions;
 use skua_protocol::sync::lock;
 use skua_raft::{FRAME_HEAD, PeerId, frame_len};
-use skua_remoting::canonical;
 use skua_remoting::tls::Stream;
-use tokio::io::{AsyncReadExt, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use skua_remoting::{OtherClient, OtherProtocol, canonical};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
@@ -101,6 +101,7 @@ pub struct PeerNetwork {
     /// of its tables.
     pub news: watch::Sender<Option<(PeerId, Versions)>>,
     held: Arc<AtomicUsize>,
+    places: Arc<Places>,
     /// The hash of the group's name.
     group: u64,
 }
@@ -126,6 +127,7 @@ impl PeerNetwork {
             clients: Mutex::default(),
             news: watch::Sender::new(None),
             held: Arc::default(),
+            places: Arc::default(),
             group,
         })
     }
@@ -211,25 +213,20 @@ impl PeerNetwork {
     /// Accepts connections until the task ends. `member` gets the events.
     pub async fn listen(self: Arc<Self>, listener: TcpListener, member: Handle) {
         let mut connections = JoinSet::new();
-        let places = Arc::<Places>::default();
         loop {
             while connections.try_join_next().is_some() {}
             match skua_remoting::descriptors::accept(&listener).await {
                 Ok((stream, addr)) => {
-                    let addr = canonical(addr);
-                    let Some(place) = places.enter(addr.ip(), self.is_member_at(addr.ip())) else {
-                        tracing::warn!(%addr, "a connection was refused, because members have all places");
-                        continue;
+                    let tls = self.tls.replication.is_some().then(|| self.tls.server.clone());
+                    let stream = async move {
+                        match tls {
+                            Some(tls) => timeout(GREETING, tls.accept(stream)).await?,
+                            None => Ok(Stream::plain(stream)),
+                        }
                     };
-                    let (net, member) = (self.clone(), member.clone());
-                    connections.spawn(async move {
-                        let received = async {
-                            if let Err(error) = net.receive_all(stream, &member, &place).await {
-                                log_end(addr, &error);
-                            }
-                        };
-                        place.serve(received).await;
-                    });
+                    if let Some(place) = self.enter(addr) {
+                        connections.spawn(self.clone().serve(stream, addr, member.clone(), place));
+                    }
                 }
                 Err(error) => {
                     tracing::warn!(%error, "a member's connection was not accepted");
@@ -237,6 +234,38 @@ impl PeerNetwork {
                 }
             }
         }
+    }
+
+    /// Serves members on a port of the remoting protocol. All their first words begin with `SKUA`.
+    pub fn on_shared_port(self: Arc<Self>, member: Handle) -> OtherProtocol {
+        let serve = move |OtherClient { stream, read, remote_addr, .. }| {
+            let Some(place) = self.enter(remote_addr) else { return };
+            let (rest, write) = tokio::io::split(stream);
+            let stream = async { Ok(tokio::io::join(io::Cursor::new(read).chain(rest), write)) };
+            tokio::spawn(self.clone().serve(stream, remote_addr, member.clone(), place));
+        };
+        OtherProtocol { start: *b"SKUA", serve: Arc::new(serve) }
+    }
+
+    fn enter(&self, addr: SocketAddr) -> Option<PeerPermit> {
+        let addr = canonical(addr);
+        let place = self.places.enter(addr.ip(), self.is_member_at(addr.ip()));
+        if place.is_none() {
+            tracing::warn!(%addr, "a connection was refused, because members have all places");
+        }
+        place
+    }
+
+    async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
+        self: Arc<Self>,
+        stream: impl Future<Output = io::Result<S>>,
+        addr: SocketAddr,
+        member: Handle,
+        place: PeerPermit,
+    ) {
+        let addr = canonical(addr);
+        let received = async { self.receive_all(stream.await?, &member, &place).await };
+        place.serve(async { received.await.unwrap_or_else(|error| log_end(addr, &error)) }).await;
     }
 
     /// Whether a member's address names this one. Names of hosts are not looked up.
@@ -248,7 +277,7 @@ impl PeerNetwork {
 
     async fn receive_all(
         self: &Arc<Self>,
-        stream: TcpStream,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
         member: &Handle,
         place: &PeerPermit,
     ) -> io::Result<()> {
@@ -270,15 +299,11 @@ impl PeerNetwork {
 
     async fn receive(
         self: &Arc<Self>,
-        stream: TcpStream,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
         connection: u64,
         member: &Handle,
         place: &PeerPermit,
     ) -> io::Result<()> {
-        let stream = match self.tls.replication.is_some() {
-            true => timeout(GREETING, self.tls.server.accept(stream)).await??,
-            false => Stream::plain(stream),
-        };
         let mut stream = BufReader::with_capacity(256 << 10, stream);
         let magic = timeout(
             GREETING,
@@ -333,7 +358,7 @@ impl PeerNetwork {
 
     async fn greeted(
         self: &Arc<Self>,
-        stream: &mut BufReader<Stream>,
+        stream: &mut (impl AsyncRead + Unpin),
         connection: u64,
     ) -> io::Result<PeerId> {
         let from = PeerId(stream.read_u64().await?);
@@ -356,7 +381,7 @@ impl PeerNetwork {
     }
 }
 
-async fn read_address(stream: &mut BufReader<Stream>) -> io::Result<String> {
+async fn read_address(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<String> {
     let len = usize::from(stream.read_u16().await?);
     if len > ADDRESS_MAX {
         return Err(io::Error::other(format!("an address has {len} bytes, which is too long")));

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use skua_config::members::{self, Member};
-use skua_config::{FlushDiskType, Settings};
+use skua_config::{FlushDiskType, Role, Settings};
 use skua_raft::{GroupOptions, Peer, PeerId, Status};
 
 /// The ticks without a leader before an election, for machines with few cores or synchronous
@@ -46,22 +46,42 @@ pub fn group_options(settings: &Settings) -> anyhow::Result<Option<GroupOptions>
     let mut options = GroupOptions::new(&store.store_path_root_dir, &group, id, peers);
     options.sync = store.flush_disk_type == FlushDiskType::SyncFlush;
     options.flush_ms = u64::try_from(store.flush_interval_commit_log).unwrap_or(0);
+    Ok(Some(for_this_machine(options)))
+}
+
+/// The options of a controller's group. The settings have been checked when they were loaded.
+pub fn controller_options(settings: &Settings) -> anyhow::Result<GroupOptions> {
+    let config = &settings.controller;
+    let id = id_of(config.self_id.as_deref().unwrap_or_default())?;
+    let peers = peers_of(config.peers.as_deref().unwrap_or_default())?;
+    // Java: the sample files give several controllers of one machine the same controllerStorePath.
+    let root = format!("{}/skua-{id}", config.store_path);
+    let options = GroupOptions::new(root, config.group.as_deref().unwrap_or_default(), id, peers);
+    Ok(for_this_machine(GroupOptions { sync: true, index_file_slots: 1 << 14, ..options }))
+}
+
+fn for_this_machine(mut options: GroupOptions) -> GroupOptions {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     if options.sync || cores < 4 {
         options.election_ticks = SLOW_ELECTION_TICKS;
     }
     options.boot = boot_id();
     options.seed = u64::from(std::process::id()) << 32 ^ crate::clock::now().0 as u64;
-    Ok(Some(options))
+    options
 }
 
 /// Logs a warning if the group is too small, and one for each difference from `dLegerPeers`.
 pub fn warn_of_members(settings: &Settings, status: &Status) {
     let voters = status.peers.iter().filter(|peer| peer.votes).count();
-    if let Some(warning) = too_few(voters) {
+    let is_controller = settings.role == Role::Controller;
+    if let Some(warning) = too_few(voters).filter(|_| !is_controller) {
         tracing::warn!(members = voters, "{warning}; use three or five");
     }
-    let Some(Ok(listed)) = settings.store.dleger_peers.as_deref().map(members::parse) else {
+    let (key, listed) = match is_controller {
+        true => ("controllerDLegerPeers", &settings.controller.peers),
+        false => ("dLegerPeers", &settings.store.dleger_peers),
+    };
+    let Some(Ok(listed)) = listed.as_deref().map(members::parse) else {
         return;
     };
     let real = status
@@ -69,11 +89,13 @@ pub fn warn_of_members(settings: &Settings, status: &Status) {
         .iter()
         .map(|peer| Member { number: peer.id.0.saturating_sub(1), address: peer.address.clone() });
     let options = match (settings.broker.namesrv_addr.as_str(), &settings.broker.broker_name) {
+        _ if is_controller => "-a LEADER".to_owned(),
         ("", name) => format!("-b {name}"),
         (addrs, name) => format!("-n '{addrs}' -b {name}"),
     };
     for found in members::differences(&listed, &real.collect::<Vec<_>>(), &options) {
-        tracing::warn!("{}: {}", found.problem, found.advice);
+        let text = format!("{}: {}", found.problem, found.advice);
+        tracing::warn!("{}", text.replace("dLegerPeers", key));
     }
 }
 

@@ -1,0 +1,332 @@
+//! The state of one controller, and the rules for each change of the table.
+
+use std::collections::BTreeSet;
+
+use skua_protocol::Millis;
+use skua_protocol::body::SyncStateSet;
+use skua_protocol::request::BrokerHeartbeat;
+use skua_protocol::service::ConnectionId;
+
+use crate::election::{Ballot, Election};
+use crate::error::Refusal;
+use crate::liveness::Liveness;
+use crate::table::{BrokerId, BrokerSet, NAMES_MAX, REPLICAS_MAX, Table, check_text};
+
+/// A longer time between two calls of [`Controller::run_due`] means that the process stood still.
+const PAUSE_MS: i64 = 1000;
+
+/// A new row of the table. The owner must write it into the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    pub name: String,
+    /// `None` if the broker name was removed.
+    pub set: Option<BrokerSet>,
+    /// True if a master was elected or lost.
+    pub is_election: bool,
+    /// The brokers that get a notice of the new master when the change is confirmed.
+    pub notify: Vec<BrokerId>,
+}
+
+/// One controller. All times are from a clock that is never set.
+#[derive(Clone, Debug, Default)]
+pub struct Controller {
+    /// `enableElectUncleanMaster`.
+    pub allows_unclean: bool,
+    /// `None` unless this controller leads. Includes changes that are not confirmed yet.
+    table: Option<Table>,
+    liveness: Liveness,
+    changes: Vec<Change>,
+    ran_at: Millis,
+}
+
+impl Controller {
+    /// Starts to decide, with the table from the whole log.
+    pub fn lead(&mut self, table: Table, now: Millis) {
+        self.table = Some(table);
+        (self.liveness.listens_since, self.ran_at) = (now, now);
+    }
+
+    /// Stops deciding, and forgets the changes that were not taken.
+    pub fn follow(&mut self) {
+        self.table = None;
+        self.changes.clear();
+    }
+
+    /// Takes the changes since the last call, oldest first.
+    pub fn changes(&mut self) -> Vec<Change> {
+        std::mem::take(&mut self.changes)
+    }
+
+    pub fn table(&self) -> Result<&Table, Refusal> {
+        self.table.as_ref().ok_or(Refusal::NotLeader)
+    }
+
+    pub fn get(&self, name: &str) -> Result<&BrokerSet, Refusal> {
+        self.table()?.get(name).ok_or(Refusal::UnknownName)
+    }
+
+    pub fn is_alive(&self, name: &str, id: BrokerId, now: Millis) -> bool {
+        self.liveness.alive(name, id, now).is_some()
+    }
+
+    pub fn heartbeat(
+        &mut self,
+        on: ConnectionId,
+        beat: &BrokerHeartbeat,
+        now: Millis,
+    ) -> Result<(), Refusal> {
+        let id = beat.broker_id.ok_or(Refusal::Missing("brokerId"))?;
+        check_text("brokerName", &beat.broker_name)?;
+        check_text("brokerAddr", &beat.broker_addr)?;
+        match self.get(&beat.broker_name) {
+            Ok(set) if *set.cluster != *beat.cluster_name => {
+                return Err(Refusal::OtherCluster(set.cluster.clone()));
+            }
+            Ok(set) if set.replicas.contains_key(&id) => {}
+            _ => self.liveness.check_room(&beat.broker_name, id)?,
+        }
+        self.liveness.hear(on, id, beat, now);
+        Ok(())
+    }
+
+    /// Replaces at once the masters that have sent their heartbeats on this connection.
+    pub fn closed(&mut self, connection: ConnectionId, now: Millis) {
+        if self.liveness.close(connection) {
+            self.run_due(now);
+        }
+    }
+
+    /// Replaces lost masters, and elects missing ones. Must be called several times a second.
+    pub fn run_due(&mut self, now: Millis) {
+        self.notice_pause(now);
+        self.liveness.expire(now);
+        let mut changed = Vec::new();
+        for (name, set) in self.table.iter().flatten() {
+            let master = self.election(name, now).choose(set, Ballot::Automatic).ok();
+            if master != set.master {
+                let mut set = set.clone();
+                set.set_master(master);
+                changed.push((name.clone(), set));
+            } else if let Some(set) = self.with_adopted(name, set, now) {
+                changed.push((name.clone(), set));
+            }
+        }
+        for (name, set) in changed {
+            self.put(&name, set, now);
+        }
+    }
+
+    /// After a pause, heartbeats wait unread in the sockets. So the silence does not count.
+    fn notice_pause(&mut self, now: Millis) {
+        if now.since(std::mem::replace(&mut self.ran_at, now)) > PAUSE_MS {
+            self.liveness.listens_since = now;
+        }
+    }
+
+    /// Adds a running broker to an adopted set. Such a broker only sends heartbeats, because it has
+    /// registered at its former controllers.
+    fn with_adopted(&self, name: &str, set: &BrokerSet, now: Millis) -> Option<BrokerSet> {
+        if !set.is_adopted || set.replicas.len() >= REPLICAS_MAX {
+            return None;
+        }
+        let mut heard = self.liveness.all_alive(name, now);
+        let (id, contact) = heard.find(|(id, _)| *id > 0 && !set.replicas.contains_key(id))?;
+        let mut set = set.clone();
+        set.add(id, &contact.address, "").ok().map(|()| set)
+    }
+
+    pub fn next_id(&self, name: &str) -> Result<BrokerId, Refusal> {
+        Ok(self.table()?.get(name).map_or(1, |set| set.last_id + 1))
+    }
+
+    /// Gives a broker its id. `check_code` is `address;time`; the same code gets the same id again.
+    pub fn apply_id(
+        &mut self,
+        cluster: &str,
+        name: &str,
+        id: BrokerId,
+        check_code: &str,
+        now: Millis,
+    ) -> Result<(), Refusal> {
+        let mut set = self.existing_or_new(cluster, name)?;
+        check_text("registerCheckCode", check_code)?;
+        if set.replicas.get(&id).is_some_and(|replica| replica.check_code == check_code) {
+            return Ok(());
+        }
+        let is_new = set.last_id == 0;
+        // An empty broker must not become the first master of brokers that have messages.
+        let has_others = is_new && self.liveness.all_alive(name, now).next().is_some();
+        if has_others || set.is_adopted && set.master_epoch == 0 {
+            return Err(Refusal::IdsUnknown);
+        }
+        if id <= set.last_id || is_new && id != 1 {
+            return Err(Refusal::IdNotFree(id));
+        }
+        set.add(id, check_code.split(';').next().unwrap_or_default(), check_code)?;
+        self.put(name, set, now);
+        Ok(())
+    }
+
+    /// Records that a broker has started at `address`.
+    ///
+    /// A master that has restarted never continues its epoch, because it may have lost the end of
+    /// its log. Brokers of an unknown name are adopted; an operator must choose their first master.
+    pub fn register(
+        &mut self,
+        cluster: &str,
+        name: &str,
+        id: BrokerId,
+        address: &str,
+        now: Millis,
+    ) -> Result<(), Refusal> {
+        self.notice_pause(now);
+        let mut set = self.existing_or_new(cluster, name)?;
+        check_text("brokerAddress", address)?;
+        set.is_adopted |= set.last_id == 0;
+        match set.replicas.get_mut(&id) {
+            Some(replica) => address.clone_into(&mut replica.address),
+            None if set.is_adopted => set.add(id, address, "")?,
+            None => return Err(Refusal::NotRegistered),
+        }
+        self.liveness.expect(name, id, now);
+        if set.in_sync.contains(&id) {
+            set.restarted.insert(id);
+        }
+        let is_gone = |master| master == id || self.liveness.is_lost(name, master, now);
+        if set.master.is_some_and(is_gone) {
+            set.master = None;
+            set.set_master(self.election(name, now).choose(&set, Ballot::Automatic).ok());
+        }
+        self.put(name, set, now);
+        Ok(())
+    }
+
+    /// Holds an election. Returns false if the present master stays.
+    pub fn elect(&mut self, name: &str, ballot: Ballot, now: Millis) -> Result<bool, Refusal> {
+        self.notice_pause(now);
+        let set = self.table()?.get(name).ok_or(Refusal::NotRegistered)?;
+        let election = self.election(name, now);
+        let master = Some(election.choose(set, ballot)?);
+        if master == set.master {
+            return Ok(false);
+        }
+        let mut set = set.clone();
+        if set.master_epoch == 0 {
+            election.skip_used_epochs(&mut set);
+        }
+        set.set_master(master);
+        self.put(name, set, now);
+        Ok(true)
+    }
+
+    /// Changes the sync-state set for its master. `wanted` has the new members and the old epoch.
+    /// The checks have the same order as in Java.
+    pub fn alter(
+        &mut self,
+        name: &str,
+        master: BrokerId,
+        master_epoch: i32,
+        wanted: SyncStateSet,
+        now: Millis,
+    ) -> Result<(), Refusal> {
+        let SyncStateSet { sync_state_set: members, sync_state_set_epoch: given } = wanted;
+        let set = self.table()?.get(name);
+        let set = set.ok_or(Refusal::NotAltered("the broker name is unknown"))?;
+        if members == set.in_sync {
+            return Err(Refusal::NotAltered("it has these members already"));
+        }
+        if set.master != Some(master) {
+            return Err(Refusal::NotMaster(master));
+        }
+        if set.master_epoch != master_epoch {
+            return Err(Refusal::MasterEpoch { current: set.master_epoch, given: master_epoch });
+        }
+        if set.in_sync_epoch != given {
+            return Err(Refusal::InSyncEpoch { current: set.in_sync_epoch, given });
+        }
+        for &id in &members {
+            if !set.replicas.contains_key(&id) {
+                return Err(Refusal::UnknownReplica(id));
+            }
+            if self.liveness.is_lost(name, id, now) {
+                return Err(Refusal::DeadReplica(id));
+            }
+        }
+        if !members.contains(&master) {
+            return Err(Refusal::NotAltered("the master must be a member"));
+        }
+        let mut set = set.clone();
+        set.set_in_sync(members);
+        self.put(name, set, now);
+        Ok(())
+    }
+
+    /// Removes replicas, or the whole broker name if `ids` is empty.
+    pub fn clean(
+        &mut self,
+        name: &str,
+        ids: &BTreeSet<BrokerId>,
+        also_living: bool,
+        now: Millis,
+    ) -> Result<(), Refusal> {
+        let unknown = || Refusal::NotCleaned("the broker name is unknown".into());
+        let mut set = self.table()?.get(name).ok_or_else(unknown)?.clone();
+        let goes = |id: &BrokerId| ids.is_empty() || ids.contains(id);
+        let lives = |id: &&BrokerId| goes(id) && !self.liveness.is_lost(name, **id, now);
+        if let Some(id) = set.replicas.keys().find(lives).filter(|_| !also_living) {
+            return Err(Refusal::NotCleaned(format!("broker {id} is still alive")));
+        }
+        set.replicas.retain(|id, _| !goes(id));
+        if set.in_sync.iter().any(goes) {
+            set.set_in_sync(set.in_sync.iter().copied().filter(|id| !goes(id)).collect());
+        }
+        if set.master.as_ref().is_some_and(goes) {
+            set.set_master(None);
+        }
+        self.put(name, set, now);
+        Ok(())
+    }
+
+    fn election<'a>(&'a self, name: &'a str, now: Millis) -> Election<'a> {
+        Election { name, liveness: &self.liveness, allows_unclean: self.allows_unclean, now }
+    }
+
+    fn existing_or_new(&self, cluster: &str, name: &str) -> Result<BrokerSet, Refusal> {
+        let table = self.table()?;
+        check_text("clusterName", cluster)?;
+        check_text("brokerName", name)?;
+        match table.get(name) {
+            Some(set) if set.cluster == cluster => Ok(set.clone()),
+            Some(set) => Err(Refusal::OtherCluster(set.cluster.clone())),
+            None if table.len() >= NAMES_MAX => {
+                Err(Refusal::Full { what: "broker names", max: NAMES_MAX })
+            }
+            None => Ok(BrokerSet { cluster: cluster.to_owned(), ..BrokerSet::default() }),
+        }
+    }
+
+    /// Replaces a row and records the change. A set without replicas is removed.
+    fn put(&mut self, name: &str, set: BrokerSet, now: Millis) {
+        let Some(table) = &mut self.table else { return };
+        let name = name.to_owned();
+        if set.replicas.is_empty() {
+            table.remove(&name);
+            self.changes.push(Change { name, set: None, is_election: false, notify: Vec::new() });
+            return;
+        }
+        let old = table.insert(name.clone(), set.clone()).unwrap_or_default();
+        if old == set {
+            return;
+        }
+        let is_election = old.master_epoch != set.master_epoch;
+        let mut notify = Vec::new();
+        if is_election && set.master.is_some() {
+            // The old master may still hear the controller, although the controller does not hear it.
+            let listens = |id: &&BrokerId| {
+                old.master == Some(**id) || !self.liveness.is_lost(&name, **id, now)
+            };
+            notify.extend(set.replicas.keys().filter(listens));
+        }
+        self.changes.push(Change { name, set: Some(set), is_election, notify });
+    }
+}

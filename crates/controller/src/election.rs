@@ -1,0 +1,98 @@
+//! The choice of a master (Java: `DefaultElectPolicy`).
+
+use std::cmp::Reverse;
+
+use skua_protocol::Millis;
+
+use crate::error::Refusal;
+use crate::liveness::Liveness;
+use crate::table::{BrokerId, BrokerSet};
+
+/// The master epochs that are skipped for adopted brokers, because a running broker may know of
+/// later epochs than its log has.
+const ADOPTED_EPOCH_GAP: i32 = 100;
+/// Heartbeats do not tell the epoch of the sync-state set. So adopted brokers are assumed to have
+/// seen fewer changes than this in an average master epoch.
+const ADOPTED_CHANGES_PER_EPOCH: i32 = 1000;
+/// The highest epoch that is taken from a heartbeat, so that room is left for later elections.
+const HEARD_EPOCH_MAX: i32 = 1_000_000;
+
+/// The cause of an election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ballot {
+    /// The controller looks for a master by itself.
+    Automatic,
+    /// This broker knows no master.
+    AskedBy(BrokerId),
+    /// An operator, or a master that stops, wants this broker as master.
+    Designated(BrokerId),
+}
+
+/// The facts of an election, apart from the table.
+pub(crate) struct Election<'a> {
+    pub name: &'a str,
+    pub liveness: &'a Liveness,
+    /// `enableElectUncleanMaster`.
+    pub allows_unclean: bool,
+    pub now: Millis,
+}
+
+impl Election<'_> {
+    /// Returns the broker that should be master. This may be the present master.
+    pub fn choose(&self, set: &BrokerSet, ballot: Ballot) -> Result<BrokerId, Refusal> {
+        let Self { name, liveness, now, .. } = *self;
+        let is_lost = |id: &BrokerId| liveness.is_lost(name, *id, now);
+        if let Ballot::Designated(id) = ballot {
+            if !set.replicas.contains_key(&id) || liveness.alive(name, id, now).is_none() {
+                return Err(Refusal::NotElected("that broker sends no heartbeats"));
+            }
+            let may = set.in_sync.contains(&id) || set.in_sync.is_empty() || self.allows_unclean;
+            return may
+                .then_some(id)
+                .ok_or(Refusal::NotElected("that broker is not in the sync-state set"));
+        }
+        if let Some(master) = set.master.filter(|master| !is_lost(master)) {
+            return Ok(master);
+        }
+        // The request of a Java broker can overtake its first heartbeat.
+        let asker = match ballot {
+            Ballot::AskedBy(id) if set.replicas.contains_key(&id) && !is_lost(&id) => Some(id),
+            _ => None,
+        };
+        if set.master_epoch == 0 && !set.is_adopted {
+            return asker.ok_or(Refusal::NotElected("the first master must ask for itself"));
+        }
+        if set.in_sync.is_empty() {
+            return Err(Refusal::NotElected(
+                "no replica is known to have all messages; choose one with `mqadmin electMaster`",
+            ));
+        }
+        let clean = self.best(set, |id| set.in_sync.contains(&id));
+        let unclean = || {
+            let is_allowed = self.allows_unclean && set.in_sync.iter().all(is_lost);
+            self.best(set, |id| is_allowed && set.replicas.contains_key(&id))
+        };
+        let chosen = clean.or(asker.filter(|id| set.in_sync.contains(id))).or_else(unclean);
+        chosen.ok_or(Refusal::NotElected("no member of the sync-state set sends heartbeats"))
+    }
+
+    fn best(&self, set: &BrokerSet, may: impl Fn(BrokerId) -> bool) -> Option<BrokerId> {
+        let candidates = self.liveness.all_alive(self.name, self.now).filter(|(id, _)| may(*id));
+        let best = candidates.max_by_key(|(id, heard)| {
+            let has_kept_log = !set.restarted.contains(id);
+            (has_kept_log, heard.epoch, heard.max_offset, Reverse(heard.priority), Reverse(*id))
+        });
+        best.map(|(id, _)| id)
+    }
+
+    /// Raises the epochs before the first election, because brokers ignore epochs that are not above
+    /// those of their former controllers.
+    pub fn skip_used_epochs(&self, set: &mut BrokerSet) {
+        let heard = self.liveness.all_alive(self.name, self.now).map(|(_, heard)| heard.epoch);
+        set.master_epoch = heard.max().unwrap_or(0).clamp(0, HEARD_EPOCH_MAX);
+        if set.is_adopted {
+            set.master_epoch += ADOPTED_EPOCH_GAP;
+            set.in_sync_epoch = set.master_epoch * ADOPTED_CHANGES_PER_EPOCH;
+        }
+    }
+}

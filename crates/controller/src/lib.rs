@@ -1,0 +1,23 @@
+//! The controller: gives brokers their ids, records which replicas are in sync, and elects masters.
+//!
+//! This crate opens no socket, reads no clock and starts no thread. Every controller listens to
+//! heartbeats, but only the leader has the table and decides. The owner of a [`Controller`] writes
+//! its [`Change`]s into the [`Log`]. The owner sends an answer or a notice only after the other
+//! controllers have confirmed the log and the leadership.
+//!
+//! Start reading at `controller.rs` for the rules, `election.rs` for the choice of a master, and
+//! `request.rs` for the requests.
+
+mod controller;
+mod election;
+mod error;
+mod liveness;
+mod log;
+pub mod request;
+mod table;
+
+pub use controller::{Change, Controller};
+pub use election::Ballot;
+pub use error::Refusal;
+pub use log::{Log, LogError};
+pub use table::{BrokerId, BrokerSet, NAMES_MAX, REPLICAS_MAX, Replica, Table};

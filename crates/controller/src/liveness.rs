@@ -1,0 +1,145 @@
+//! The heartbeats that this controller has heard. They are not in the log.
+//!
+//! A broker is *alive* while its last heartbeat counts. It is *lost* when its connection has ended,
+//! or when the leader has listened for a whole timeout in vain. In between it is neither elected nor
+//! replaced, so a new leader starts no needless election.
+
+use std::collections::BTreeMap;
+
+use skua_protocol::Millis;
+use skua_protocol::request::BrokerHeartbeat;
+use skua_protocol::service::ConnectionId;
+
+use crate::error::Refusal;
+use crate::table::{BrokerId, NAMES_MAX, REPLICAS_MAX};
+
+/// The timeout of a broker that has named none (Java: `controllerHeartBeatTimeoutMills`).
+const TIMEOUT_MS: i64 = 10_000;
+const TIMEOUT_MS_MAX: i64 = 600_000;
+
+/// The last sign of life of a broker.
+#[derive(Clone, Debug)]
+pub(crate) struct Contact {
+    at: Millis,
+    timeout_ms: i64,
+    link: Link,
+    pub address: String,
+    /// The last epoch in the broker's log, or -1.
+    pub epoch: i32,
+    pub max_offset: i64,
+    pub priority: i32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Link {
+    /// The broker has registered, and has sent no heartbeat since.
+    Expected,
+    Open(ConnectionId),
+    Closed,
+}
+
+impl Contact {
+    fn expected(at: Millis) -> Self {
+        Self {
+            at,
+            timeout_ms: TIMEOUT_MS,
+            link: Link::Expected,
+            address: String::new(),
+            epoch: -1,
+            max_offset: -1,
+            priority: i32::MAX,
+        }
+    }
+
+    fn is_alive(&self, now: Millis) -> bool {
+        matches!(self.link, Link::Open(_)) && now.since(self.at) < self.timeout_ms
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Liveness {
+    contacts: BTreeMap<String, BTreeMap<BrokerId, Contact>>,
+    /// Silence before this time does not count, because this controller may have been cut off.
+    pub listens_since: Millis,
+}
+
+impl Liveness {
+    /// Returns an error if a broker that is not in the table would need room that is used up.
+    pub fn check_room(&self, name: &str, id: BrokerId) -> Result<(), Refusal> {
+        match self.contacts.get(name) {
+            None if self.contacts.len() >= NAMES_MAX => {
+                Err(Refusal::Full { what: "broker names", max: NAMES_MAX })
+            }
+            Some(ids) if ids.len() >= REPLICAS_MAX && !ids.contains_key(&id) => {
+                Err(Refusal::Full { what: "replicas of a broker name", max: REPLICAS_MAX })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub fn hear(&mut self, on: ConnectionId, id: BrokerId, beat: &BrokerHeartbeat, now: Millis) {
+        let contact = self.entry(&beat.broker_name, id, now);
+        // A late heartbeat on an old connection must not make the end of that connection count.
+        if contact.is_alive(now) && matches!(contact.link, Link::Open(newer) if newer > on) {
+            return;
+        }
+        let timeout_ms = beat.heartbeat_timeout_millis.filter(|ms| *ms > 0);
+        contact.timeout_ms = timeout_ms.unwrap_or(TIMEOUT_MS).min(TIMEOUT_MS_MAX);
+        (contact.at, contact.link) = (now, Link::Open(on));
+        (*beat.broker_addr).clone_into(&mut contact.address);
+        contact.priority = beat.election_priority.unwrap_or(i32::MAX);
+        contact.epoch = beat.epoch.unwrap_or(-1);
+        contact.max_offset = beat.max_offset.unwrap_or(-1);
+    }
+
+    /// Forgets the heartbeats from before a broker's start, and waits for new ones.
+    pub fn expect(&mut self, name: &str, id: BrokerId, now: Millis) {
+        *self.entry(name, id, now) = Contact::expected(now);
+    }
+
+    fn entry(&mut self, name: &str, id: BrokerId, now: Millis) -> &mut Contact {
+        let ids = self.contacts.entry(name.to_owned()).or_default();
+        ids.entry(id).or_insert_with(|| Contact::expected(now))
+    }
+
+    /// Returns true if a broker has sent its heartbeats on this connection.
+    pub fn close(&mut self, connection: ConnectionId) -> bool {
+        let mut was_used = false;
+        for contact in self.contacts.values_mut().flat_map(BTreeMap::values_mut) {
+            if contact.link == Link::Open(connection) {
+                (contact.link, was_used) = (Link::Closed, true);
+            }
+        }
+        was_used
+    }
+
+    /// Removes contacts that would also count as lost if they were unknown.
+    pub fn expire(&mut self, now: Millis) {
+        let since = self.listens_since;
+        self.contacts.retain(|_, ids| {
+            ids.retain(|_, one| now.since(one.at.max(since)) < one.timeout_ms.max(TIMEOUT_MS));
+            !ids.is_empty()
+        });
+    }
+
+    pub fn alive(&self, name: &str, id: BrokerId, now: Millis) -> Option<&Contact> {
+        self.contacts.get(name)?.get(&id).filter(|contact| contact.is_alive(now))
+    }
+
+    pub fn all_alive(&self, name: &str, now: Millis) -> impl Iterator<Item = (BrokerId, &Contact)> {
+        let all = self.contacts.get(name).into_iter().flatten();
+        all.filter(move |(_, contact)| contact.is_alive(now)).map(|(id, contact)| (*id, contact))
+    }
+
+    pub fn is_lost(&self, name: &str, id: BrokerId, now: Millis) -> bool {
+        let since = self.listens_since;
+        let Some(contact) = self.contacts.get(name).and_then(|ids| ids.get(&id)) else {
+            return now.since(since) >= TIMEOUT_MS;
+        };
+        // An end shortly before the leadership counts, because one machine often runs both the
+        // master and the old leader.
+        let has_closed =
+            contact.link == Link::Closed && since.since(contact.at) < contact.timeout_ms;
+        has_closed || now.since(contact.at.max(since)) >= contact.timeout_ms
+    }
+}

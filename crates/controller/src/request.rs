@@ -1,0 +1,224 @@
+//! The requests to a controller, and its notice to brokers.
+
+use std::collections::BTreeSet;
+
+use skua_protocol::body::{
+    BrokerMemberGroup, BrokerReplicasInfo, ElectMasterBody, ReplicaIdentity, ReplicasInfo,
+};
+use skua_protocol::request::{
+    CleanBrokerData, ControllerAlterSyncStateSet, ControllerAlterSyncStateSetResponse,
+    ControllerApplyBrokerId, ControllerApplyBrokerIdResponse, ControllerElectMaster,
+    ControllerElectMasterResponse, ControllerGetMetadataInfoResponse, ControllerGetNextBrokerId,
+    ControllerGetNextBrokerIdResponse, ControllerGetReplicaInfo, ControllerGetReplicaInfoResponse,
+    ControllerRegisterBroker, ControllerRegisterBrokerResponse, NotifyBrokerRoleChanged,
+};
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
+
+use crate::{Ballot, BrokerSet, Controller, Refusal};
+
+pub type Answer = Result<Command, Refusal>;
+
+/// The way in which a request is served.
+#[derive(Clone, Copy)]
+pub enum Handler {
+    /// Only the leader answers, and only after the other controllers have confirmed.
+    Leader(fn(&mut Controller, &Command, Millis) -> Answer),
+    Heartbeat,
+    Metadata,
+    GetConfig,
+    UpdateConfig,
+    /// `skua raft`.
+    Group,
+}
+
+/// The handler of each request that a controller serves.
+pub fn handler(code: RequestCode) -> Option<Handler> {
+    Some(match code {
+        RequestCode::ControllerGetNextBrokerId => Handler::Leader(next_id),
+        RequestCode::ControllerApplyBrokerId => Handler::Leader(apply_id),
+        RequestCode::ControllerRegisterBroker => Handler::Leader(register),
+        RequestCode::ControllerElectMaster => Handler::Leader(elect),
+        RequestCode::ControllerGetReplicaInfo => Handler::Leader(replica_info),
+        RequestCode::ControllerAlterSyncStateSet => Handler::Leader(alter),
+        RequestCode::ControllerGetSyncStateData => Handler::Leader(sync_state_data),
+        RequestCode::CleanBrokerData => Handler::Leader(clean),
+        RequestCode::ControllerGetMetadataInfo => Handler::Metadata,
+        RequestCode::GetControllerConfig => Handler::GetConfig,
+        RequestCode::UpdateControllerConfig => Handler::UpdateConfig,
+        RequestCode::BrokerHeartbeat => Handler::Heartbeat,
+        RequestCode::RaftControl => Handler::Group,
+        _ => return None,
+    })
+}
+
+/// The one-way request that tells a broker the new master.
+pub fn notice(set: &BrokerSet) -> Command {
+    let header = NotifyBrokerRoleChanged {
+        master_address: set.master_address().map(Into::into),
+        master_epoch: Some(set.master_epoch),
+        sync_state_set_epoch: Some(set.in_sync_epoch),
+        master_broker_id: set.master,
+    };
+    Command::request(&header).with_body(members_of(set)).one_way()
+}
+
+/// The answer that names the controllers. `peers` has ids such as `n0` with their addresses.
+pub fn metadata(
+    group: &str,
+    peers: &[(String, String)],
+    own: &str,
+    leader: Option<&str>,
+) -> Command {
+    let address = peers.iter().find(|(id, _)| Some(&**id) == leader);
+    let peers: Vec<_> = peers.iter().map(|(id, address)| format!("{id}:{address};")).collect();
+    Command::success().with_header(&ControllerGetMetadataInfoResponse {
+        group: Some(group.into()),
+        controller_leader_id: leader.map(Into::into),
+        controller_leader_address: address.map(|(_, address)| address.as_str().into()),
+        is_leader: Some(leader == Some(own)),
+        peers: Some(peers.concat().into()),
+    })
+}
+
+fn members_of(set: &BrokerSet) -> Vec<u8> {
+    json::to_vec(&set.sync_state_set())
+}
+
+fn required<T>(field: &'static str, value: Option<T>) -> Result<T, Refusal> {
+    value.ok_or(Refusal::Missing(field))
+}
+
+fn next_id(controller: &mut Controller, request: &Command, _: Millis) -> Answer {
+    let ControllerGetNextBrokerId { cluster_name, broker_name } = request.header()?;
+    let next_broker_id = Some(controller.next_id(required("brokerName", broker_name.as_deref())?)?);
+    let header = ControllerGetNextBrokerIdResponse { cluster_name, broker_name, next_broker_id };
+    Ok(Command::success().with_header(&header))
+}
+
+fn apply_id(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+    let asked: ControllerApplyBrokerId = request.header()?;
+    controller.apply_id(
+        required("clusterName", asked.cluster_name.as_deref())?,
+        required("brokerName", asked.broker_name.as_deref())?,
+        required("appliedBrokerId", asked.applied_broker_id)?,
+        required("registerCheckCode", asked.register_check_code.as_deref())?,
+        now,
+    )?;
+    let (cluster_name, broker_name) = (asked.cluster_name, asked.broker_name);
+    Ok(Command::success()
+        .with_header(&ControllerApplyBrokerIdResponse { cluster_name, broker_name }))
+}
+
+fn register(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+    let asked: ControllerRegisterBroker = request.header()?;
+    let name = required("brokerName", asked.broker_name.as_deref())?;
+    controller.register(
+        required("clusterName", asked.cluster_name.as_deref())?,
+        name,
+        required("brokerId", asked.broker_id)?,
+        required("brokerAddress", asked.broker_address.as_deref())?,
+        now,
+    )?;
+    let set = controller.get(name)?;
+    let header = ControllerRegisterBrokerResponse {
+        cluster_name: asked.cluster_name,
+        broker_name: asked.broker_name,
+        master_broker_id: set.master,
+        master_address: set.master_address().map(Into::into),
+        master_epoch: set.master.map(|_| set.master_epoch),
+        sync_state_set_epoch: set.master.map(|_| set.in_sync_epoch),
+    };
+    Ok(Command::success().with_header(&header).with_body(members_of(set)))
+}
+
+fn elect(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+    let asked: ControllerElectMaster = request.header()?;
+    let ballot = match asked.designate_elect {
+        true => Ballot::Designated(asked.broker_id),
+        false => Ballot::AskedBy(asked.broker_id),
+    };
+    let is_new = controller.elect(&asked.broker_name, ballot, now)?;
+    let set = controller.get(&asked.broker_name)?;
+    let header = ControllerElectMasterResponse {
+        master_broker_id: set.master,
+        master_address: set.master_address().map(Into::into),
+        master_epoch: Some(set.master_epoch),
+        sync_state_set_epoch: Some(set.in_sync_epoch),
+    };
+    let broker_member_group = is_new.then(|| BrokerMemberGroup {
+        broker_addrs: set.replicas.iter().map(|(id, one)| (*id, one.address.clone())).collect(),
+        broker_name: asked.broker_name.to_string(),
+        cluster: set.cluster.clone(),
+    });
+    let body = ElectMasterBody { broker_member_group, sync_state_set: set.in_sync.clone() };
+    let answer = match is_new {
+        true => Command::success(),
+        // Java: brokers read header and body of this refusal as those of a success.
+        false => Command::error(ResponseCode::ControllerMasterStillExist, "the master stays"),
+    };
+    Ok(answer.with_header(&header).with_body(json::to_vec(&body)))
+}
+
+fn replica_info(controller: &mut Controller, request: &Command, _: Millis) -> Answer {
+    let ControllerGetReplicaInfo { broker_name } = request.header()?;
+    let set = controller.get(&required("brokerName", broker_name)?)?;
+    let header = ControllerGetReplicaInfoResponse {
+        master_broker_id: set.master,
+        master_address: set.master_address().map(Into::into),
+        master_epoch: Some(set.master_epoch),
+    };
+    Ok(Command::success().with_header(&header).with_body(members_of(set)))
+}
+
+fn alter(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+    let asked: ControllerAlterSyncStateSet = request.header()?;
+    let name = required("brokerName", asked.broker_name)?;
+    let master = required("masterBrokerId", asked.master_broker_id)?;
+    let epoch = required("masterEpoch", asked.master_epoch)?;
+    let wanted = json::from_slice(&request.body)?;
+    let header =
+        |epoch| ControllerAlterSyncStateSetResponse { new_sync_state_set_epoch: Some(epoch) };
+    if let Err(refusal) = controller.alter(&name, master, epoch, wanted, now) {
+        return Ok(refusal.answer().with_header(&header(0)));
+    }
+    let set = controller.get(&name)?;
+    Ok(Command::success().with_header(&header(set.in_sync_epoch)).with_body(members_of(set)))
+}
+
+fn sync_state_data(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+    let table = controller.table()?;
+    let mut body = BrokerReplicasInfo::default();
+    for name in json::from_slice::<BTreeSet<String>>(&request.body)? {
+        let Some(set) = table.get(&name) else { continue };
+        let replicas = set.replicas.iter().map(|(id, replica)| ReplicaIdentity {
+            alive: Some(controller.is_alive(&name, *id, now)),
+            broker_address: replica.address.clone(),
+            broker_id: *id,
+            broker_name: name.clone(),
+        });
+        let (in_sync_replicas, not_in_sync_replicas) =
+            replicas.partition(|replica| set.in_sync.contains(&replica.broker_id));
+        let info = ReplicasInfo {
+            in_sync_replicas,
+            master_address: set.master_address().map(Into::into),
+            master_broker_id: set.master,
+            master_epoch: Some(set.master_epoch),
+            not_in_sync_replicas,
+            sync_state_set_epoch: Some(set.in_sync_epoch),
+        };
+        body.replicas_info_table.insert(name, info);
+    }
+    Ok(Command::success().with_body(json::to_vec(&body)))
+}
+
+fn clean(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+    let asked: CleanBrokerData = request.header()?;
+    let list = asked.broker_controller_ids_to_clean.unwrap_or_default();
+    let ids: Result<_, _> =
+        list.trim().split_terminator(';').map(|id| id.trim().parse::<i64>()).collect();
+    let ids: BTreeSet<_> = ids.map_err(|_| {
+        Refusal::NotCleaned(format!("`{:.64}` is not a list of ids such as 1;2", &*list))
+    })?;
+    controller.clean(&asked.broker_name, &ids, asked.is_clean_living_broker == Some(true), now)?;
+    Ok(Command::success())
+}

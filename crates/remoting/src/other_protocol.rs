@@ -1,0 +1,40 @@
+//! Connections that speak another protocol on a port of the remoting protocol, as gRPC clients and
+//! controllers do. Another part of the process serves them.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::tls::Stream;
+
+/// Takes over the connections of another protocol.
+#[derive(Clone)]
+pub struct OtherProtocol {
+    /// The first bytes of such a connection. As the length of a frame they must be too much.
+    pub start: [u8; 4],
+    pub serve: Arc<dyn Fn(OtherClient) + Send + Sync>,
+}
+
+impl OtherProtocol {
+    pub fn http2(serve: Arc<dyn Fn(OtherClient) + Send + Sync>) -> Self {
+        Self { start: *b"PRI ", serve }
+    }
+}
+
+impl fmt::Debug for OtherProtocol {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("OtherProtocol").field(&self.start).finish()
+    }
+}
+
+/// A connection that has just begun.
+pub struct OtherClient {
+    pub stream: Stream,
+    /// Bytes that were read from the stream already.
+    pub read: Bytes,
+    /// The client's address; behind a proxy the one that the PROXY preamble named.
+    pub remote_addr: SocketAddr,
+    pub local_addr: SocketAddr,
+}
