@@ -18,6 +18,7 @@
 
 mod admin;
 pub mod check;
+mod controllers;
 pub mod differential;
 mod driver;
 mod event;
@@ -35,6 +36,7 @@ mod wait;
 pub mod wire;
 
 pub use admin::{Admin, CommandOutput};
+pub use controllers::Controllers;
 pub use driver::{Client, Driver, Encoding};
 pub use event::Event;
 pub use files::{grpc_drivers, quickstart_classpath, skua_binary};

@@ -2,7 +2,7 @@
 //! needs a quiet machine, so it runs only with `--ignored`:
 //!
 //! - `FAILOVERS=20`: the time from `kill -9` of the master under load to the next successful send.
-//!   Measures Skua's group, Java's DLedger and Java's controller mode, each 20 times.
+//!   Measures Skua's group, Java's DLedger and both controller modes, each 20 times.
 //! - `RAFT_RATES=5`: sends per second with 1, 16 and 64 requests in flight, for 5 seconds each.
 //!   Measures Skua's group, Skua's replication and Java's DLedger. `ROUNDS=3` prints the median of
 //!   three rounds.
@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use skua_interop::{
-    Broker, Client, Driver, Kind, Namesrv, Scene, Tuning, free_port, skua, wait_until, wire,
+    Broker, Client, Controllers, Driver, Kind, Namesrv, Scene, Tuning, free_port, skua, wait_until,
+    wire,
 };
 use skua_seeds::number;
 
@@ -29,6 +30,7 @@ const SENDERS: [u64; 3] = [1, 16, 64];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     SkuaGroup,
+    SkuaController,
     SkuaAsync,
     SkuaDouble,
     JavaDledger,
@@ -39,6 +41,7 @@ impl Mode {
     fn name(self) -> &'static str {
         match self {
             Self::SkuaGroup => "Skua, group of three",
+            Self::SkuaController => "Skua, controller, three brokers",
             Self::SkuaAsync => "Skua, asynchronous slave",
             Self::SkuaDouble => "Skua, double write",
             Self::JavaDledger => "Java 5.5.0, DLedger of three",
@@ -68,8 +71,8 @@ struct Side {
     mode: Mode,
     brokers: Vec<Broker>,
     namesrv: Namesrv,
+    controllers: Option<Controllers>,
     scene: Scene,
-    controller: String,
 }
 
 impl Side {
@@ -77,23 +80,10 @@ impl Side {
     fn start(mode: Mode) -> Self {
         let scene = Scene::new();
         let kind = mode.kind();
-        let controller = format!("127.0.0.1:{}", free_port());
-        let namesrv = match mode {
-            Mode::JavaController => {
-                let home = scene.folder("controller");
-                let settings = vec![
-                    "enableControllerInNamesrv=true",
-                    "controllerDLegerGroup=controllers",
-                    setting(format!("controllerDLegerPeers=n0-{controller}")),
-                    "controllerDLegerSelfId=n0",
-                    setting(format!("controllerStorePath={}", home.display())),
-                    // The default is a file of 1 GiB.
-                    "mappedFileSize=67108864",
-                ];
-                Namesrv::start_tuned(&scene, Kind::Java, &Tuning { settings, java_options: None })
-            }
-            _ => Namesrv::start(&scene, Kind::Skua),
-        };
+        let has_controller = matches!(mode, Mode::SkuaController | Mode::JavaController);
+        let controllers = has_controller.then(|| Controllers::start(&scene, kind, 1, &[]));
+        let controller = controllers.as_ref().map(Controllers::addr).unwrap_or_default();
+        let namesrv = Namesrv::start(&scene, Kind::Skua);
         let peers: Vec<_> = (0..3).map(|n| format!("n{n}-127.0.0.1:{}", free_port())).collect();
         let peers = peers.join(";");
         let count = if matches!(mode, Mode::SkuaAsync | Mode::SkuaDouble) { 2 } else { 3 };
@@ -114,7 +104,7 @@ impl Side {
                     setting(format!("dLegerSelfId=n{nth}")),
                     "sendMessageThreadPoolNums=16",
                 ]),
-                Mode::JavaController => settings.extend([
+                Mode::SkuaController | Mode::JavaController => settings.extend([
                     "enableControllerMode=true",
                     setting(format!("controllerAddr={controller}")),
                     "brokerId=-1",
@@ -135,7 +125,7 @@ impl Side {
             master_ha = port.expect("given by the test") + 1;
             brokers.push(broker);
         }
-        let side = Self { mode, brokers, namesrv, scene, controller };
+        let side = Self { mode, brokers, namesrv, controllers, scene };
         side.wait_whole(None);
         side
     }
@@ -179,13 +169,9 @@ impl Side {
                     })
             }
             Mode::JavaDledger => true,
-            Mode::JavaController => {
-                // A member that is not in sync cannot be elected.
-                let asked = wire::call(&self.controller, 1006, json!({}), b"[\"group\"]");
-                let body = asked.map(|(_, body)| body).unwrap_or_default();
-                let set: Value = serde_json::from_slice(&body).unwrap_or_default();
-                let group = &set["replicasInfoTable"]["group"];
-                group["inSyncReplicas"].as_array().is_some_and(|members| members.len() == 3)
+            // A member that is not in sync cannot be elected.
+            Mode::SkuaController | Mode::JavaController => {
+                self.controllers.iter().all(|group| group.wait_in_sync("group", 3) == master)
             }
             Mode::SkuaAsync | Mode::SkuaDouble => wire::is_followed(master),
         }
@@ -273,7 +259,7 @@ fn fail_over(side: &mut Side, driver: &Driver) -> Times {
 fn from_the_kill_of_a_leader_to_the_next_good_send() {
     let rounds = number("FAILOVERS").unwrap_or(20);
     let mut rows = Vec::new();
-    let modes = [Mode::SkuaGroup, Mode::JavaDledger, Mode::JavaController];
+    let modes = [Mode::SkuaGroup, Mode::JavaDledger, Mode::SkuaController, Mode::JavaController];
     for mode in modes.into_iter().filter(|mode| mode.is_wanted()) {
         let mut side = Side::start(mode);
         let mut driver = Driver::start(&side.scene, Client::Java5, &side.namesrv.addr);

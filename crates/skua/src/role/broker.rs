@@ -13,7 +13,7 @@ use skua_broker::{Broker, BrokerOptions, inner_credentials};
 use skua_config::{BrokerRole as BrokerRoleKey, Settings};
 use skua_ha::Replicas;
 use skua_remoting::{Client, ClientOptions, Limits, Server, ServerOptions};
-use skua_store::{RealDisk, Store};
+use skua_store::Store;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
