@@ -8,6 +8,7 @@
 //! - [`Scene`]: the folder of one test. If the test fails, its logs are printed and the folder is
 //!   kept.
 //! - [`Cluster`], [`Namesrv`], [`Broker`]: servers, which are killed when the value is dropped.
+//! - [`ControlledCluster`]: controllers and their brokers, with faults of the master.
 //! - [`Driver`]: an official client in its own process, which reads commands (`java/driver`, `go`).
 //! - [`Relay`]: a connection that can be stalled, cut and delayed.
 //! - [`Net`], [`Node`]: a network namespace for each server.
@@ -18,6 +19,7 @@
 
 mod admin;
 pub mod check;
+mod controlled;
 mod controllers;
 pub mod differential;
 mod driver;
@@ -36,6 +38,7 @@ mod wait;
 pub mod wire;
 
 pub use admin::{Admin, CommandOutput};
+pub use controlled::{ControlledCluster, Fault};
 pub use controllers::Controllers;
 pub use driver::{Client, Driver, Encoding};
 pub use event::Event;

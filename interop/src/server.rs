@@ -199,6 +199,10 @@ impl Broker {
         Process::start(&mut host.command(&command), dir.join("broker.log"))
     }
 
+    pub fn kind(&self) -> Kind {
+        self.kind
+    }
+
     /// Its data folder (`storePathRootDir`).
     pub fn store(&self) -> PathBuf {
         self.dir.join("store")

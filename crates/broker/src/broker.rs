@@ -2,6 +2,7 @@
 //! parts.
 
 pub mod agreement;
+pub mod controlled;
 mod counting;
 pub mod denied;
 pub mod figures;
@@ -58,6 +59,7 @@ use crate::stats::Counters;
 use crate::tables::Tables;
 use crate::users::{self, ChangeError, Users};
 use crate::waiting::Waiting;
+use controlled::ControlledState;
 use replication::SlaveState;
 use transactions::Transactions;
 
@@ -79,6 +81,7 @@ pub struct Broker {
     pub(crate) role: Arc<RoleState>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) slave_state: SlaveState,
+    pub(crate) controlled: ControlledState,
     pub(crate) system_topics: SystemTopics,
     pub(crate) deleted_topics: DeletedTopics,
     pub(crate) filters: Arc<Filters>,
@@ -182,6 +185,7 @@ impl Broker {
             role: Arc::new(RoleState::new(role)),
             replicas,
             slave_state: SlaveState::default(),
+            controlled: ControlledState::default(),
             deleted_topics,
             tables,
             filters,

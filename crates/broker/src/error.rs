@@ -193,6 +193,11 @@ pub enum RequestError {
          down, etc. Cause: the broker is not the master of its group at present"
     )]
     NoMaster,
+    #[error(
+        "service not available now: no controller has answered this master for {0} ms \
+         (controllerHeartBeatTimeoutMills), so another broker may be the master"
+    )]
+    NoLease(i64),
 
     /// Java's text, followed by the numbers.
     #[error("in-sync replicas not enough: {there} copies, minInSyncReplicas={least}")]

@@ -55,6 +55,7 @@ mod transaction;
 mod users;
 mod waiting;
 
+pub use broker::controlled::{IS_LEARNER, IS_SKUA};
 pub use broker::denied::deny;
 pub use broker::figures::{Figures, Lag};
 pub use broker::held::ended_queues;

@@ -3,6 +3,7 @@
 use std::io;
 
 use skua_config::Settings;
+use skua_ha::Epochs;
 use skua_protocol::body::RouteData;
 use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
 use skua_protocol::service::BoxFuture;
@@ -45,6 +46,12 @@ pub trait Outside: Send + Sync + 'static {
     fn hand_over(&self, asked: HandOver) -> BoxFuture<Result<HandOverResponse, String>>;
     /// Takes over the master's role, or returns why not.
     fn take_over(&self, asked: TakeOver) -> BoxFuture<Result<TakeOverResponse, String>>;
+    /// The epochs of the log; `None` outside of controller mode.
+    fn epochs(&self) -> Option<Epochs> {
+        None
+    }
+    /// Asks the controller for this broker's role soon, if there is a controller.
+    fn ask_controller(&self) {}
     /// `at` as `yyyy-MM-dd#HH:mm:ss:SSS` in the machine's time zone.
     fn local_text(&self, at: Millis) -> String;
     /// Writes the changed keys of `settings` to the configuration file, for the next start. Does

@@ -252,6 +252,7 @@ pub(crate) fn role_at_start(settings: &Settings, is_copy: bool) -> Role {
     match settings.store.broker_role {
         // The group elects its master.
         _ if settings.store.enable_dleger_commit_log => Role::Neither(settings.broker.broker_id),
+        _ if settings.broker.enable_controller_mode => Role::Neither(settings.broker.broker_id),
         BrokerRole::Slave => Role::Slave(settings.broker.broker_id),
         BrokerRole::AsyncMaster | BrokerRole::SyncMaster if is_copy => Role::Neither(MASTER_ID),
         BrokerRole::AsyncMaster | BrokerRole::SyncMaster => Role::Master,

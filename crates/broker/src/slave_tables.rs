@@ -13,7 +13,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use skua_ha::Versions;
 use skua_protocol::body::{
-    ConsumerOffsets, DataVersion, KvTable, MessageRequestModes, SubscriptionGroupTable,
+    ConsumerOffsets, DataVersion, EpochCache, KvTable, MessageRequestModes, SubscriptionGroupTable,
     TopicConfigSerializeWrapper, TopicStats,
 };
 use skua_protocol::header::Fields;
@@ -236,8 +236,10 @@ impl SlaveTables {
         let broker = &self.broker;
         let has_changed = |part| has_changed(self.configs, versions, part);
         if has_changed(|versions| versions.topics) {
+            let end = broker.store.dispatched().0;
             let (table, at) = self.topics(addr).await?;
             broker.take_topics(table, at).map_err(with("topics"))?;
+            broker.controlled.note_topics_known(end);
         }
         if has_changed(|versions| versions.groups) {
             let (table, at) = self.groups(addr).await?;
@@ -372,6 +374,12 @@ impl SlaveTables {
 
     async fn end_of_log(&self, addr: &str) -> Result<u64, CopyError> {
         let of_log = "the end of the master's log";
+        if self.broker.store.is_controlled() {
+            // This answer costs a Java master much less than its runtime information.
+            let body = self.body(addr, RequestCode::GetBrokerEpochCache).await?;
+            let epochs: EpochCache = json::from_trusted(&body).map_err(with(of_log))?;
+            return Ok(epochs.max_offset.max(0) as u64);
+        }
         let body = self.body(addr, RequestCode::GetBrokerRuntimeInfo).await?;
         let KvTable { table } = json::from_trusted(&body).map_err(with(of_log))?;
         let end = table.get("commitLogMaxOffset").ok_or("it is missing").map_err(with(of_log))?;

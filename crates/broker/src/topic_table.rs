@@ -354,13 +354,11 @@ impl TopicTable {
         Ok(true)
     }
 
-    /// Another broker became master. The table gets a higher state version than every earlier
-    /// master's.
-    pub fn begin_state(&self, epoch: i64, now: Millis) -> Result<(), SaveError> {
+    /// This broker became master. `state` must be higher than the state version of earlier masters.
+    pub fn begin_state(&self, state: i64, now: Millis) -> Result<(), SaveError> {
         {
             let mut changes = lock(&self.changes);
-            let next = changes.version.state_version.saturating_add(1);
-            changes.version.state_version = next.max(epoch);
+            changes.version.state_version = state;
             changes.version.bump(now);
         }
         self.save()

@@ -52,7 +52,8 @@ fn a_bad_value_stops_with_file_line_key_given_and_accepted() {
         ("brokerIP1=192.168.0", "an IP address or a host name"),
         ("brokerName=", "a text of 1 to 255 bytes"),
         ("brokerRole=SLAVE\nbrokerId=0", "above 0"),
-        ("enableControllerMode=true", "false only: Skua does not have this feature yet"),
+        ("enableControllerMode=true", "needs controllerAddr"),
+        ("enableControllerMode=true\nenableDLegerCommitLog=true", "exclude each other"),
         ("authorizationProvider=com.example.Own", "Skua runs no Java classes"),
         ("initAuthenticationUser=admin", "a JSON object"),
     ] {

@@ -7,10 +7,11 @@ use skua_config::{Effect, Environment, Key, Properties, Role, Settings, docs};
 
 /// Keys of the table that are in no class of RocketMQ: two that its start script reads, five from
 /// its examples, and Skua's own keys.
-const IN_NO_CLASS: [&str; 24] = [
+const IN_NO_CLASS: [&str; 25] = [
     "abortFile",
     "advertisedPort",
     "boundSignaturesOnly",
+    "enableMasterLease",
     "grpcEndpoints",
     "grpcServerPort",
     "guardedKeysByRequest",
@@ -133,6 +134,7 @@ fn listings_have_the_keys_that_javas_have() {
         extra(Role::Broker, &given, listing),
         [
             "advertisedPort",
+            "enableMasterLease",
             "grpcEndpoints",
             "grpcServerPort",
             "guardedKeysByRequest",

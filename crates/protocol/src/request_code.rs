@@ -430,9 +430,9 @@ requests! {
     /// In-sync replicas of broker names.
     ControllerGetSyncStateData = 1006, "CONTROLLER_GET_SYNC_STATE_DATA", Controller, Reads, Known, FromBrokers;
     /// Epochs of a broker's log.
-    GetBrokerEpochCache = 1007, "GET_BROKER_EPOCH_CACHE", Controller, Reads, Known;
+    GetBrokerEpochCache = 1007, "GET_BROKER_EPOCH_CACHE", Broker, Reads, Cluster(&[Get]), FromBrokers;
     /// Controller tells a broker its role.
-    NotifyBrokerRoleChanged = 1008, "NOTIFY_BROKER_ROLE_CHANGED", Controller, Changes, Cluster(&[Update]), FromBrokers;
+    NotifyBrokerRoleChanged = 1008, "NOTIFY_BROKER_ROLE_CHANGED", Broker, Changes, Cluster(&[Update]), FromBrokers;
     /// Change controller configuration while running.
     UpdateControllerConfig = 1009, "UPDATE_CONTROLLER_CONFIG", Controller, Changes, Cluster(&[Update]);
     /// Controller configuration as properties text.

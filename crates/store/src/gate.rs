@@ -4,9 +4,12 @@
 //! (`StoreOptions::confirmed`), dispatch and readers stop at the confirmed offset. Appends are
 //! accepted only while this broker is the leader. Records after the confirmed offset may be rolled
 //! back.
+//!
+//! A broker in controller mode has a gate, too. Its sync-state set confirms the records.
 
 mod leadership;
 
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,6 +27,9 @@ use leadership::LeadershipChecks;
 
 pub use leadership::LeadershipCheck;
 
+/// The most ends of the log that are remembered until they are confirmed.
+const ENDS_MAX: usize = 4096;
+
 /// Counts how often this broker became leader and opened its log for appends. An offset identifies
 /// a record only within one epoch, because another leader may have replaced the records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +39,7 @@ pub struct Epoch(pub u64);
 #[derive(Debug)]
 pub(crate) struct Gate {
     is_on: bool,
+    is_of_group: bool,
     /// The group has agreed on everything before this offset. `u64::MAX` without a gate.
     confirmed: AtomicU64,
     state: Mutex<State>,
@@ -46,6 +53,8 @@ struct State {
     ended_at: Option<u64>,
     waiting: Wakers<u64>,
     checks: LeadershipChecks,
+    /// Earlier ends of the log after the confirmed offset, in controller mode.
+    ends: VecDeque<u64>,
 }
 
 impl State {
@@ -65,16 +74,30 @@ impl State {
 
 impl Gate {
     pub(crate) fn open() -> Self {
-        Self { is_on: false, confirmed: AtomicU64::new(u64::MAX), state: Mutex::default() }
+        Self {
+            is_on: false,
+            is_of_group: false,
+            confirmed: AtomicU64::new(u64::MAX),
+            state: Mutex::default(),
+        }
     }
 
-    pub(crate) fn at(confirmed: u64) -> Self {
+    pub(crate) fn at(confirmed: u64, is_controlled: bool) -> Self {
         let state = State { ended_at: Some(confirmed), ..State::default() };
-        Self { is_on: true, confirmed: AtomicU64::new(confirmed), state: Mutex::new(state) }
+        Self {
+            is_on: true,
+            is_of_group: !is_controlled,
+            confirmed: AtomicU64::new(confirmed),
+            state: Mutex::new(state),
+        }
     }
 
     pub(crate) fn is_on(&self) -> bool {
         self.is_on
+    }
+
+    pub(crate) fn is_of_group(&self) -> bool {
+        self.is_of_group
     }
 
     pub(crate) fn confirmed(&self) -> u64 {
@@ -195,9 +218,35 @@ impl Store {
         Ok(ended.then_some(EndedQueue { topic, queue_id, next: QueueOffset(next) }))
     }
 
-    /// Returns true if readers see the log only up to [`confirmed`](Self::confirmed).
+    /// Returns true in a group that elects its master.
     pub fn has_gate(&self) -> bool {
-        self.gate.is_on()
+        self.gate.is_of_group()
+    }
+
+    /// Returns true in controller mode.
+    pub fn is_controlled(&self) -> bool {
+        self.options.is_controlled
+    }
+
+    /// Like [`confirm`](Self::confirm), for an offset that may lie inside a record or after the end of
+    /// the log, as the offsets of Java's brokers do. The confirmed offset stops at an end that the log
+    /// had during one of these calls. Returns true if it has advanced.
+    pub fn confirm_records(&self, until: PhysicalOffset) -> bool {
+        let mut state = lock(&self.gate.state);
+        let (ends, end) = (&mut state.ends, self.end.copyable());
+        if ends.back() < Some(&end) {
+            ends.truncate(ENDS_MAX - 1);
+            ends.push_back(end);
+        }
+        let reached = ends.partition_point(|end| *end <= until.0);
+        let end = ends.drain(..reached).next_back().filter(|end| *end > self.gate.confirmed());
+        drop(state);
+        end.inspect(|end| self.gate.confirm(*end)).is_some()
+    }
+
+    /// Makes the dispatch thread look for confirmed records.
+    pub fn wake_dispatch(&self) {
+        self.end.dispatch_wanted.wake();
     }
 
     /// Returns the confirmed offset; the end of the log if there is no gate.
@@ -383,6 +432,7 @@ impl Store {
         }
         let _flushing = self.end.pause_flushing();
         self.end.mark.retract(to);
+        lock(&self.gate.state).ends.clear();
         self.log.truncate(to).map_err(failed)?;
         Ok(())
     }

@@ -47,7 +47,7 @@ impl LogEnd {
             log,
             mark: Arc::default(),
             // In a group, the confirmed offset decides what readers see.
-            shows_unflushed: shows_unflushed || gate.is_on(),
+            shows_unflushed: shows_unflushed || gate.is_of_group(),
             gate,
             failed_path,
             flushing: Mutex::default(),
@@ -59,9 +59,14 @@ impl LogEnd {
     }
 
     /// Returns the end of the visible part of the log. Records after it are not dispatched, and
-    /// neither readers nor slaves see them.
+    /// readers do not see them.
     pub fn visible(&self) -> u64 {
-        let limit = if self.shows_unflushed { self.gate.confirmed() } else { self.mark.get() };
+        self.copyable().min(self.gate.confirmed())
+    }
+
+    /// Returns the end of the part of the log that other brokers may copy.
+    pub fn copyable(&self) -> u64 {
+        let limit = if self.shows_unflushed { u64::MAX } else { self.mark.get() };
         self.log.appended().min(limit)
     }
 
@@ -88,8 +93,8 @@ impl LogEnd {
         self.mark.advance(end);
         drop(flushing);
         if !self.shows_unflushed {
-            self.dispatch_wanted.wake();
             self.tell_round();
+            self.dispatch_wanted.wake();
         }
         Ok(())
     }
@@ -112,11 +117,10 @@ impl LogEnd {
         self.mark.end(FlushError::Failed(failure));
     }
 
-    /// Calls `on_round` if the log has grown since the last call. Members of a group copy
-    /// everything that is written; slaves copy only what is visible.
+    /// Calls `on_round` if the log has grown since the last call.
     pub fn tell_round(&self) {
         if let Some(tell) = self.on_round.get() {
-            let end = if self.gate.is_on() { self.log.appended() } else { self.visible() };
+            let end = self.copyable();
             if self.round_told.swap(end, Ordering::SeqCst) != end {
                 tell();
             }

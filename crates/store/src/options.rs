@@ -214,6 +214,8 @@ pub struct StoreOptions {
     /// up to this offset. Readers see nothing after the confirmed offset. A value after the end of
     /// the log means that end. `None` outside of a group.
     pub confirmed: Option<u64>,
+    /// True in controller mode. The store then has a confirmed offset, but is in no group.
+    pub is_controlled: bool,
     /// True if this group member has lost power. The log may then lack records that the group had
     /// agreed on.
     pub may_lack_confirmed: bool,
@@ -274,6 +276,7 @@ impl StoreOptions {
             other_copies: None,
             continues_import: false,
             confirmed: None,
+            is_controlled: false,
             may_lack_confirmed: false,
             void_from: None,
             ends_at: None,

@@ -41,6 +41,9 @@ impl Store {
     /// accepts copies. Returns the end of the log, after which no own message can be appended any
     /// more. Has no effect in a group that elects its master, because the group decides this.
     pub fn become_copy(&self) -> PhysicalOffset {
+        if self.is_controlled() {
+            self.close_appends();
+        }
         if self.has_gate() { self.appended() } else { PhysicalOffset(self.log.set_copy(true)) }
     }
 
@@ -49,9 +52,17 @@ impl Store {
     /// entry. Like [`become_copy`](Self::become_copy), has no effect in a group that elects its
     /// master.
     pub fn become_own(&self) {
-        if !self.has_gate() {
+        if self.is_controlled() {
+            self.open_appends();
+        } else if !self.has_gate() {
             self.log.set_copy(false);
         }
+    }
+
+    /// Returns the end of the part of the log that slaves may have. With `SYNC_FLUSH` that is only
+    /// what is on the disk.
+    pub fn copyable(&self) -> PhysicalOffset {
+        PhysicalOffset(self.end.copyable())
     }
 
     pub fn is_copy(&self) -> bool {

@@ -146,6 +146,9 @@ impl Store {
         let bits = options.consume_queue_ext.then(|| bit_map.clone());
         let mut dispatcher =
             Dispatcher::new(options.delay_levels.clone(), options.multi_dispatch, bits);
+        // Java may have shown its readers the whole log.
+        let is_javas = checkpoint.own.is_none() && checkpoint.physic_timestamp > 0;
+        let confirmed = options.confirmed.filter(|_| !(options.is_controlled && is_javas));
         let recovery = Recovery {
             log: &log,
             queues: &queues,
@@ -161,7 +164,7 @@ impl Store {
             whole: options.read_whole_log,
             checks: options.checks(),
             on_damage: options.on_damage,
-            confirmed: options.confirmed,
+            confirmed,
             void_from: options.void_from,
             ends_at: options.ends_at,
         };
@@ -173,7 +176,7 @@ impl Store {
             }
         })?;
         let gate = match options.confirmed {
-            Some(_) => Gate::at(recovered.dispatched),
+            Some(_) => Gate::at(recovered.dispatched, options.is_controlled),
             None => Gate::open(),
         };
         let gate = Arc::new(gate);

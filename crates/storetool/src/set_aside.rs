@@ -9,8 +9,9 @@ use skua_store::{Disk, OpenError, RealDisk, StoreOptions};
 use crate::import::now;
 use crate::{Failure, Locate, Outcome, StoreLocation, open};
 
-/// These stay in the root: the lock, which is held while files are moved, and the tables.
-const STAYS: [&str; 2] = ["lock", "config"];
+/// These stay in the root: the lock, which is held while files are moved, the tables, and the
+/// broker's id in controller mode.
+const STAYS: [&str; 3] = ["lock", "config", "brokerIdentity"];
 /// These tables are moved, too, because they say how far the timer has read the log.
 const OF_THE_LOG: [&str; 2] = ["timercheck", "timermetrics"];
 /// A member of a group keeps only its users, because its other tables follow from the log.

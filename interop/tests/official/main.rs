@@ -9,6 +9,7 @@ mod authority;
 mod clients;
 mod cluster;
 mod console;
+mod controller_mode;
 mod controllers;
 mod crash;
 mod dead_letters;

@@ -172,6 +172,9 @@ impl Broker {
 
     /// Refuses a message if too few slaves are in sync.
     pub(crate) fn check_copies(&self, settings: &Settings) -> Result<(), RequestError> {
+        if self.store.is_controlled() {
+            return self.check_sync_state(settings);
+        }
         let store = &settings.store;
         if store.broker_role != BrokerRole::SyncMaster
             || !settings.is_given("minInSyncReplicas")
@@ -281,6 +284,11 @@ pub(crate) enum UnsafeAnswer {
 }
 
 impl UnsafeAnswer {
+    /// Changes `answer` because the disk, or else a slave, was too slow.
+    pub fn timed_out(self, answer: &mut Command, by_disk: bool) {
+        self.tell(answer, CopiesWanted::Nothing, by_disk, if by_disk { Err(None) } else { Ok(()) });
+    }
+
     /// Changes `answer` if the records are not safe. Java: if both the disk and the slaves are
     /// late, the code is about the slaves.
     fn tell(
@@ -328,7 +336,7 @@ pub(crate) struct SlaveState {
 }
 
 impl SlaveState {
-    fn grace(&self) -> Millis {
+    pub fn grace(&self) -> Millis {
         Millis(self.grace_until.load(Ordering::Relaxed))
     }
 }

@@ -83,6 +83,7 @@ impl Broker {
     pub(crate) fn recover_pops(&self, offsets_are_old: bool, now: Millis) {
         let group = revive_group();
         *lock(&self.pop.barrier) = None;
+        self.pop.revived_end.store(0, Ordering::Relaxed);
         for (queue, revival) in (0..).zip(&self.pop.revivals) {
             let settled = self.tables.offsets.committed(&group, &self.pop.revive_topic, queue);
             *lock(revival) = Revival::new(settled.map_or(0, |settled| settled + 1).max(0));
@@ -181,6 +182,9 @@ impl Broker {
         let readable = self.store.dispatched() >= end;
         for queue in 0..self.pop.revivals.len() as i32 {
             self.read_entries(queue, |_| {});
+        }
+        if due {
+            self.commit_settled(now);
         }
         let mut next = None;
         if due && !readable {
@@ -361,6 +365,7 @@ impl Broker {
         ));
         match self.store.append_batch(&records, now) {
             Ok(receipts) => {
+                self.pop.revived_end.store(self.store.appended().0, Ordering::Relaxed);
                 self.count_revived(&due.topic, &due.group);
                 let bytes = receipts.first().map_or(0, |receipt| u64::from(receipt.size));
                 if let Some(topic) = self.tables.topics.get(&retry_topic) {
@@ -414,6 +419,12 @@ impl Broker {
     }
 
     fn commit_settled(&self, now: Millis) {
+        // A master may lose unconfirmed records, and must then revive their messages again.
+        if self.store.is_controlled()
+            && self.store.confirmed().0 < self.pop.revived_end.load(Ordering::Relaxed)
+        {
+            return;
+        }
         let group = revive_group();
         for (queue, revival) in (0..).zip(&self.pop.revivals) {
             let settled = lock(revival).settled() - 1;

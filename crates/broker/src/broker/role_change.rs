@@ -57,7 +57,7 @@ impl Broker {
         self.role.forwards_to_master.store(true, Ordering::SeqCst);
     }
 
-    pub(crate) fn note_forwarded(&self, now: Millis) {
+    pub fn note_forwarded(&self, now: Millis) {
         self.role.forwarded_at.store(now.0, Ordering::Relaxed);
     }
 
@@ -104,6 +104,7 @@ impl Broker {
             self.role.note_loss();
         }
         self.role.set(Role::Neither(id));
+        self.controlled.note_topics_known(self.store.dispatched().0);
         self.yield_tables();
         drop(self.register_all());
         self.store.set_timer_delivers(false);
@@ -136,7 +137,10 @@ impl Broker {
         }
         self.lead_tables();
         self.tables.locks.lead(now);
-        self.tables.topics.begin_state(epoch, now)?;
+        // A Java broker that is elected next registers with its epoch, which must be greater.
+        let next = self.tables.topics.version().state_version.saturating_add(1);
+        let state = if self.store.is_controlled() { epoch } else { next.max(epoch) };
+        self.tables.topics.begin_state(state, now)?;
         self.tables.offsets.become_master();
         self.delay.rescan();
         // The consumer offsets may be older than the last pops.

@@ -73,18 +73,15 @@ impl LoggedTable for ConsumerOffsets {
     }
 
     fn end_journal(&self, confirmed: PhysicalOffset) {
+        self.undo_pops_after(confirmed);
         if !self.journal.is_kept.swap(false, Ordering::AcqRel) {
             return;
         }
         for shard in &self.shards {
             for progress in lock(shard).values_mut().flat_map(|groups| groups.values_mut()) {
-                for at in 0..progress.queues.len() {
-                    let committed = progress.sure(&progress.queues[at], confirmed);
-                    let marks = &mut progress.queues[at];
-                    marks.committed = committed;
+                for marks in &mut progress.queues {
                     (marks.logged, marks.pending, marks.back) = (false, false, false);
                 }
-                progress.popped = Vec::new();
             }
         }
         *lock(&self.journal.changes) = Changes::default();

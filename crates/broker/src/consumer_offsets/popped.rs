@@ -4,6 +4,7 @@
 //! its place may also lose the check point, and then the group must continue at the message.
 
 use skua_protocol::PhysicalOffset;
+use skua_protocol::sync::lock;
 
 use super::{ConsumerOffsets, GroupOffsets, Marks};
 
@@ -30,6 +31,18 @@ impl GroupOffsets {
 }
 
 impl ConsumerOffsets {
+    /// Sets offsets back before the pops whose check points end after `confirmed`.
+    pub(super) fn undo_pops_after(&self, confirmed: PhysicalOffset) {
+        for shard in &self.shards {
+            for progress in lock(shard).values_mut().flat_map(|groups| groups.values_mut()) {
+                for at in 0..progress.queues.len() {
+                    progress.queues[at].committed = progress.sure(&progress.queues[at], confirmed);
+                }
+                progress.popped = Vec::new();
+            }
+        }
+    }
+
     /// Notes that the messages from queue offset `from` on are popped. Call this before the next
     /// offset is committed. `end` is the end of the check point in the log, and `confirmed` is how
     /// far the group has agreed on the log.
@@ -40,7 +53,7 @@ impl ConsumerOffsets {
         end: PhysicalOffset,
         confirmed: PhysicalOffset,
     ) {
-        if !self.journal.is_kept() {
+        if confirmed >= end {
             return;
         }
         self.with_mut(group, topic, |progress| {
@@ -65,7 +78,6 @@ mod tests {
     #[test]
     fn a_pop_without_its_check_point_is_undone() {
         let offsets = ConsumerOffsets::new(1, Millis(0));
-        offsets.begin_journal();
         let pop = |from: i64, end: u64, confirmed: u64| {
             let (end, confirmed) = (PhysicalOffset(end), PhysicalOffset(confirmed));
             offsets.note_pop(("g", "T", 0), from, end, confirmed);

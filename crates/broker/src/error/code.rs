@@ -107,7 +107,7 @@ impl RequestError {
             E::AckOffset { .. } => ResponseCode::NoMessage,
             E::PopTooLate { .. } => ResponseCode::PollingTimeout,
             E::RecallOnSlave => ResponseCode::SlaveNotAvailable,
-            E::RecallUnavailable | E::NoMaster => ResponseCode::ServiceNotAvailable,
+            E::RecallUnavailable | E::NoMaster | E::NoLease(_) => ResponseCode::ServiceNotAvailable,
             E::RecallHandle | E::RecallOtherTopic | E::RecallOtherBroker | E::RecallTime => {
                 ResponseCode::IllegalOperation
             }

@@ -18,7 +18,7 @@ mod simulation;
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use skua_protocol::share::{Holder, may_take};
@@ -51,6 +51,8 @@ pub struct PopState {
     /// The end of the log when check points were due, and that time. Acknowledgements before this
     /// end count.
     pub barrier: Mutex<Option<(PhysicalOffset, Millis)>>,
+    /// The end of the log after the last message that was revived.
+    pub revived_end: AtomicU64,
     /// Counts check points, to choose the revive queue.
     turn: AtomicU32,
     users: GroupUsers,
@@ -71,6 +73,7 @@ impl PopState {
             pending: AtomicUsize::new(0),
             read_at: AtomicI64::new(i64::MAX),
             barrier: Mutex::new(None),
+            revived_end: AtomicU64::new(0),
             turn: AtomicU32::new(0),
             users: GroupUsers::default(),
             modes: Modes::open(mode_file)?,

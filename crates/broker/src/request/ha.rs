@@ -1,7 +1,9 @@
-//! Requests between the brokers of one name, and their state for operators (906, 907, 908 and
-//! 770001 to 770005, 770010).
+//! Requests between the brokers of one name, and their state for operators (906, 907, 908, 1007,
+//! 1008, 770001 to 770005 and 770010).
 
-use skua_protocol::body::{HaClientInfo, HaConnectionInfo, HaRuntimeInfo, RaftStatus};
+use skua_protocol::body::{
+    Epoch, EpochCache, HaClientInfo, HaConnectionInfo, HaRuntimeInfo, RaftStatus,
+};
 use skua_protocol::request::{
     ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, HandOver, RaftControl, ReadLog,
     ResetMasterFlushOffset, TakeOver,
@@ -12,6 +14,7 @@ use skua_store::Fetched;
 
 use super::call::{Answer, Call, Served, blocking, reply};
 use crate::broker::Broker;
+use crate::broker::controlled::{IS_LEARNER, IS_SKUA};
 use crate::broker::replication::ENDED_QUEUES;
 use crate::error::RequestError;
 
@@ -30,7 +33,42 @@ pub fn exchange(call: &Call<'_>, request: Command) -> Answer {
         answer.master_flush_offset = Some(broker.store.recovered().end as i64);
         answer.master_address = Some(broker.identity.address.clone().into());
     }
-    Ok(Command::success().with_header(&answer))
+    let mut answer = Command::success().with_header(&answer);
+    if broker.store.is_controlled() {
+        answer.fields.push(IS_SKUA, "true");
+    }
+    Ok(answer)
+}
+
+/// The epochs of the log in controller mode.
+pub fn epochs(call: &Call<'_>, _: Command) -> Answer {
+    let broker = call.broker;
+    // Java's text.
+    let refusal = || RequestError::Other("this request only for controllerMode ".into());
+    let epochs = broker.outside().epochs().ok_or_else(refusal)?;
+    let entries = epochs.with_ends(i64::MAX as u64).map(|(entry, end)| Epoch {
+        epoch: entry.epoch,
+        start_offset: entry.start as i64,
+        end_offset: end as i64,
+    });
+    let mut answer = Command::success().with_body(json::to_vec(&EpochCache {
+        broker_id: broker.role().id(),
+        broker_name: broker.identity.name.clone(),
+        cluster_name: broker.identity.cluster_name.clone(),
+        epoch_list: entries.collect(),
+        max_offset: broker.store.appended().0 as i64,
+    }));
+    if broker.settings().store.async_learner {
+        answer.fields.push(IS_LEARNER, "true");
+    }
+    Ok(answer)
+}
+
+/// Handles the notice of an election. The broker asks its controller, because anybody could have sent
+/// the notice.
+pub fn role_changed(call: &Call<'_>, _: Command) -> Answer {
+    call.broker.outside().ask_controller();
+    Ok(Command::success())
 }
 
 /// Only access control can answer this, because it knows the accounts.

@@ -15,7 +15,7 @@ use futures_util::future::join;
 use skua_protocol::right::Right;
 use skua_protocol::service::{BoxFuture, Outcome};
 use skua_protocol::{Command, PhysicalOffset, ResponseCode};
-use skua_store::note_appends;
+use skua_store::{Epoch, note_appends};
 
 use super::call::Call;
 use super::row::About::{ByTime, Committed, Last};
@@ -48,6 +48,8 @@ impl Done {
 struct RequestKind {
     late: UnsafeAnswer,
     is_one_way: bool,
+    /// In controller mode, the store's epoch when the request came.
+    epoch: Option<Epoch>,
 }
 
 /// Runs the handler of a request. Its answer comes when it is true.
@@ -59,7 +61,9 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
         Right::Send(_) | Right::Reply(_) => UnsafeAnswer::Status,
         _ => UnsafeAnswer::Error,
     };
-    let asked = RequestKind { late, is_one_way: request.is_one_way() };
+    let store = &call.broker.store;
+    let epoch = if store.is_controlled() { store.epoch() } else { None };
+    let asked = RequestKind { late, epoch, is_one_way: request.is_one_way() };
     run(call.broker, asked, Done::default(), || handle(call, row, request))
 }
 
@@ -127,6 +131,9 @@ fn when_true(
         return Ok(answer);
     }
     let safe = match done.end {
+        Some(end) if broker.store.is_controlled() => {
+            broker.when_confirmed(answer, end, asked.epoch, asked.late)
+        }
         Some(end) => broker.when_safe(answer, end, asked.late),
         None => Ok(answer),
     };

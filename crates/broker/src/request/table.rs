@@ -170,6 +170,8 @@ table! {
     GetBrokerConfig => config::get, Here, Anyone, Nothing, Counted;
 
     ExchangeBrokerHaInfo => ha::exchange, Here, Anyone, Nothing, Counted;
+    GetBrokerEpochCache => ha::epochs, Here, Anyone, Nothing, Counted;
+    NotifyBrokerRoleChanged => ha::role_changed, Here, Anyone, Nothing, Counted;
     GetBrokerHaStatus => ha::status, Here, Anyone, Nothing, Counted;
     ResetMasterFlushOffset => ha::reset_flushed, Blocking, Anyone, Nothing, Counted [Files];
     ReadLog => ha::read_log, Blocking, Anyone, Nothing, Counted;

@@ -14,7 +14,8 @@ use crate::value::{BrokerRole, MetricsExporterType, Value};
 
 const COMMAND_LINE: &str = "command line";
 /// Without one of these keys, a slave or a member of a group could start as a second master.
-const ROLE_KEYS: [&str; 6] = [
+const ROLE_KEYS: [&str; 7] = [
+    "enableControllerMode",
     "brokerRole",
     "brokerId",
     "enableDLegerCommitLog",
@@ -266,9 +267,23 @@ impl Settings {
         if !self.is_given("namesrvAddr") {
             self.check("namesrvAddr", &self.env.namesrv_addr, "environment variable NAMESRV_ADDR")?;
         }
+        if self.broker.enable_controller_mode {
+            if self.store.enable_dleger_commit_log {
+                return wrong(
+                    "enableControllerMode and enableDLegerCommitLog exclude each other".into(),
+                );
+            }
+            if self.broker.controller_addr.trim().is_empty() {
+                return wrong("enableControllerMode=true needs controllerAddr".into());
+            }
+            // The broker takes no messages until the controller has given it an id and a role.
+            (self.store.broker_role, self.broker.broker_id) = (BrokerRole::Slave, 1);
+            self.store.all_ack_in_sync_state_set |= self.given("allAckInSyncStateSet").is_none();
+        }
         match (self.store.broker_role, self.broker.broker_id) {
             // A group elects its master. As in RocketMQ, both keys have no effect then.
             _ if self.store.enable_dleger_commit_log => {}
+            (_, ..0) => return wrong("brokerId=-1 needs enableControllerMode=true".into()),
             (BrokerRole::Slave, 0) => {
                 return wrong("brokerRole=SLAVE needs a brokerId above 0".into());
             }

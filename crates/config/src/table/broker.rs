@@ -53,13 +53,13 @@ config_table! {
     /// File with the broker's configuration.
     needless file "brokerConfigPath": Option<String> = None;
     /// Rank among candidates for master in controller mode. Lower numbers are preferred.
-    inert open "brokerElectionPriority": i32 = i32::MAX;
+    restart open broker_election_priority "brokerElectionPriority": i32 = i32::MAX;
     /// Refuses requests that waited too long for a thread.
     needless open "brokerFastFailureEnable": bool = true;
-    /// Milliseconds between two heartbeats to a name server, if a slave may act as master.
-    inert open "brokerHeartbeatInterval": i32 = 1000;
-    /// 0 for a master, above 0 for a slave. A master always gets 0.
-    restart guarded @important broker_id "brokerId": i64 = 0, in 0..=i64::MAX;
+    /// Milliseconds between two heartbeats to controllers, or to name servers if a slave may act as master.
+    restart open broker_heartbeat_interval "brokerHeartbeatInterval": i32 = 1000, in 1..=INT_MAX;
+    /// 0 for a master, above 0 for a slave. A master always gets 0. Controller mode ignores the key, and allows -1.
+    restart guarded @important broker_id "brokerId": i64 = 0, in -1..=i64::MAX;
     /// IP address or host name that clients get. The default is found from the machine's interfaces.
     restart guarded @important broker_ip1 "brokerIP1": String = env.ip.clone(), checked host, shown "<first non-loopback IPv4 of the machine>";
     /// Address that slaves get for replication. The default is found from the machine's interfaces.
@@ -77,7 +77,7 @@ config_table! {
     /// Milliseconds without a heartbeat after which a client is removed.
     restart open channel_expired_timeout "channelExpiredTimeout": i64 = 120_000, in 1..=i64::MAX;
     /// Milliseconds between two checks which slaves have caught up, in controller mode.
-    inert open "checkSyncStateSetPeriod": i64 = 5000;
+    needless open "checkSyncStateSetPeriod": i64 = 5000;
     /// Milliseconds between two removals of missing brokers from the client's routes.
     ignored open "cleanOfflineBrokerInterval": i32 = 30_000;
     /// Deletes the pop retry topics of a topic together with it.
@@ -111,9 +111,9 @@ config_table! {
     /// Offset commits after which the version of the offsets increases, which slaves read.
     restart open consumer_offset_update_version_step "consumerOffsetUpdateVersionStep": i64 = 500, in 1..=i64::MAX;
     /// Controllers, separated by `;`.
-    inert guarded @important "controllerAddr": String = String::new();
-    /// Milliseconds of silence after which a controller drops the broker.
-    inert open "controllerHeartBeatTimeoutMills": i64 = 10_000;
+    restart guarded @important controller_addr "controllerAddr": String = String::new(), checked addresses;
+    /// Milliseconds of silence after which a controller drops the broker. This is also the length of a master's lease.
+    restart open controller_timeout_ms "controllerHeartBeatTimeoutMills": i64 = 10_000, in 100..=INT_MAX;
     /// The way in which consumers fetch messages if no request has set it: PULL or POP.
     live open default_message_request_mode "defaultMessageRequestMode": String = "PULL".into(), checked request_mode;
     /// Queues that a popping client shares; -1 for all.
@@ -131,7 +131,9 @@ config_table! {
     /// Exports metrics about connections.
     inert open "enableConnectionMetrics": bool = true;
     /// Lets a controller decide who is master.
-    unserved open @important "enableControllerMode": bool = false;
+    restart guarded @important enable_controller_mode "enableControllerMode": bool = false;
+    /// Not a key of RocketMQ: a master in controller mode refuses sends if no controller has answered for controllerHeartBeatTimeoutMills.
+    live open enable_master_lease "enableMasterLease": bool = true;
     /// Creates RocketMQ's own subscription groups when their first consumer connects.
     live open enable_create_sys_group "enableCreateSysGroup": bool = true;
     /// Counts traffic per topic and group in detail.
@@ -200,8 +202,8 @@ config_table! {
     inert open "estimateAccumulation": bool = true;
     /// Expected consumers per topic, which decides the size of filter bit maps.
     restart open expect_consumer_num_use_filter "expectConsumerNumUseFilter": i32 = 32, in 1..=1 << 20;
-    /// Finds controllers with DNS.
-    inert guarded "fetchControllerAddrByDnsLookup": bool = false;
+    /// Takes every address of the names in controllerAddr for a controller.
+    restart guarded fetch_controller_addr_by_dns_lookup "fetchControllerAddrByDnsLookup": bool = false;
     /// Gets the name servers from an HTTP address server, if namesrvAddr is empty.
     restart guarded @important by_address_server "fetchNamesrvAddrByAddressServer": bool = false;
     /// Uses every address of each host name in namesrvAddr as a name server.
@@ -475,9 +477,9 @@ config_table! {
     /// Milliseconds between two requests for the group's brokers.
     inert open "syncBrokerMemberGroupPeriod": i32 = 1000;
     /// Milliseconds between two requests for the group's state to the controller.
-    inert open "syncBrokerMetadataPeriod": i64 = 5000;
+    needless open "syncBrokerMetadataPeriod": i64 = 5000;
     /// Milliseconds between two requests for the leader of the controllers.
-    inert open "syncControllerMetadataPeriod": i64 = 10_000;
+    needless open "syncControllerMetadataPeriod": i64 = 10_000;
     /// Answers to sends tell producers to trace their messages.
     live open trace_on "traceOn": bool = true;
     /// Creates the message trace topic at the start.

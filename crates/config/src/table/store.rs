@@ -16,12 +16,12 @@ config_table! {
     inert open "accessMessageInMemoryHotRatio": i32 = 26;
     /// Percent of physical memory. This many bytes before the end of the log are assumed to be cached.
     restart open @important access_message_in_memory_max_ratio "accessMessageInMemoryMaxRatio": i32 = 40, in 0..=100;
-    /// A SYNC_MASTER answers a send only when all slaves in sync have the message.
+    /// A SYNC_MASTER answers a send only when all slaves in sync have the message. In controller mode the default is true.
     live open @important all_ack_in_sync_state_set "allAckInSyncStateSet": bool = false;
     /// Puts the topic's name into requests to delete a timer message. Skua understands both forms.
     live open append_topic_for_timer_delete_key "appendTopicForTimerDeleteKey": bool = false;
-    /// The slave is a copy that no send waits for.
-    inert open "asyncLearner": bool = false;
+    /// The slave is a copy that no send waits for and that is not elected, in controller mode.
+    restart open async_learner "asyncLearner": bool = false;
     /// Stores topic names over 127 bytes in the second message format.
     inert open "autoMessageVersionOnTopicLen": bool = true;
     /// Threads that build consume queues in parallel.
@@ -201,7 +201,7 @@ config_table! {
     /// Bytes that a slave may lag and still count as a copy.
     restart open @important ha_max_gap_not_in_sync "haMaxGapNotInSync" | "haSlaveFallbehindMax": i32 = 268_435_456, in 0..=INT_MAX;
     /// Milliseconds that a slave may lag and stay in the in-sync set.
-    inert open "haMaxTimeSlaveNotCatchup": i64 = 15_000;
+    live open ha_max_time_slave_not_catchup "haMaxTimeSlaveNotCatchup": i64 = 15_000, in 100..=i64::MAX;
     /// Milliseconds between two heartbeats of replication.
     restart open ha_send_heartbeat_interval "haSendHeartbeatInterval": i32 = 5000, in 1..=INT_MAX;
     /// Not a key of RocketMQ: replication uses only TLS, with the files of tls.server and tls.client. All members of a broker's group must have the same value, and all must be Skua brokers.
@@ -361,7 +361,7 @@ config_table! {
     /// Not a key of RocketMQ, although its examples have it. The file is always `{storePathRootDir}/checkpoint`.
     ignored file "storeCheckpoint": Option<String> = None;
     /// File with the broker's identity in controller mode; the default is `{storePathRootDir}/brokerIdentity`.
-    inert file @important "storePathBrokerIdentity": Option<String> = None;
+    restart file @important store_path_broker_identity "storePathBrokerIdentity": Option<String> = None;
     /// Folder of the commit log, or several folders separated by `,`, which then share the files. The default is `{storePathRootDir}/commitlog`.
     restart file @important store_path_commit_log "storePathCommitLog": String = String::new(), checked folders, shown "null";
     /// Not a key of RocketMQ, although its examples have it. The folder is always `{storePathRootDir}/consumequeue`.
@@ -369,7 +369,7 @@ config_table! {
     /// Folder of DLedger's log; the default is the folder of the commit log.
     inert file @important "storePathDLedgerCommitLog": Option<String> = None;
     /// File with the master's epochs; the default is `{storePathRootDir}/epochFileCheckpoint`.
-    inert file @important "storePathEpochFile": Option<String> = None;
+    restart file @important store_path_epoch_file "storePathEpochFile": Option<String> = None;
     /// Not a key of RocketMQ, although its examples have it. The folder is always `{storePathRootDir}/index`.
     ignored file "storePathIndex": Option<String> = None;
     /// Folder of the store.
@@ -378,8 +378,8 @@ config_table! {
     refused open @important "storeType": String = "default".into();
     /// Milliseconds that a send waits for the disk with SYNC_FLUSH. Then the answer is FLUSH_DISK_TIMEOUT, and the message is kept.
     live open @important sync_flush_timeout "syncFlushTimeout": i32 = 5000, in 0..=INT_MAX;
-    /// Lets an empty slave start at the master's last log file.
-    inert open "syncFromLastFile": bool = false;
+    /// Lets an empty slave start at the master's last log file, in controller mode.
+    restart open sync_from_last_file "syncFromLastFile": bool = false;
     /// Asks the master at the start how much of its log is flushed.
     inert open "syncMasterFlushOffsetWhenStartup": bool = false;
     /// Hour of the day at which timer counters are checked.

@@ -25,6 +25,7 @@ use super::grpc::metrics::Node;
 use super::guarded::guarded;
 use super::healing::Copies;
 use super::java_slaves::JavaSlaves;
+use super::member::{Member, Parts};
 use super::name_servers::NameServers;
 use super::neighbours::Neighbours;
 use super::outside::OutboundCalls;
@@ -32,7 +33,7 @@ use super::raft::{self, Raft};
 use super::refill;
 use super::registration::Registrar;
 use super::replication::from_slaves::Slaves;
-use super::replication::{MasterStart, Replication};
+use super::replication::{EpochLog, MasterStart, Replication};
 use super::routes::Routes;
 use super::store_options::store_options;
 use super::switch::Switch;
@@ -57,6 +58,7 @@ pub struct BrokerRole {
     registrar: Registrar,
     replication: Option<Replication>,
     raft: Option<Raft>,
+    member: Option<Member>,
     outbound: Arc<OutboundCalls>,
     door: Arc<Door>,
     /// The tasks that read changed files of access control and TLS, and the scrub of the log.
@@ -101,6 +103,9 @@ impl BrokerRole {
         if let Some(group) = &group {
             raft::prepare_store(group, &mut store_options).map_err(replace_if_broken)?;
         }
+        if settings.broker.enable_controller_mode {
+            Member::prepare(&mut store_options, &settings);
+        }
         let root = store_options.root.clone();
         let ends_at = refill::truncation_at_start(&root, is_slave)?;
         store_options.ends_at = ends_at;
@@ -118,7 +123,7 @@ impl BrokerRole {
         let tls_to_others = tls.client.clone();
         let to_others =
             ClientOptions { hook, limits, tls: tls_to_others, ..ClientOptions::default() };
-        let client = Client::new(to_others);
+        let client = Client::new(to_others.clone());
         let routes = Routes::new(client.clone(), addrs.clone());
         let cluster = settings.broker.broker_cluster_name.clone();
         let slaves = Slaves::new(client.clone(), addrs.clone(), &given.text, &settings);
@@ -133,6 +138,10 @@ impl BrokerRole {
         let neighbours = Neighbours::new(client.clone(), addrs.clone(), cluster.clone());
         let ha = settings.store.ha_master_address.clone();
         let outbound = OutboundCalls::new(config_file, ha, routes, neighbours, client.clone());
+        if store.is_controlled() {
+            let _ = outbound.epoch_log.set(EpochLog::open(store.clone(), &settings)?);
+        }
+        let epoch_log = outbound.epoch_log.get().cloned();
         let broker = Broker::new(
             BrokerOptions {
                 settings: settings.clone(),
@@ -150,8 +159,8 @@ impl BrokerRole {
             },
             clock::now(),
         )?;
-        if lacks.is_some() {
-            // Requests wait for a short time, until the log is complete.
+        if lacks.is_some() || epoch_log.is_some() {
+            // Requests wait for a short time, until the broker has its role.
             broker.forward_to_master();
         }
         broker.follow_store();
@@ -186,7 +195,13 @@ impl BrokerRole {
         let replication = match raft {
             Some(_) => None,
             None => {
-                let start = MasterStart { slaves, lacks, serves: serves.clone(), java_slaves };
+                let start = MasterStart {
+                    slaves,
+                    lacks,
+                    serves: serves.clone(),
+                    java_slaves,
+                    epoch_log: epoch_log.clone(),
+                };
                 let replication = Replication::start(
                     broker.clone(),
                     store.clone(),
@@ -204,6 +219,17 @@ impl BrokerRole {
                 Some(replication)
             }
         };
+        let parts = epoch_log.zip(replication.as_ref()).map(|(log, replication)| Parts {
+            broker: broker.clone(),
+            store: store.clone(),
+            log,
+            outbound: outbound.clone(),
+            settings: settings.clone(),
+            client_options: to_others,
+            follows: replication.follows(),
+            serves: serves.clone(),
+        });
+        let member = parts.map(|parts| Member::start(parts, given.text.clone())).transpose()?;
         let period = settings.broker.register_name_server_period.clamp(10_000, 60_000);
         let registrar = Registrar::start(
             broker.clone(),
@@ -226,6 +252,7 @@ impl BrokerRole {
             registrar,
             replication,
             raft,
+            member,
             outbound,
             door,
             following,
@@ -284,6 +311,9 @@ impl BrokerRole {
     pub async fn stop(self) -> anyhow::Result<()> {
         if let Some(raft) = &self.raft {
             raft.leave().await;
+        }
+        if let Some(member) = self.member {
+            member.leave().await;
         }
         self.registrar.stop().await;
         self.following.iter().for_each(JoinHandle::abort);

@@ -10,6 +10,7 @@ mod grpc;
 mod guarded;
 pub mod healing;
 mod java_slaves;
+mod member;
 mod name_servers;
 pub mod namesrv;
 mod namesrv_checks;

@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use skua_broker::{CallFailed, Outside};
 use skua_config::{Settings, properties};
+use skua_ha::Epochs;
 use skua_protocol::body::RouteData;
 use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
 use skua_protocol::service::BoxFuture;
@@ -20,7 +21,7 @@ use super::due::Due;
 use super::neighbours::Neighbours;
 use super::raft::Control;
 use super::registration::CALL_MS;
-use super::replication::MasterAddresses;
+use super::replication::{EpochLog, MasterAddresses};
 use super::routes::Routes;
 use super::switch::Switch;
 use crate::{clock, files};
@@ -54,6 +55,8 @@ pub struct OutboundCalls {
     pub switch: OnceLock<Arc<Switch>>,
     /// Set if a group elects its master.
     pub group: OnceLock<Arc<Control>>,
+    /// Set in controller mode.
+    pub epoch_log: OnceLock<Arc<EpochLog>>,
 }
 
 impl OutboundCalls {
@@ -71,6 +74,7 @@ impl OutboundCalls {
             neighbours,
             switch: OnceLock::new(),
             group: OnceLock::new(),
+            epoch_log: OnceLock::new(),
             fixed_ha: ha.is_some(),
             master: watch::Sender::new(MasterAddresses { ha, address: None }),
             routes,
@@ -84,8 +88,8 @@ impl OutboundCalls {
     /// Takes the master's addresses from a name server's answer. They are empty while there is no
     /// master.
     pub(super) fn found_master(&self, ha: Option<&str>, address: Option<&str>) {
-        if self.group.get().is_some() {
-            // The group decides who is master, so the name servers' answers do not count.
+        if self.group.get().is_some() || self.epoch_log.get().is_some() {
+            // An election decides who is master, so the name servers' answers do not count.
             return;
         }
         let given = |text: Option<&str>| text.filter(|text| !text.is_empty()).map(str::to_owned);
@@ -111,7 +115,18 @@ impl Outside for OutboundCalls {
     }
 
     fn master_is_at(&self, ha: &str, address: Option<&str>) {
+        self.ask_controller();
         self.found_master(Some(ha), address);
+    }
+
+    fn epochs(&self) -> Option<Epochs> {
+        self.epoch_log.get().map(|log| log.epochs())
+    }
+
+    fn ask_controller(&self) {
+        if let Some(log) = self.epoch_log.get() {
+            log.ask_controller.notify_one();
+        }
     }
 
     fn register(&self) -> BoxFuture<()> {

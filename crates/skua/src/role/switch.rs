@@ -43,6 +43,11 @@ const REGISTERED: Duration = Duration::from_millis(700);
 /// How long a new master with SYNC_MASTER waits for the old one to connect as its slave.
 const SLAVE_COMES_MS: i64 = 10_000;
 const LOOK: Duration = Duration::from_millis(2);
+/// The longest time for which requests are forwarded before the process ends. Clients look up
+/// routes every 30 s by default, so after this time they know the new leader.
+const FORWARD_MAX: Duration = Duration::from_secs(35);
+const FORWARD_CHECK: Duration = Duration::from_millis(100);
+pub(super) const QUIET_MS: i64 = 1500;
 
 pub struct Switch {
     broker: Weak<Broker>,
@@ -87,6 +92,9 @@ impl Switch {
     pub async fn hand_over(&self, asked: HandOver) -> Result<HandOverResponse, String> {
         let _busy = self.busy.try_lock().map_err(|_| "another change of roles is running")?;
         let (broker, outbound) = self.parts()?;
+        if self.store.is_controlled() {
+            return Err("a controller decides who is master; use `mqadmin electMaster`".to_owned());
+        }
         if broker.role() != Role::Master {
             return Err("this broker is not the master".to_owned());
         }
@@ -242,6 +250,13 @@ impl Switch {
         let _busy = self.busy.lock().await;
         let (broker, _) = self.parts()?;
         let answer = TakeOverResponse { ha_address: broker.registration().header.ha_server_addr };
+        if self.store.is_controlled() {
+            // The master is about to ask the controller to elect this broker.
+            let master = broker.master_address().filter(|_| !broker.is_master());
+            let master = master.ok_or("this broker follows no master")?;
+            let copied = tables::copy_once(broker, &master).await;
+            return copied.map(|()| answer).map_err(|error| crate::with_causes(&error));
+        }
         if broker.role() == Role::Master {
             // This broker took over before, and the answer was lost. It may have restarted since.
             return Ok(answer);
@@ -301,6 +316,19 @@ impl Switch {
             leading.lead(0, clock::now()).map_err(|error| error.to_string())
         });
         led.await.map_err(|error| error.to_string())?
+    }
+}
+
+/// Returns when clients send no more requests for the master here, or when `follows` says that this
+/// broker knows no master.
+pub(super) async fn forward_late_requests(broker: &Broker, follows: impl Fn() -> bool) {
+    let began = Instant::now();
+    loop {
+        let quiet_ms = clock::now().0.saturating_sub(broker.last_forwarded_at().0);
+        if !follows() || quiet_ms >= QUIET_MS || began.elapsed() >= FORWARD_MAX {
+            return;
+        }
+        sleep(FORWARD_CHECK).await;
     }
 }
 

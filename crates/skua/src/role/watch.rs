@@ -49,6 +49,9 @@ impl Watched for WatchedBroker {
         {
             reasons.push(format!("replication stands still: {trouble}"));
         }
+        if self.broker.lacks_lease() {
+            reasons.push("messages are refused: no controller answers".to_owned());
+        }
         reasons.extend(self.reached.why_unknown_to_clients());
         reasons
     }

@@ -68,7 +68,7 @@ impl Store {
     pub(crate) fn wake_for_append(&self) {
         self.end.tell_round();
         // In the other modes a record becomes visible later, and that event wakes dispatch.
-        if self.end.shows_unflushed && !self.gate.is_on() {
+        if self.end.shows_unflushed && !self.gate.is_of_group() {
             self.end.dispatch_wanted.wake();
         }
         self.wake_flush_for_append();
@@ -122,6 +122,12 @@ impl Store {
             physic_timestamp: physic_timestamp.0.max(0) as u64,
             logics_timestamp: logics_timestamp.0.max(0) as u64,
             index_timestamp: full_until.unwrap_or(checkpoint.index_timestamp),
+            // In controller mode, Java continues to dispatch at this offset.
+            confirm_offset: if self.is_controlled() {
+                dispatched
+            } else {
+                checkpoint.confirm_offset
+            },
             own: Some(marks),
             ..*checkpoint
         };

@@ -13,17 +13,13 @@ use tokio::time::sleep;
 use super::member::Handle;
 use super::peers;
 use crate::clock;
+use crate::role::switch::{QUIET_MS, forward_late_requests};
 
 const LOOK: Duration = Duration::from_millis(5);
 /// The time limit for a successor.
 const TRANSFER: Duration = Duration::from_secs(5);
 /// The time limit for requests that had started before a transfer.
 const IDLE: Duration = Duration::from_secs(1);
-/// The longest time for which requests are forwarded before the process ends. Clients look up
-/// routes every 30 s by default, so after this time they know the new leader.
-const FORWARD_MAX: Duration = Duration::from_secs(35);
-const FORWARD_CHECK: Duration = Duration::from_millis(100);
-const QUIET_MS: i64 = 1500;
 /// How often a leader checks whether a preferred member can lead.
 const PREFERRED_CHECK: Duration = Duration::from_secs(3);
 /// How often a leader checks whether another member should lead, because this one has no disk
@@ -241,15 +237,8 @@ impl Control {
     /// Returns when no more requests come.
     pub async fn forward_late_requests(&self) {
         let Some(broker) = self.broker.as_ref().and_then(Weak::upgrade) else { return };
-        let began = Instant::now();
-        loop {
-            let follows = matches!(self.status().role, Role::Follower { leader: Some(_) });
-            let quiet_ms = clock::now().0.saturating_sub(broker.last_forwarded_at().0);
-            if !follows || quiet_ms >= QUIET_MS || began.elapsed() >= FORWARD_MAX {
-                return;
-            }
-            sleep(FORWARD_CHECK).await;
-        }
+        let follows = || matches!(self.status().role, Role::Follower { leader: Some(_) });
+        forward_late_requests(&broker, follows).await;
     }
 
     /// Hands the leadership to a preferred member whenever it can lead.

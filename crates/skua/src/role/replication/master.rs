@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::OptionFuture;
 use skua_broker::Role;
 use skua_ha::{
     Admits, DuplicateId, Key, LinkError, MasterAct, MasterLink, MasterRules, Progress, Span,
@@ -199,6 +200,11 @@ async fn run(
     let mut holder = None;
     let admits = admits(shared, addr, local).await.map_err(std::io::Error::other)?;
     let mut link = MasterLink::new(rules(shared, to, admits), trusted, clock::now());
+    let epoch_log = shared.epoch_log.as_ref().filter(|_| to == Recipient::Slaves);
+    let reports = epoch_log.map(|log| log.reports()).transpose()?;
+    if let Some(log) = epoch_log {
+        link = link.with_epochs(log.epochs());
+    }
     let (mut reader, mut writer) = tokio::io::split(stream);
     let (mut input, mut pending) = (vec![0; 16 << 10], BytesMut::new());
     let mut unflushed = false;
@@ -214,13 +220,17 @@ async fn run(
             // This is a slave of RocketMQ that takes this broker for the master.
             return Err(std::io::ErrorKind::ConnectionRefused.into());
         }
+        let advanced = OptionFuture::from(epoch_log.map(|log| log.advanced.notified()));
+        if let Some(reports) = &reports {
+            reports.exchange(&mut link)?;
+        }
         let mut wait = None;
         while wait.is_none() && pending.len() < PENDING_MAX {
             let now = clock::now();
             match link.act(span(shared), now) {
                 MasterAct::Write(bytes) => pending.extend_from_slice(&bytes),
                 MasterAct::Transfer { header, offset, len } => {
-                    if replica.is_some() && holder.is_none() {
+                    if replica.is_some() && epoch_log.is_none() && holder.is_none() {
                         holder = Some(Holder::note(shared, addr.ip()).await?);
                     }
                     let bytes = log_bytes(shared, offset, len).await?;
@@ -244,7 +254,7 @@ async fn run(
         }
         let now = clock::now();
         let progress = Progress {
-            acked: link.acked(),
+            acked: link.acked().filter(|_| link.counts_as_copy()),
             reported: link.reported(),
             sent: link.sent(),
             requested: link.requested(),
@@ -284,6 +294,7 @@ async fn run(
                 written?;
                 unflushed = writes;
             }
+            Some(()) = advanced => {}
             () = &mut grown, if wait.is_some() => {}
             () = sleep(clock::until(until)), if wait.is_some() => {}
         }
@@ -308,7 +319,7 @@ impl Drop for Asleep<'_> {
 
 /// The part of the log that slaves may have. With `SYNC_FLUSH` that is only what is on the disk.
 fn span(shared: &Shared) -> Span {
-    Span { min: shared.store.min_physical_offset().0, end: shared.store.visible().0 }
+    Span { min: shared.store.min_physical_offset().0, end: shared.store.copyable().0 }
 }
 
 async fn log_bytes(shared: &Shared, offset: u64, len: usize) -> std::io::Result<Bytes> {

@@ -1,10 +1,12 @@
 //! The sockets and tasks of replication. A master sends its log to its slaves. A slave follows its
 //! master and copies its tables. The tasks follow the broker's role when it changes.
 
+mod epoch_log;
 pub(super) mod from_slaves;
 mod holders;
 pub(super) mod java;
 mod master;
+mod parted;
 mod slave;
 pub(super) mod tables;
 mod truncation;
@@ -27,6 +29,7 @@ use tokio::task::JoinHandle;
 
 use crate::role::java_slaves::JavaSlaves;
 use crate::security::Tls;
+pub use epoch_log::EpochLog;
 use from_slaves::{MissingLog, Slaves};
 use holders::Holders;
 
@@ -67,6 +70,8 @@ struct Shared {
     /// does that when it starts.
     master_asked: Notify,
     java_slaves: Arc<JavaSlaves>,
+    /// `None` outside of controller mode.
+    epoch_log: Option<Arc<EpochLog>>,
 }
 
 /// The key by which a slave proves to the master at `to` that it has the brokers' account. `None` if
@@ -105,6 +110,7 @@ pub struct MasterStart {
     /// Set to true when the broker serves in its role.
     pub serves: Arc<watch::Sender<bool>>,
     pub java_slaves: Arc<JavaSlaves>,
+    pub epoch_log: Option<Arc<EpochLog>>,
 }
 
 /// The replication tasks of a broker.
@@ -142,6 +148,7 @@ impl Replication {
             holders,
             master_asked: Notify::new(),
             java_slaves: start.java_slaves,
+            epoch_log: start.epoch_log,
         });
         let (host, port) =
             (&shared.settings.server.bind_address, shared.settings.store.ha_listen_port);
@@ -151,6 +158,9 @@ impl Replication {
         let told = Arc::downgrade(&shared);
         store.on_round(Box::new(move || {
             if let Some(shared) = told.upgrade() {
+                if let Some(log) = &shared.epoch_log {
+                    log.grew();
+                }
                 shared.grown.tell();
             }
         }));
@@ -165,6 +175,7 @@ impl Replication {
                     from_slaves::run(shared.clone(), start.slaves, lacks, start.serves);
                 tasks.push(tokio::spawn(completion));
             }
+            None if shared.epoch_log.is_some() => {}
             None => drop(start.serves.send_replace(true)),
         }
         Ok(Self { tasks, follows, shared })

@@ -22,7 +22,9 @@ use tokio::time::{sleep, timeout};
 
 use super::master::Rate;
 use super::truncation::{self, Cut};
-use super::{MasterAddresses, MasterNews, Shared, entry_key, java, reverse_group, write_or_flush};
+use super::{
+    MasterAddresses, MasterNews, Shared, entry_key, java, parted, reverse_group, write_or_flush,
+};
 use crate::clock;
 use crate::role::refill;
 
@@ -180,6 +182,9 @@ impl Slave {
     /// Truncates the log where it starts to differ from the master's, if the configuration allows
     /// it. Returns the reason if the log must stay as it is.
     async fn cut_back(&mut self, addr: &str, end: &End) -> Cut {
+        if let (End::Link(LinkError::Parted { at }), Some(log)) = (end, &self.shared.epoch_log) {
+            return parted::cut(&self.shared, log, *at).await;
+        }
         let rule = self.refill_rule();
         let (End::Link(trouble), Some(master)) = (end, self.master) else {
             return Cut::Refused(None);
@@ -280,6 +285,9 @@ impl Slave {
         self.view.diverged = matches!(end, End::NoRefill(..) | End::NoCut(..))
             || matches!(end, End::Link(trouble) if trouble.is_divergence() || matches!(trouble, LinkError::Refused(_)));
         self.shared.broker.set_slave_view(self.view.clone());
+        if let Some(log) = &self.shared.epoch_log {
+            log.ask_controller.notify_one();
+        }
     }
 
     async fn run(
@@ -298,6 +306,9 @@ impl Slave {
         let (stream, to) = connect(&shared, addr).await?;
         let own = Span { min: store.min_physical_offset().0, end: store.appended().0 };
         let mut link = SlaveLink::new(self.rules(to), own, clock::now());
+        if let Some(log) = &shared.epoch_log {
+            link = link.with_epochs(log.slave_rules(&shared.settings));
+        }
         self.news.send_modify(|news| {
             *news = MasterNews { connection: news.connection + 1, ..MasterNews::default() };
         });
@@ -312,16 +323,23 @@ impl Slave {
         let mut is_empty = own.end == 0;
         let mut flushing: Option<Flushed> = None;
         let mut said = false;
-        let mut must_compare = own.min < own.end;
+        let mut must_compare = own.min < own.end && shared.epoch_log.is_none();
         loop {
             while let Some(piece) = link.take() {
                 let offset = PhysicalOffset(piece.offset);
+                if let Some(log) = &shared.epoch_log {
+                    log.copy_epochs(&link, piece.offset + piece.bytes.len() as u64).await?;
+                }
                 if is_empty {
                     is_empty = false;
                     store.begin_at(offset)?;
                 }
                 store.append_copy(offset, &piece.bytes)?;
                 rate.add(piece.bytes.len() as u64, clock::now());
+            }
+            if let Some(log) = &shared.epoch_log {
+                log.copy_epochs(&link, store.appended().0).await?;
+                log.copy_confirmed(&link);
             }
             let (appended, flushed) = (store.appended(), store.flushed_offset());
             let held = if self.syncs() { flushed } else { appended };

@@ -93,7 +93,7 @@ pub(super) async fn cut_at(shared: &Arc<Shared>, at: u64, why: String) -> Result
     Ok(())
 }
 
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     shared: &Shared,
     work: impl FnOnce(&Store) -> Result<T, End> + Send + 'static,
 ) -> Result<T, End> {
@@ -145,7 +145,7 @@ async fn probe(
 }
 
 /// Copies a range of the log to a folder that `skua store dump` and `export` can read.
-fn keep(store: &Store, root: &Path, from: u64, to: u64) -> Result<PathBuf, End> {
+pub(super) fn keep(store: &Store, root: &Path, from: u64, to: u64) -> Result<PathBuf, End> {
     let needed = to - from;
     let free = store.space().map_err(io::Error::other)?.available;
     if free < needed {

@@ -1,0 +1,171 @@
+//! The start of a master's epoch, and the tasks that run during it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use futures_util::future::join_all;
+use skua_broker::IS_LEARNER;
+use skua_config::FlushDiskType;
+use skua_ha::{EpochStart, Epochs, SyncRules, SyncSet};
+use skua_protocol::body::{EpochCache, ReplicaIdentity};
+use skua_protocol::request::{ExchangeBrokerHaInfo, GetBrokerEpochCache};
+use skua_protocol::{Command, json};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::sleep;
+
+use super::controllers::CALL_MS;
+use super::requests::View;
+use super::{Parts, Shared};
+use crate::clock;
+
+/// How often the lease and the lag of slaves are checked.
+const TICK: Duration = Duration::from_millis(50);
+/// How often replicas outside the sync-state set are told where the master is.
+const INVITE: Duration = Duration::from_secs(1);
+/// How long sends wait for slaves after an election, although `minInSyncReplicas` is not reached.
+const SLAVES_COME_MS: i64 = 2_000;
+/// How long an elected broker waits for silent replicas after a crash, and if its log is empty.
+const WAIT_AFTER_CRASH: Duration = Duration::from_secs(5);
+const WAIT_IF_EMPTY: Duration = Duration::from_secs(30);
+
+/// Finds the replica with the most records, if it has more than this broker. The controller does not
+/// know that a member has lost its disk or the end of its log, and may elect it. Fails while a
+/// replica that is worth waiting for does not answer.
+pub(super) async fn longer_log(
+    shared: &Shared,
+    epoch: i32,
+    elected_at: Instant,
+) -> anyhow::Result<Option<i64>> {
+    let Parts { store, log, settings, .. } = &shared.parts;
+    if log.is_complete() {
+        return Ok(None);
+    }
+    let end = store.appended().0;
+    let syncs = settings.store.flush_disk_type == FlushDiskType::SyncFlush;
+    let wait = match end {
+        0 if epoch > 1 => WAIT_IF_EMPTY,
+        _ if store.recovered().was_killed && !syncs => WAIT_AFTER_CRASH,
+        _ => Duration::ZERO,
+    };
+    let others = shared.others(epoch).await?;
+    let logs = join_all(others.iter().map(|other| log_of(shared, other))).await;
+    let own = log.epochs().rank(end);
+    let has_more = |other: &&OtherLog| {
+        other.rank > own && other.rank.1 > end && (!other.is_learner || end == 0)
+    };
+    let best = logs.iter().flatten().filter(has_more).max_by_key(|other| other.rank);
+    let best = best.map(|other| other.id);
+    match logs.into_iter().find_map(Result::err) {
+        Some(error) if elected_at.elapsed() < wait => {
+            Err(error.context("this broker is elected, but a replica may have more records"))
+        }
+        _ => Ok(best),
+    }
+}
+
+struct OtherLog {
+    id: i64,
+    rank: (Option<i32>, u64),
+    is_learner: bool,
+}
+
+async fn log_of(shared: &Shared, other: &ReplicaIdentity) -> anyhow::Result<OtherLog> {
+    let (addr, ask) = (&other.broker_address, Command::request(&GetBrokerEpochCache {}));
+    let answer = shared.client.call(addr, ask, CALL_MS).await?;
+    // An address can belong to an old id, too. Only the living id can be elected.
+    ensure!(other.alive == Some(true), "the controller does not hear {addr}");
+    ensure!(answer.code == 0, "{addr} answers request 1007 with {}", answer.code);
+    let cache: EpochCache = json::from_slice(&answer.body)?;
+    let entries = cache.epoch_list.iter();
+    let epochs: Epochs = entries
+        .map(|entry| EpochStart { epoch: entry.epoch, start: entry.start_offset as u64 })
+        .collect();
+    let rank = epochs.rank(cache.max_offset.max(0) as u64);
+    Ok(OtherLog { id: other.broker_id, rank, is_learner: answer.fields.get(IS_LEARNER).is_some() })
+}
+
+/// Makes the broker the master of the epoch in `view`. Returns the tasks of that epoch.
+pub(super) async fn begin(
+    shared: &Arc<Shared>,
+    id: i64,
+    view: View,
+) -> anyhow::Result<JoinSet<()>> {
+    let _changing =
+        shared.parts.log.changing.try_lock().ok().context("the log is being changed")?;
+    let (leading, epoch) = (shared.clone(), view.epoch);
+    let led = spawn_blocking(move || lead(&leading, id, view)).await?;
+    led.inspect_err(|_| shared.parts.log.stop_leading())?;
+    let mut tasks = JoinSet::new();
+    tasks.spawn(invite(shared.clone(), epoch));
+    let shared = shared.clone();
+    tasks.spawn(async move {
+        loop {
+            sleep(TICK).await;
+            publish_state(&shared);
+        }
+    });
+    Ok(tasks)
+}
+
+fn lead(shared: &Shared, id: i64, view: View) -> anyhow::Result<()> {
+    let Parts { broker, store, log, .. } = &shared.parts;
+    // The epoch file must not name an offset that a power cut can remove.
+    store.flush_now()?;
+    let (mut epochs, end) = (log.epochs(), store.appended().0);
+    epochs.expire(store.min_physical_offset().0);
+    epochs.begin(view.epoch, end);
+    log.save(epochs).context("the epoch file")?;
+    log.lead(view.epoch, SyncSet::new(rules(shared), id, view.set, end, log.now()));
+    publish_state(shared);
+    while store.dispatch() > 0 {}
+    if let Err(error) = broker.adopt_newest_topics(clock::now()) {
+        tracing::warn!(%error, "the search for topics of new messages failed");
+    }
+    broker.await_slaves(clock::now().plus(SLAVES_COME_MS));
+    drop(broker.lead(view.epoch.into(), clock::now())?);
+    Ok(())
+}
+
+fn rules(shared: &Shared) -> SyncRules {
+    let settings = shared.parts.broker.current_settings();
+    let keys = &settings.broker;
+    SyncRules {
+        all_ack: settings.store.all_ack_in_sync_state_set,
+        lag_max_ms: settings.store.ha_max_time_slave_not_catchup,
+        lease_ms: if keys.enable_master_lease { keys.controller_timeout_ms } else { i64::MAX },
+    }
+}
+
+/// Tells the broker the facts by which it refuses sends.
+pub(super) fn publish_state(shared: &Shared) {
+    shared.parts.log.with_set(|set, now| {
+        set.rules = rules(shared);
+        shared.parts.broker.set_sync_state(set.members().len(), set.has_lease(now));
+    });
+}
+
+/// Sends the replication address to living replicas outside the sync-state set. Java's slaves would
+/// otherwise wait for their next registration at a name server.
+async fn invite(shared: Arc<Shared>, epoch: i32) {
+    let Parts { broker, log, .. } = &shared.parts;
+    let invitation = ExchangeBrokerHaInfo {
+        master_ha_address: Some(broker.ha_address().into()),
+        master_address: Some(shared.identity.address.as_str().into()),
+        ..ExchangeBrokerHaInfo::default()
+    };
+    loop {
+        if let Ok(mut others) = shared.others(epoch).await {
+            others.retain(|other| other.alive == Some(true));
+            log.with_set(|set, _| {
+                if others.is_empty() {
+                    set.expect_nobody();
+                }
+                others.retain(|other| !set.members().contains(&other.broker_id));
+            });
+            let addrs = others.iter().map(|other| &other.broker_address);
+            join_all(addrs.map(|addr| shared.client.request(addr, &invitation, CALL_MS))).await;
+        }
+        sleep(INVITE).await;
+    }
+}

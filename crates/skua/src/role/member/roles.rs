@@ -1,0 +1,265 @@
+//! Gives the broker the role that the controller names.
+//!
+//! A broker leads each epoch at most once. After a restart it may have lost records that its slaves
+//! have, and new records of the same epoch would then differ from theirs unnoticed. So a broker sends
+//! no heartbeats until the controller has ended its old epoch.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use skua_broker::{IS_SKUA, Role};
+use skua_protocol::request::{ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, TakeOver};
+use skua_protocol::{Command, ResponseCode};
+use skua_remoting::Client;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::sleep;
+
+use super::controllers::{CALL_MS, Heartbeats, has_no_effect, refusal};
+use super::requests::{Election, View};
+use super::{PAUSE_MIN, Parts, Shared, master};
+use crate::clock;
+use crate::role::replication::MasterAddresses;
+
+/// The time limit for each step of a change of roles. Clients give up after 3 s.
+const STEP: Duration = Duration::from_secs(1);
+/// How long a master that stops waits until its successor serves.
+const SUCCESSOR: Duration = Duration::from_secs(5);
+
+pub(super) struct Roles {
+    shared: Arc<Shared>,
+    /// The broker id, once the broker is registered.
+    id: Option<i64>,
+    /// The newest master epoch, and when this broker learned of it.
+    epoch: (i32, Instant),
+    heartbeats: Option<Heartbeats>,
+    /// The tasks of a master. Empty in all other roles.
+    master_tasks: JoinSet<()>,
+}
+
+impl Roles {
+    pub fn new(shared: Arc<Shared>) -> Self {
+        let epoch = (-1, Instant::now());
+        Self { shared, id: None, epoch, heartbeats: None, master_tasks: JoinSet::new() }
+    }
+
+    /// Asks the controller once, and does what follows from the answer. Returns false if the next
+    /// step should come soon.
+    pub async fn step(&mut self) -> anyhow::Result<bool> {
+        let shared = self.shared.clone();
+        let id = match self.id {
+            Some(id) => id,
+            None => *self.id.insert(shared.identity.register(&shared.controllers).await?),
+        };
+        let proposed = self.propose(id).await;
+        let view = shared.view().await;
+        let is_forgotten = match &view {
+            Ok(view) => view.epoch == 0 && self.epoch.0 > 0,
+            Err(error) => refusal(error) == Some(ResponseCode::ControllerBrokerMetadataNotExist),
+        };
+        if is_forgotten {
+            self.resign(id).await;
+            *self = Self::new(shared);
+            bail!("the controller has lost its data, so this broker registers again");
+        }
+        let view = view?;
+        let (named, known) = (view.epoch, self.epoch.0);
+        ensure!(named >= known, "the controller names master epoch {named} after {known}");
+        if named > known {
+            tracing::info!(id, epoch = named, master = ?view.master, "the controller names a new epoch");
+            self.end_role(id).await;
+            self.epoch = (named, Instant::now());
+        }
+        let is_elected = view.master.as_ref().is_some_and(|(master, _)| *master == id);
+        if shared.parts.store.failure().is_some() && self.heartbeats.is_some() {
+            self.resign(id).await;
+        }
+        if is_elected && self.heartbeats.is_none() {
+            return shared.elect(Election::EndEpoch).await.map(|_| false);
+        }
+        if is_elected {
+            let is_settled = self.lead(id, view).await?;
+            return proposed.map(|()| is_settled);
+        }
+        if self.heartbeats.is_none() && shared.parts.store.failure().is_none() {
+            let client = Client::new(shared.parts.client_options.clone());
+            let (controllers, period) = (shared.controllers.clone(), shared.period());
+            let heartbeat = move || shared.heartbeat(id);
+            self.heartbeats =
+                Some(Heartbeats::start(controllers, client, period, heartbeat).await?);
+        }
+        self.follow(id, view).await
+    }
+
+    /// Asks for another sync-state set, if this master wants one.
+    async fn propose(&self, id: i64) -> anyhow::Result<()> {
+        let log = &self.shared.parts.log;
+        let Some((Some(wanted), asked_at)) = log.with_set(|set, now| (set.propose(now), now))
+        else {
+            return Ok(());
+        };
+        let answer = self.shared.alter(id, self.epoch.0, wanted).await;
+        log.with_set(|set, now| match &answer {
+            Ok(agreed) => set.heard(agreed.clone(), asked_at),
+            Err(error) if has_no_effect(error) => set.refused(now),
+            Err(_) => set.unanswered(),
+        });
+        answer.map(drop)
+    }
+
+    /// Makes the broker neither master nor slave. Afterwards nothing is appended or confirmed.
+    async fn end_role(&mut self, id: i64) {
+        let Parts { broker, log, outbound, follows, .. } = &self.shared.parts;
+        log.stop_leading();
+        if self.master_tasks.is_empty() {
+            broker.stop_accepting();
+        } else {
+            self.master_tasks = JoinSet::new();
+            broker.demote(id);
+        }
+        outbound.master.send_replace(MasterAddresses::default());
+        let _ = follows.clone().wait_for(|follows| !follows).await;
+        within_step(|| broker.is_idle()).await;
+    }
+
+    /// Makes the controller end this broker's epoch.
+    async fn resign(&mut self, id: i64) {
+        self.end_role(id).await;
+        self.heartbeats = None;
+    }
+
+    async fn lead(&mut self, id: i64, view: View) -> anyhow::Result<bool> {
+        let shared = self.shared.clone();
+        let needs_election = shared.parts.log.with_set(|set, now| {
+            set.heard(view.set.clone(), view.asked_at);
+            set.needs_election(now)
+        });
+        if let Some(needs_election) = needs_election {
+            master::publish_state(&shared);
+            if needs_election {
+                tracing::warn!(
+                    "this master resigns, because a lost slave may be in the sync-state set"
+                );
+                self.resign(id).await;
+            }
+            return Ok(!needs_election);
+        }
+        if let Some(better) = master::longer_log(&shared, view.epoch, self.epoch.1).await? {
+            tracing::warn!(
+                better,
+                "this broker leaves the role of master to one with more records"
+            );
+            let mut set = view.set;
+            set.sync_state_set.insert(better);
+            let altered = shared.alter(id, view.epoch, set).await;
+            if !altered.as_ref().is_err_and(has_no_effect) {
+                self.resign(id).await;
+            }
+            return altered.map(|_| false);
+        }
+        self.master_tasks = master::begin(&shared, id, view).await?;
+        self.serve();
+        Ok(true)
+    }
+
+    async fn follow(&self, id: i64, view: View) -> anyhow::Result<bool> {
+        let Parts { broker, log, outbound, settings, .. } = &self.shared.parts;
+        // The controller gives the first epoch to any broker that asks.
+        let may_lead = !settings.store.async_learner;
+        if view.master.is_none() && may_lead && self.shared.elect(Election::AskedBy(id)).await? {
+            return Ok(false);
+        }
+        if broker.role() != Role::Slave(id) {
+            broker.follow(id, clock::now());
+            self.serve();
+        }
+        let Some((_, address)) = view.master else { return Ok(false) };
+        if !broker.lacks_master() {
+            return Ok(true);
+        }
+        let ask = Command::request(&ExchangeBrokerHaInfo::default());
+        let answer = tokio::select! {
+            answer = self.shared.client.call(&address, ask, CALL_MS) => answer,
+            // A frozen master must not delay the news of its successor.
+            () = async { sleep(STEP / 4).await; log.ask_controller.notified().await } => return Ok(false),
+        };
+        let Ok(answer) = answer else { return Ok(false) };
+        let remark = answer.remark.as_deref().unwrap_or("");
+        ensure!(answer.code == 0, "the master {address} refuses request 906: {remark}");
+        // The address is missing until the other broker has become master.
+        if let Some(ha) = answer.header::<ExchangeBrokerHaInfoResponse>()?.master_ha_address {
+            log.follow(view.epoch, answer.fields.get(IS_SKUA).is_none());
+            let found = MasterAddresses { ha: Some(ha.into()), address: Some(address) };
+            if *outbound.master.borrow() != found {
+                outbound.master.send_replace(found);
+                broker.master_has_moved();
+            }
+        }
+        Ok(false)
+    }
+
+    fn serve(&self) {
+        self.shared.parts.broker.show_role_in_settings();
+        self.shared.parts.serves.send_replace(true);
+    }
+
+    /// Makes another member of the sync-state set the master, while new requests wait. Does nothing
+    /// at a slave, or at a master that is alone.
+    pub async fn hand_over(&mut self) -> anyhow::Result<()> {
+        let shared = self.shared.clone();
+        let Parts { broker, log, .. } = &shared.parts;
+        let has_slaves = log.with_set(|set, _| set.members().len() > 1) == Some(true);
+        let Some(id) = self.id.filter(|_| has_slaves) else { return Ok(()) };
+        self.elect_successor().await?;
+        // Clients still have the route to this broker, even if none has sent just now.
+        broker.note_forwarded(clock::now());
+        self.end_role(id).await;
+        let began = Instant::now();
+        while broker.master_address().is_none() && began.elapsed() < SUCCESSOR {
+            self.step().await?;
+            sleep(PAUSE_MIN).await;
+        }
+        Ok(())
+    }
+
+    async fn elect_successor(&self) -> anyhow::Result<()> {
+        let shared = &self.shared;
+        let Parts { broker, log, store, .. } = &shared.parts;
+        let others = shared.others(self.epoch.0).await?;
+        broker.stop_accepting();
+        within_step(|| broker.is_idle()).await;
+        // Closing the log fails the answers that still wait for slaves.
+        let answered = store.appended();
+        within_step(|| store.confirmed() >= answered).await;
+        let closing = broker.clone();
+        let end = spawn_blocking(move || closing.close_log(clock::now())).await?;
+        if store.copyable() < end {
+            store.flushed(end).await?;
+        }
+        let ready = || {
+            let ids: Vec<i64> = log.with_set(|set, _| set.members_with(end.0).collect())?;
+            others.iter().find(|other| other.alive == Some(true) && ids.contains(&other.broker_id))
+        };
+        within_step(|| ready().is_some()).await;
+        let successor = ready().context("no member of the sync-state set has the whole log")?;
+        // A Skua broker copies the tables once more. A Java broker does not know the request.
+        let copy = TakeOver {
+            master_address: shared.identity.address.as_str().into(),
+            offset: end.0 as i64,
+            broker_role: "SYNC_MASTER".into(),
+        };
+        let _ =
+            shared.client.request(&successor.broker_address, &copy, STEP.as_millis() as u64).await;
+        let id = successor.broker_id;
+        ensure!(shared.elect(Election::Of(id)).await?, "the controller does not elect broker {id}");
+        Ok(())
+    }
+}
+
+/// Waits until the condition is true, but at most for [`STEP`].
+async fn within_step(is_done: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !is_done() && began.elapsed() < STEP {
+        sleep(Duration::from_millis(2)).await;
+    }
+}
