@@ -133,7 +133,7 @@ impl Broker {
             topics: self.tables.topics.all().len(),
             groups: self.tables.groups.snapshot().subscription_group_table.len(),
             permission: self.settings().broker.broker_permission,
-            producer_connections: producers.iter().map(|(_, group)| group.members.len()).sum(),
+            producer_connections: producers.iter().map(|(_, group)| group.members().len()).sum(),
             consumer_connections: (self.consumers.all().iter())
                 .map(|group| (group.name.to_string(), group.members.len()))
                 .collect(),

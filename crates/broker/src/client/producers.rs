@@ -21,10 +21,16 @@ const MEMBER_LEN: usize = 256;
 /// The connections of a client id, each with the number of its groups.
 type Connections = BTreeMap<ConnectionId, (Arc<Member>, usize)>;
 
-/// The state of a producer group. A change creates a new value.
-#[derive(Clone, Default)]
-pub struct ProducerGroup {
-    pub members: Vec<Arc<Member>>,
+/// The members of a producer group. There may be thousands, because all gRPC producers of a topic are
+/// one group.
+#[derive(Default)]
+pub struct ProducerGroup(Mutex<BTreeMap<ConnectionId, Arc<Member>>>);
+
+impl ProducerGroup {
+    /// The members, oldest connection first.
+    pub fn members(&self) -> Vec<Arc<Member>> {
+        lock(&self.0).values().cloned().collect()
+    }
 }
 
 #[derive(Default)]
@@ -91,10 +97,11 @@ impl Producers {
         may_see: impl Fn(&Member) -> bool,
     ) -> bool {
         let Some(group) = self.get(group) else { return false };
-        let count = group.members.len();
+        let members = group.members();
+        let count = members.len();
         let first = self.turn.fetch_add(1, Ordering::Relaxed);
         (0..count).any(|step| {
-            let member = &group.members[first.wrapping_add(step) % count];
+            let member = &members[first.wrapping_add(step) % count];
             may_see(member) && member.peer.notify(request.clone())
         })
     }
@@ -105,10 +112,7 @@ impl Producers {
         let connection = member.peer.id();
         writer.next_scan.get_or_insert(now.plus(SCAN_EVERY_MS));
         let before = self.get(group);
-        let known = before
-            .iter()
-            .flat_map(|group| &group.members)
-            .find(|known| known.peer.id() == connection);
+        let known = before.as_ref().and_then(|group| lock(&group.0).get(&connection).cloned());
         match known {
             Some(known) => known.see(now),
             None => {
@@ -119,14 +123,16 @@ impl Producers {
                 }
                 let share = writer.bytes.take(holder, len);
                 writer.groups_of.entry(connection).or_default().insert(group.into(), share);
-                let mut members = before.map(|group| group.members.clone()).unwrap_or_default();
                 let member = Arc::new(member);
                 let mut clients = lock(&self.clients);
                 let of_id = clients.entry(member.client_id.clone()).or_default();
                 of_id.entry(connection).or_insert_with(|| (member.clone(), 0)).1 += 1;
                 drop(clients);
-                members.push(member);
-                self.groups.insert(group, Arc::new(ProducerGroup { members }));
+                let joined = before.clone().unwrap_or_default();
+                lock(&joined.0).insert(connection, member);
+                if before.is_none() {
+                    self.groups.insert(group, joined);
+                }
             }
         }
         true
@@ -153,10 +159,10 @@ impl Producers {
                 return writer.next_scan;
             }
             for (name, group) in self.all() {
-                for member in &group.members {
+                for member in group.members() {
                     if now.since(member.last_seen()) > self.expire_after_ms {
                         self.leave(&mut writer, &name, member.peer.id());
-                        silent.push(member.clone());
+                        silent.push(member);
                     }
                 }
             }
@@ -190,15 +196,10 @@ impl Producers {
             }
         }
         let Some(group) = self.get(name) else { return };
-        if let Some(leaving) = group.members.iter().find(|member| member.peer.id() == connection) {
-            self.forget_id(&leaving.client_id, connection);
-        }
-        let stays = |member: &&Arc<Member>| member.peer.id() != connection;
-        let members: Vec<_> = group.members.iter().filter(stays).cloned().collect();
-        if members.is_empty() {
+        let Some(leaving) = lock(&group.0).remove(&connection) else { return };
+        self.forget_id(&leaving.client_id, connection);
+        if lock(&group.0).is_empty() {
             self.groups.remove(name);
-        } else {
-            self.groups.insert(name, Arc::new(ProducerGroup { members }));
         }
     }
 }

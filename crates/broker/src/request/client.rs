@@ -257,7 +257,7 @@ pub fn producers(call: &Call<'_>, request: Command) -> Answer {
     let Some(group) = producers.get(&header.producer_group) else {
         return Err(RequestError::NoProducer(header.producer_group.to_string()));
     };
-    let connections = group.members.iter().map(|member| member.connection());
+    let connections = group.members().into_iter().map(|member| member.connection());
     let body = ProducerConnection { connection_set: connections.collect() };
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
@@ -274,7 +274,7 @@ pub fn all_producers(call: &Call<'_>, _: Command) -> Answer {
     };
     let groups = producers.all().into_iter();
     let data = groups
-        .map(|(name, group)| (name.to_string(), group.members.iter().map(info).collect()))
+        .map(|(name, group)| (name.to_string(), group.members().iter().map(info).collect()))
         .collect();
     Ok(Command::success().with_body(json::to_vec(&ProducerTable { data })))
 }
