@@ -90,6 +90,9 @@ pub trait Brokers: Send + Sync + 'static {
         self.only().is_none()
     }
 
+    /// Calls [`Service::round_ended`] of the broker in this process, if there is one.
+    fn round_ended(&self) {}
+
     /// A client is gone.
     fn closed(&self, peer: ConnectionId, now: Millis);
 }
@@ -201,6 +204,10 @@ impl Brokers for OneBroker {
 
     fn is_remote(&self) -> bool {
         (self.is_remote)()
+    }
+
+    fn round_ended(&self) {
+        self.service.round_ended();
     }
 
     fn closed(&self, peer: ConnectionId, now: Millis) {

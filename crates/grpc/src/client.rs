@@ -3,19 +3,18 @@
 //! To the broker a client is a [`Peer`], as a connection of the remoting protocol is. The broker's
 //! requests go over the client's telemetry stream.
 
+mod room;
+
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicI64, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex, MutexGuard};
 
-use prost::Message as _;
 use skua_protocol::body::{
     ConsumeDirectlyResult, ConsumeResult, ConsumerRunningInfo, MessageQueue, PopProcessQueueInfo,
 };
 use skua_protocol::command::Language;
-use skua_protocol::pushes::{Outbox, Pushes, Recipient};
 use skua_protocol::record::Message as Stored;
 use skua_protocol::request::{
     CheckTransactionState, GetConsumerRunningInfo, NotifyUnsubscribeLite,
@@ -24,8 +23,9 @@ use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
 use skua_protocol::share::{Holder, Part};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, json, properties};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
+pub use self::room::{Room, Said, Stream};
 use crate::front::Shell;
 use crate::handle::{Handle, TransactionId};
 use crate::message;
@@ -37,25 +37,16 @@ use crate::proto::{
 };
 use crate::subscriptions::subscriptions;
 
-/// Commands that may wait for a client that does not read its stream; more are dropped, and the
-/// broker asks again.
-pub const COMMANDS_MAX: usize = 256;
-/// Bytes of such commands; the first may have more. [`Pushes`] has the limit for all clients.
-const COMMAND_BYTES_MAX: usize = 8 << 20;
 /// Calls to one client that wait for its answer.
 const CALLS_MAX: usize = 64;
 /// Messages of one push consumer that come back as soon as it is gone. Further messages come
 /// back when their invisible time is over.
 pub const HELD_MAX: usize = 65_536;
 
-/// An item that the server sends on a telemetry stream. It is boxed, because an empty channel has room
-/// for 32 items.
-pub type Said = Result<Box<TelemetryCommand>, tonic::Status>;
-
 /// The caller, from the headers and the connection.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    pub client_id: String,
+    pub client_id: Arc<str>,
     pub language: Language,
     /// As remoting clients number it.
     pub version: i32,
@@ -93,99 +84,9 @@ pub struct Held {
     pub until: Millis,
 }
 
-/// A client's telemetry stream, as the way to the client.
-pub struct Stream {
-    commands: mpsc::Sender<Said>,
-    room: Arc<Room>,
-}
-
-impl Stream {
-    pub fn new(commands: mpsc::Sender<Said>, room: Arc<Room>) -> Self {
-        Self { commands, room }
-    }
-}
-
-/// The commands that wait on a telemetry stream, and their bytes.
-pub struct Room {
-    commands: Mutex<mpsc::Receiver<Said>>,
-    holder: Holder,
-    bytes: AtomicUsize,
-    outbox: Outbox,
-}
-
-impl Recipient for Room {
-    fn owner(&self) -> Holder {
-        self.holder.clone()
-    }
-
-    fn give_way(&self) {
-        self.close();
-    }
-}
-
-impl Room {
-    pub fn new(all: &Arc<Pushes>, client: &Client, commands: mpsc::Receiver<Said>) -> Arc<Self> {
-        Arc::new_cyclic(|room: &Weak<Self>| Self {
-            commands: Mutex::new(commands),
-            holder: client.holder(),
-            bytes: AtomicUsize::new(0),
-            outbox: Outbox::new(all, room.clone()),
-        })
-    }
-
-    fn commands(&self) -> MutexGuard<'_, mpsc::Receiver<Said>> {
-        lock(&self.commands)
-    }
-
-    /// The next command for the client.
-    pub fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<Said>> {
-        let said = self.commands().poll_recv(context);
-        if said.is_pending() {
-            self.clear();
-        }
-        said
-    }
-
-    /// Ends the stream and drops its commands. A client that lives opens a new stream.
-    pub fn close(&self) {
-        let mut commands = self.commands();
-        commands.close();
-        while commands.try_recv().is_ok() {}
-        drop(commands);
-        self.clear();
-    }
-
-    /// Counts a command for `client`. The caller holds no lock of a client, because others may have to give
-    /// way.
-    pub fn take(&self, client: &Client, command: &TelemetryCommand) -> Result<(), PeerError> {
-        if self.commands().is_closed() {
-            return Err(PeerError::Closed);
-        }
-        let (len, waiting) = (command.encoded_len(), self.bytes.load(Relaxed));
-        if waiting > 0 && waiting + len > COMMAND_BYTES_MAX {
-            let limit = COMMAND_BYTES_MAX as u64;
-            return Err(PeerError::Full { what: "bytes for one client", limit });
-        }
-        let gone = self.outbox.add(self.owner(), len as u64, client.shell.now())?;
-        if let Some(first) = gone.first() {
-            tracing::warn!(closed = gone.len(), holder = ?first.owner(), "clients lose their connections, because they do not read what the server sends them");
-            gone.iter().for_each(|client| client.give_way());
-        }
-        self.bytes.fetch_add(len, Relaxed);
-        Ok(())
-    }
-
-    /// The client has read everything, or its stream has ended.
-    fn clear(&self) {
-        if self.bytes.swap(0, Relaxed) > 0 {
-            self.outbox.clear();
-        }
-    }
-}
-
 pub struct Client {
     id: ConnectionId,
-    pub client_id: Box<str>,
+    pub client_id: Arc<str>,
     pub language: Language,
     pub version: i32,
     addr: SocketAddr,
@@ -225,7 +126,7 @@ impl Client {
     pub fn new(caller: &Caller, body_max: usize, shell: Arc<dyn Shell>) -> Self {
         Self {
             id: ConnectionId::next(),
-            client_id: caller.client_id.as_str().into(),
+            client_id: caller.client_id.clone(),
             language: caller.language,
             version: caller.version,
             addr: caller.addr,
@@ -398,17 +299,8 @@ impl Client {
 
     fn tell(&self, command: Told) -> Result<(), PeerError> {
         let command = TelemetryCommand { status: None, command: Some(command) };
-        let (commands, room) = match &self.state().stream {
-            Some((_, stream)) => (stream.commands.clone(), stream.room.clone()),
-            None => return Err(PeerError::Closed),
-        };
-        room.take(self, &command)?;
-        commands.try_send(Ok(Box::new(command))).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => {
-                PeerError::Full { what: "commands for one client", limit: COMMANDS_MAX as u64 }
-            }
-            mpsc::error::TrySendError::Closed(_) => PeerError::Closed,
-        })
+        let room = self.state().stream.as_ref().map(|(_, stream)| stream.0.clone());
+        room.ok_or(PeerError::Closed)?.push(self, Ok(command))
     }
 
     /// The name that the client itself uses for a topic.

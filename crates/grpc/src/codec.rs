@@ -7,18 +7,19 @@ use std::collections::HashMap;
 use std::marker::PhantomData;
 use std::sync::LazyLock;
 
-use bytes::Buf as _;
+use bytes::Buf;
 use prost::Message;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 use tonic::Status;
 use tonic::codec::{BufferSettings, DecodeBuf, Decoder};
-use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 
 use crate::proto;
 
 /// Memory for the lists of one request: 1,024 messages with as many properties as they may have.
 const ROOM: usize = 64 << 20;
+/// The lists of a request with at most so many bytes always fit.
+const SHORT: usize = 8 << 10;
 /// A list takes memory for up to so many elements when it gets one.
 const PLACES: usize = 4;
 /// More than a text or a number takes.
@@ -64,43 +65,13 @@ asked! {
 }
 
 /// Buffers start small and grow, because each call and each idle client has two of them.
-fn buffers() -> BufferSettings {
+pub fn buffers() -> BufferSettings {
     BufferSettings::new(256, 32 << 10)
 }
 
-/// The codec of all methods.
-#[derive(Clone, Debug)]
-pub struct Codec<T, U>(PhantomData<(T, U)>);
-
-impl<T, U> Default for Codec<T, U> {
-    fn default() -> Self {
-        Self(PhantomData)
-    }
-}
-
-impl<T: Message + Send + 'static, U: Asked> tonic::codec::Codec for Codec<T, U> {
-    type Encode = T;
-    type Decode = U;
-    type Encoder = ProstEncoder<T>;
-    type Decoder = Counting<U>;
-
-    fn encoder(&mut self) -> Self::Encoder {
-        ProstCodec::<T, U>::raw_encoder(buffers())
-    }
-
-    fn decoder(&mut self) -> Self::Decoder {
-        Counting(ProstCodec::<T, U>::raw_decoder(buffers()))
-    }
-}
-
-pub struct Counting<U>(ProstDecoder<U>);
-
-impl<U: Asked> Decoder for Counting<U> {
-    type Item = U;
-    type Error = Status;
-
-    fn decode(&mut self, encoded: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        // A whole message is in one piece.
+/// Decodes a request, which must be in one piece.
+pub fn decode<U: Asked>(encoded: impl Buf) -> Result<U, Status> {
+    if encoded.remaining() > SHORT {
         SHAPES.check(U::NAME, encoded.chunk()).map_err(|unfit| match unfit {
             Unfit::Broken => Status::internal("failed to decode Protobuf message"),
             Unfit::TooLarge => Status::resource_exhausted(format!(
@@ -108,7 +79,20 @@ impl<U: Asked> Decoder for Counting<U> {
                 U::NAME
             )),
         })?;
-        self.0.decode(encoded)
+    }
+    U::decode(encoded).map_err(|error| Status::internal(error.to_string()))
+}
+
+/// [`decode`] for the gRPC library.
+#[derive(Default)]
+pub struct Counting<U>(PhantomData<U>);
+
+impl<U: Asked> Decoder for Counting<U> {
+    type Item = U;
+    type Error = Status;
+
+    fn decode(&mut self, encoded: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        decode(encoded).map(Some)
     }
 
     fn buffer_settings(&self) -> BufferSettings {
@@ -321,6 +305,13 @@ mod tests {
         assert!(SHAPES.fields[at][0].each >= PLACES * size_of::<Sent>());
         let at = SHAPES.by_name[".apache.rocketmq.v2.Publishing"];
         assert!(SHAPES.fields[at][0].each >= PLACES * size_of::<Resource>());
+    }
+
+    #[test]
+    fn short_requests_need_no_check() {
+        // An element has at least two bytes.
+        let fits = |field: &Field| (field.each / 2 + field.each_byte) * SHORT <= ROOM;
+        assert!(SHAPES.fields.iter().flatten().all(fits));
     }
 
     #[test]

@@ -5,24 +5,34 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tonic::body::Body;
-use tonic::codegen::http::{self, HeaderMap, HeaderValue};
+use tonic::codegen::http::{self, HeaderMap};
 
+use crate::bodies::write_one;
 use crate::client::Signed;
 use crate::codec::method_at;
 use crate::front::{Front, Gate};
-use crate::proto::HeartbeatResponse;
-use crate::proto::messaging_service_server::SERVICE_NAME;
+use crate::proto::{HeartbeatResponse, SERVICE_NAME};
 use crate::refusal::Refusal;
-use crate::service::Ends;
 
 /// The service that balancers ask without an account.
 const HEALTH: &str = "grpc.health.v1.Health";
 
-/// The user that has signed a call. [`Front::admit`] puts it into the extensions of each call.
-#[derive(Clone, Debug)]
-pub(crate) struct Admitted(pub Option<Arc<Signed>>);
+/// The two ends of the connection that a call came by.
+#[derive(Clone, Copy, Debug)]
+pub struct Ends {
+    /// The client's address; behind a proxy the one that the PROXY preamble named.
+    pub remote: SocketAddr,
+    pub local: SocketAddr,
+}
 
-fn service_of<B>(call: &http::Request<B>) -> &str {
+/// The proof that [`Front::admit`] has checked a call. No call is served without it.
+#[derive(Debug)]
+pub struct Admitted {
+    pub(crate) ends: Ends,
+    pub(crate) signed: Option<Arc<Signed>>,
+}
+
+pub(crate) fn service_of<B>(call: &http::Request<B>) -> &str {
     call.uri().path().split('/').nth(1).unwrap_or_default()
 }
 
@@ -40,16 +50,13 @@ impl Front {
     }
 
     /// Checks the signature of a call.
-    pub async fn admit<B>(&self, call: &mut http::Request<B>) -> Result<(), Refusal> {
+    pub async fn admit<B>(&self, call: &http::Request<B>, ends: Ends) -> Result<Admitted, Refusal> {
         let mut admitted = None;
         if let Some(gate) = self.gate_of(call) {
             admitted = signed(call.headers()).map(Arc::new);
-            let ends = call.extensions().get::<Ends>();
-            let from = ends.map_or(SocketAddr::from(([0; 4], 0)), |ends| ends.remote);
-            gate.authenticate(admitted.as_ref(), from).await?;
+            gate.authenticate(admitted.as_ref(), ends.remote).await?;
         }
-        call.extensions_mut().insert(Admitted(admitted));
-        Ok(())
+        Ok(Admitted { ends, signed: admitted })
     }
 
     /// The answer to a call that is not admitted.
@@ -60,36 +67,8 @@ impl Front {
         if let Some(method) = method_at(call.uri().path()) {
             self.calls.count(method, refusal.code as i32, 0);
         }
-        refused(refusal)
-    }
-}
-
-/// Answers any call of `MessagingService`: all answers have their status in the same field.
-fn refused(refusal: Refusal) -> http::Response<Body> {
-    let answer = prost::Message::encode_to_vec(&HeartbeatResponse { status: Some(refusal.into()) });
-    let mut frame = vec![0];
-    frame.extend(u32::try_from(answer.len()).unwrap_or(0).to_be_bytes());
-    frame.extend(answer);
-    let mut trailers = HeaderMap::new();
-    trailers.insert("grpc-status", HeaderValue::from_static("0"));
-    let frames = [http_body::Frame::data(frame.into()), http_body::Frame::trailers(trailers)];
-    let mut answer = http::Response::new(Body::new(Frames(frames.into())));
-    answer.headers_mut().insert("content-type", HeaderValue::from_static("application/grpc"));
-    answer
-}
-
-/// A body that is all there.
-struct Frames(std::collections::VecDeque<http_body::Frame<bytes::Bytes>>);
-
-impl http_body::Body for Frames {
-    type Data = bytes::Bytes;
-    type Error = std::convert::Infallible;
-
-    fn poll_frame(
-        mut self: std::pin::Pin<&mut Self>,
-        _: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Option<Result<http_body::Frame<bytes::Bytes>, Self::Error>>> {
-        std::task::Poll::Ready(self.0.pop_front().map(Ok))
+        // All answers have their status in the same field.
+        write_one(&HeartbeatResponse { status: Some(refusal.into()) })
     }
 }
 

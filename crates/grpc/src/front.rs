@@ -90,7 +90,7 @@ pub struct Front {
 }
 
 /// A client id counts within its user only: nobody takes another's client over by its id.
-type Key = (Option<Arc<str>>, Box<str>);
+type Key = (Option<Arc<str>>, Arc<str>);
 
 /// Waits for the answer to a request.
 pub(crate) async fn finish(shell: &dyn Shell, mut outcome: Outcome) -> Command {
@@ -131,6 +131,11 @@ impl Front {
             opening: Arc::new(Semaphore::new(OPENED_MAX)),
             calls: Calls::default(),
         })
+    }
+
+    /// The listener has served the calls that arrived together.
+    pub fn round_ended(&self) {
+        self.brokers.round_ended();
     }
 
     /// Whether the caller may send this request to the broker.

@@ -7,6 +7,7 @@
 //! Start at [`service`](crate::service) for the methods, at [`front`](crate::front) for what they
 //! share, and at [`client`](crate::client) for what is kept of each client.
 
+mod bodies;
 mod brokers;
 mod calls;
 mod client;
@@ -33,11 +34,12 @@ mod subscriptions;
 mod telemetry;
 mod transaction;
 
+pub use bodies::Incoming;
 pub use brokers::{Brokers, DENIED, FoundTopic, OneBroker, Queues, STORED_BY, To};
 pub use calls::{BOUNDS_MS, Calls, Times};
 pub use client::Signed;
+pub use entry::{Admitted, Ends};
 pub use front::{Front, Gate, Options, Shell};
 pub use message::MessageLimits;
 pub use refusal::Refusal;
-pub use service::Ends;
 pub use services::{Kept, Services, is_long_lived, request_max};

@@ -48,7 +48,7 @@ impl Front {
         let brokers = self.brokers_with(&client, std::slice::from_ref(&topic)).await?;
         let subscription = LiteSubscription {
             action,
-            client_id: Some(caller.client_id.clone()),
+            client_id: Some(caller.client_id.to_string()),
             group: Some(self.group_name(request.group.as_ref())?),
             lite_topic_set: Some(request.lite_topic_set.into_iter().collect()),
             offset_option,

@@ -384,7 +384,7 @@ pub fn deliver(
         stored.body.clone()
     });
     // Some clients get other digests wrong, and take the message for broken.
-    let digest = Md5::digest(&body).iter().map(|byte| format!("{byte:02X}")).collect();
+    let digest = format!("{:X}", Md5::digest(&body));
     let user = properties.iter().filter(|(name, _)| !RESERVED.contains(name));
     let is_half = stored.sys_flag & FLAG_TRANSACTION_MASK == FLAG_TRANSACTION_PREPARED;
     let dead_letter_queue = value(names::DLQ_ORIGIN_TOPIC).map(|topic| DeadLetterQueue {

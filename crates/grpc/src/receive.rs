@@ -34,6 +34,8 @@ const BATCH_MAX: i32 = 32;
 const LONG_POLL_MS: i64 = 20_000;
 /// An answer is sent this much before the client gives up.
 const ANSWER_BEFORE_MS: i64 = 300;
+/// Brokers end a pop 50 ms before its poll time, but gRPC clients expect to wait for the whole time.
+const POLL_LONGER_MS: i64 = 60;
 const INVISIBLE_MS_MIN: i64 = 10_000;
 const INVISIBLE_MS_MAX: i64 = 12 * 60 * 60 * 1000;
 /// A message that its consumer works on is kept from others for so long.
@@ -84,7 +86,8 @@ impl Front {
         let asked = request.long_polling_timeout.or_else(|| client.long_poll());
         let asked = asked.as_ref().map_or(LONG_POLL_MS, duration_ms);
         let left = caller.deadline.map_or(i64::MAX, |at| at.since(now) - ANSWER_BEFORE_MS);
-        let poll_time = asked.clamp(0, LONG_POLL_MS).min(left).max(0);
+        let wait = if asked > 0 { asked.min(LONG_POLL_MS) + POLL_LONGER_MS } else { 0 };
+        let poll_time = wait.min(left).max(0);
         let (kind, expression) = filter(request.filter_expression.as_ref());
         let tags = (kind == "TAG" && expression != "*")
             .then(|| expression.split("||").map(|tag| tag.trim().to_owned()).collect::<Vec<_>>());
@@ -102,7 +105,7 @@ impl Front {
         };
         if pop.is_lite {
             let request = Command::request(&PopLiteMessage {
-                client_id: caller.client_id.as_str().into(),
+                client_id: (&*caller.client_id).into(),
                 consumer_group: pop.group.as_str().into(),
                 topic: pop.topic.as_str().into(),
                 max_msg_num: max,
@@ -509,7 +512,7 @@ mod tests {
         let pops = broker.0.lock().expect("no test thread panicked");
         let header = |pop: &Command| pop.header::<PopMessage>().expect("well-formed");
         let waits: Vec<_> = pops.iter().map(|pop| header(pop).poll_time).collect();
-        assert_eq!(waits, [10_000, 3_000, 0]);
+        assert_eq!(waits, [10_060, 3_060, 0]);
     }
 
     #[test]

@@ -35,7 +35,7 @@ impl Front {
         caller: &Caller,
         request: SendMessageRequest,
     ) -> Result<Sent, Refusal> {
-        let messages = request.messages;
+        let mut messages = request.messages;
         let corrupted = |text| Err(Refusal::new(Code::MessageCorrupted, text));
         let Some(first) = messages.first() else { return corrupted("no message to send") };
         if messages.len() > MESSAGES_MAX {
@@ -52,12 +52,12 @@ impl Front {
             let text = format!("no writable queue: topic {name} is closed to producers");
             return Err(Refusal::new(Code::Forbidden, text));
         }
+        let first_kind = topic.is_to_come.then(|| kind_of(system(first)));
         // All are checked before the first is stored.
         let mut requests = Vec::with_capacity(messages.len());
-        for message in &messages {
+        for message in &mut messages {
             requests.push(self.request(message, &name, &topic)?);
         }
-        let first_kind = topic.is_to_come.then(|| kind_of(system(first)));
         if let Some(kind) = first_kind {
             self.facts().first_message(&name, kind, self.shell.now());
         }
@@ -90,12 +90,13 @@ impl Front {
     /// The request that a remoting client would send, and its receiver.
     fn request<'a>(
         &self,
-        message: &Message,
+        message: &mut Message,
         name: &str,
         topic: &'a Topic,
     ) -> Result<(To<'a>, Command), Refusal> {
         let system = system(message);
-        let properties = encode(message, name, &self.options.message, self.shell.now())?;
+        let now = self.shell.now();
+        let properties = encode(message, name, &self.options.message, now)?;
         let kind = kind_of(system);
         if !topic.kinds.contains(&kind) && !self.options.message.allows_any_type {
             let expected: Vec<_> = topic.kinds.iter().map(|kind| kind.as_str_name()).collect();
@@ -116,7 +117,7 @@ impl Front {
             None => (To::WriterOf(&topic.queues), -1),
         };
         let most_queues = topic.queues.iter().map(Queues::writable).max();
-        let born = system.born_timestamp.as_ref().map_or(self.shell.now(), millis);
+        let born = system.born_timestamp.as_ref().map_or(now, millis);
         let mut sys_flag = 0;
         if kind == MessageType::Transaction {
             sys_flag |= FLAG_TRANSACTION_PREPARED;
@@ -137,7 +138,8 @@ impl Front {
             ..SendMessageV2::default()
         };
         let request = Command::raw_request(RequestCode::SendMessageV2, header.to_fields());
-        Ok((to, request.with_body(message.body.clone())))
+        // The body is a part of the connection's buffer, which a call that waits must not keep.
+        Ok((to, request.with_body(std::mem::take(&mut message.body))))
     }
 
     async fn sent(&self, message: &Message, outcome: Outcome, topic: &str) -> SendResultEntry {
@@ -163,8 +165,9 @@ impl Front {
                 return refused(Refusal::new(Code::InternalServerError, error.to_string()));
             }
         };
-        let transaction_id = match (kind_of(system), parse_offset_id(&header.msg_id)) {
-            (MessageType::Transaction, Ok((_, at))) => TransactionId {
+        let is_half = kind_of(system) == MessageType::Transaction;
+        let transaction_id = match is_half.then(|| parse_offset_id(&header.msg_id)) {
+            Some(Ok((_, at))) => TransactionId {
                 message_id: system.message_id.clone(),
                 broker: self.stored_by(&answer),
                 queue_offset: header.queue_offset,

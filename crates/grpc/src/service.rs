@@ -1,93 +1,118 @@
-//! The methods of `MessagingService`, as the gRPC library calls them: headers in, `Status` out.
+//! The methods of `MessagingService`: headers in, `Status` out.
 
-use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures_util::Stream;
+use futures_util::{Stream, stream};
 use skua_protocol::Millis;
 use skua_protocol::command::{Language, VERSION};
 use skua_protocol::service::PeerError;
-use tokio::sync::mpsc;
-use tonic::metadata::MetadataMap;
-use tonic::{Extensions, Request, Response, Streaming};
+use tonic::Streaming;
+use tonic::body::Body;
+use tonic::codegen::http::{HeaderMap, Request, Response};
 
-use crate::client::{COMMANDS_MAX, Caller, Client, Room, Said, Stream as ToClient};
-use crate::codec::{Asked, method_of};
+use crate::bodies::{Incoming, read_many, read_one, write_many, write_one};
+use crate::client::{Caller, Client, Room, Said, Stream as ToClient};
 use crate::entry::Admitted;
 use crate::front::Front;
 use crate::message::timestamp;
-use crate::proto::messaging_service_server::MessagingService;
 use crate::proto::telemetry_command::Command as Told;
 use crate::proto::{
-    AckMessageRequest, AckMessageResponse, ChangeInvisibleDurationRequest,
-    ChangeInvisibleDurationResponse, Code, EndTransactionRequest, EndTransactionResponse,
-    ForwardMessageToDeadLetterQueueRequest, ForwardMessageToDeadLetterQueueResponse,
-    GetOffsetRequest, GetOffsetResponse, HeartbeatRequest, HeartbeatResponse,
-    NotifyClientTerminationRequest, NotifyClientTerminationResponse, PullMessageRequest,
-    PullMessageResponse, QueryAssignmentRequest, QueryAssignmentResponse, QueryOffsetRequest,
-    QueryOffsetResponse, QueryRouteRequest, QueryRouteResponse, RecallMessageRequest,
-    RecallMessageResponse, ReceiveMessageRequest, ReceiveMessageResponse, SendMessageRequest,
-    SendMessageResponse, SyncLiteSubscriptionRequest, SyncLiteSubscriptionResponse,
-    TelemetryCommand, UpdateOffsetRequest, UpdateOffsetResponse, pull_message_response,
-    receive_message_response,
+    self, Code, PullMessageResponse, ReceiveMessageResponse, SERVICE_NAME, TelemetryCommand,
+    pull_message_response, receive_message_response,
 };
 use crate::refusal::Refusal;
-use crate::services::Kept;
+use crate::services::{Answer, Answered, Kept, not_served};
 
-/// The two ends of the connection that a call came by. The listener puts them into the call's
-/// extensions.
-#[derive(Clone, Copy, Debug)]
-pub struct Ends {
-    /// The client's address; behind a proxy the one that the PROXY preamble named.
-    pub remote: SocketAddr,
-    pub local: SocketAddr,
-}
+/// The caller, or what is wrong with its headers.
+type Known = Result<Caller, Refusal>;
 
-/// Serves the calls of the protocol.
-#[derive(Clone)]
-pub struct Messaging(pub Arc<Front>);
+impl Front {
+    /// Serves a call of `MessagingService`.
+    pub(crate) fn answer(
+        self: &Arc<Self>,
+        request: Request<impl Incoming>,
+        admitted: Admitted,
+    ) -> Answer<'_> {
+        let (head, body) = request.into_parts();
+        let caller = self.caller(&head.headers, admitted);
+        let method = head.uri.path().get(SERVICE_NAME.len() + 2..).unwrap_or_default();
 
-impl Messaging {
+        /// Returns if the call is for one of these methods, which have one answer.
+        macro_rules! unary {
+            ($($name:literal -> $response:ident by $served:ident;)+) => {$(
+                #[allow(clippy::needless_update, reason = "some answers have a status alone")]
+                if method == $name {
+                    return Box::pin(async move {
+                        let request = read_one(body).await?;
+                        let begun = self.shell.now();
+                        let answer = match &caller {
+                            Ok(caller) => self.$served(caller, request).await,
+                            Err(refusal) => Err(refusal.clone()),
+                        };
+                        let answer = answer.unwrap_or_else(|refusal| {
+                            tracing::debug!(method = $name, %refusal, "call refused");
+                            proto::$response { status: Some(refusal.into()), ..<_>::default() }
+                        });
+                        let code = answer.status.as_ref().map_or(0, |status| status.code);
+                        self.count($name, code, begun);
+                        Ok(write_one(&answer))
+                    });
+                }
+            )+};
+        }
+        unary! {
+            "SendMessage" -> SendMessageResponse by send;
+            "AckMessage" -> AckMessageResponse by acknowledge;
+            "QueryRoute" -> QueryRouteResponse by query_route;
+            "Heartbeat" -> HeartbeatResponse by heartbeat;
+            "QueryAssignment" -> QueryAssignmentResponse by query_assignment;
+            "ForwardMessageToDeadLetterQueue"
+                -> ForwardMessageToDeadLetterQueueResponse by forward_to_dead_letters;
+            "UpdateOffset" -> UpdateOffsetResponse by update_offset;
+            "GetOffset" -> GetOffsetResponse by get_offset;
+            "QueryOffset" -> QueryOffsetResponse by query_offset;
+            "EndTransaction" -> EndTransactionResponse by end_transaction;
+            "NotifyClientTermination" -> NotifyClientTerminationResponse by terminate;
+            "ChangeInvisibleDuration" -> ChangeInvisibleDurationResponse by change_invisible;
+            "RecallMessage" -> RecallMessageResponse by recall;
+            "SyncLiteSubscription" -> SyncLiteSubscriptionResponse by sync_lite;
+        }
+        match method {
+            "ReceiveMessage" => Box::pin(self.receive_message(caller, body)),
+            "PullMessage" => Box::pin(self.pull_message(caller, body)),
+            "Telemetry" => Box::pin(std::future::ready(Ok(self.telemetry(caller, body)))),
+            _ => not_served("method", method),
+        }
+    }
+
     /// Counts a call that is answered now.
-    fn count<R: Asked>(&self, code: i32, begun: Millis) {
-        self.0.calls.count(method_of(R::NAME), code, self.0.shell.now().since(begun));
+    fn count(&self, method: &'static str, code: i32, begun: Millis) {
+        self.calls.count(method, code, self.shell.now().since(begun));
     }
 
     /// Reads the caller from the headers.
-    fn caller(&self, headers: &MetadataMap, from: &Extensions) -> Result<Caller, Refusal> {
+    fn caller(&self, headers: &HeaderMap, Admitted { ends, signed }: Admitted) -> Known {
         let client_id = text(headers, "x-mq-client-id").unwrap_or_default();
         if client_id.trim().is_empty() {
             let message = "client id cannot be empty: the header x-mq-client-id is needed";
             return Err(Refusal::new(Code::ClientIdRequired, message));
         }
-        let unspecified = || SocketAddr::from(([0, 0, 0, 0], 0));
-        let ends = from.get::<Ends>().copied();
-        let addr = ends.map_or_else(unspecified, |ends| ends.remote);
-        // A call that nobody has admitted is a fault of the endpoint, and must not be served.
-        let signed = match (&self.0.gate, from.get::<Admitted>()) {
-            (_, Some(Admitted(signed))) => signed.clone(),
-            (None, None) => None,
-            (Some(_), None) => {
-                return Err(Refusal::new(Code::Unauthorized, "the signature was not checked"));
-            }
-        };
         let timeout_ms = text(headers, "grpc-timeout").and_then(timeout_ms);
         Ok(Caller {
-            client_id: client_id.to_owned(),
+            client_id: client_id.into(),
             language: Language::from_name(text(headers, "x-mq-language").unwrap_or_default()),
             version: text(headers, "x-mq-client-version").and_then(version).unwrap_or(VERSION),
-            addr,
-            local_addr: ends.map_or_else(unspecified, |ends| ends.local),
-            deadline: timeout_ms.map(|ms| self.0.shell.now().plus(ms)),
+            addr: ends.remote,
+            local_addr: ends.local,
+            deadline: timeout_ms.map(|ms| self.shell.now().plus(ms)),
             signed,
         })
     }
 }
 
-fn text<'a>(headers: &'a MetadataMap, name: &str) -> Option<&'a str> {
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }
 
@@ -115,139 +140,63 @@ fn version(text: &str) -> Option<i32> {
     is_known.then_some(V5_0_0 + 20 * minor + 2 * patch)
 }
 
-/// Methods with one answer. They are written as `async_trait` would write them, because it does not look
-/// into macros.
-macro_rules! unary {
-    ($($method:ident($request:ty) -> $response:ident by $served:ident;)+) => {
-        $(
-            #[allow(clippy::needless_update, reason = "some answers have a status alone")]
-            fn $method<'a, 'b>(&'a self, request: Request<$request>) -> Unary<'b, $response>
-            where
-                'a: 'b,
-                Self: 'b,
-            {
-                Box::pin(async move {
-                    let begun = self.0.shell.now();
-                    let answer = match self.caller(request.metadata(), request.extensions()) {
-                        Ok(caller) => self.0.$served(&caller, request.into_inner()).await,
-                        Err(refusal) => Err(refusal),
-                    };
-                    let answer = answer.unwrap_or_else(|refusal| {
-                        tracing::debug!(method = stringify!($method), %refusal, "call refused");
-                        $response { status: Some(refusal.into()), ..$response::default() }
-                    });
-                    let code = answer.status.as_ref().map_or(0, |status| status.code);
-                    self.count::<$request>(code, begun);
-                    Ok(Response::new(answer))
-                })
-            }
-        )+
-    };
-}
-
-type Unary<'a, T> = Pin<Box<dyn Future<Output = Result<Response<T>, tonic::Status>> + Send + 'a>>;
-type Boxed<T> = Pin<Box<dyn Stream<Item = Result<T, tonic::Status>> + Send>>;
-
-#[tonic::async_trait]
-impl MessagingService for Messaging {
-    unary! {
-        query_route(QueryRouteRequest) -> QueryRouteResponse by query_route;
-        heartbeat(HeartbeatRequest) -> HeartbeatResponse by heartbeat;
-        send_message(SendMessageRequest) -> SendMessageResponse by send;
-        query_assignment(QueryAssignmentRequest) -> QueryAssignmentResponse by query_assignment;
-        ack_message(AckMessageRequest) -> AckMessageResponse by acknowledge;
-        forward_message_to_dead_letter_queue(ForwardMessageToDeadLetterQueueRequest)
-            -> ForwardMessageToDeadLetterQueueResponse by forward_to_dead_letters;
-        update_offset(UpdateOffsetRequest) -> UpdateOffsetResponse by update_offset;
-        get_offset(GetOffsetRequest) -> GetOffsetResponse by get_offset;
-        query_offset(QueryOffsetRequest) -> QueryOffsetResponse by query_offset;
-        end_transaction(EndTransactionRequest) -> EndTransactionResponse by end_transaction;
-        notify_client_termination(NotifyClientTerminationRequest)
-            -> NotifyClientTerminationResponse by terminate;
-        change_invisible_duration(ChangeInvisibleDurationRequest)
-            -> ChangeInvisibleDurationResponse by change_invisible;
-        recall_message(RecallMessageRequest) -> RecallMessageResponse by recall;
-        sync_lite_subscription(SyncLiteSubscriptionRequest)
-            -> SyncLiteSubscriptionResponse by sync_lite;
-    }
-
-    type ReceiveMessageStream = Boxed<ReceiveMessageResponse>;
-
-    async fn receive_message(
-        &self,
-        request: Request<ReceiveMessageRequest>,
-    ) -> Result<Response<Self::ReceiveMessageStream>, tonic::Status> {
-        let begun = self.0.shell.now();
-        let received = match self.caller(request.metadata(), request.extensions()) {
-            Ok(caller) => self.0.receive(&caller, request.into_inner()).await,
+/// The methods whose answers are streams.
+impl Front {
+    async fn receive_message(self: &Arc<Self>, caller: Known, body: impl Incoming) -> Answered {
+        let request = read_one(body).await?;
+        let begun = self.shell.now();
+        let received = match caller {
+            Ok(caller) => self.receive(&caller, request).await,
             Err(refusal) => Err(refusal),
         };
         let code = received.as_ref().map_or_else(|refusal| refusal.code, |answer| answer.code);
-        self.count::<ReceiveMessageRequest>(code as i32, begun);
+        self.count("ReceiveMessage", code as i32, begun);
         Ok(match received {
-            Ok(delivery) => {
-                let kept = Kept(delivery.len);
-                keeping(Box::pin(delivery) as Self::ReceiveMessageStream, kept)
-            }
+            Ok(delivery) => keeping(Kept(delivery.len), write_many(delivery)),
             Err(refusal) => {
                 use receive_message_response::Content;
-                let now = Content::DeliveryTimestamp(timestamp(self.0.shell.now()));
-                let contents = [Content::Status(refusal.into()), now];
-                let answer = |content| ReceiveMessageResponse { content: Some(content) };
-                Response::new(Box::pin(Ready(contents.into_iter().map(answer).collect())))
+                let now = Content::DeliveryTimestamp(timestamp(self.shell.now()));
+                let answer = |content| Ok(ReceiveMessageResponse { content: Some(content) });
+                write_many(stream::iter([Content::Status(refusal.into()), now].map(answer)))
             }
         })
     }
 
-    type PullMessageStream = Boxed<PullMessageResponse>;
-
-    async fn pull_message(
-        &self,
-        request: Request<PullMessageRequest>,
-    ) -> Result<Response<Self::PullMessageStream>, tonic::Status> {
-        let begun = self.0.shell.now();
-        let pulled = match self.caller(request.metadata(), request.extensions()) {
-            Ok(caller) => self.0.pull(&caller, request.into_inner()).await,
+    async fn pull_message(self: &Arc<Self>, caller: Known, body: impl Incoming) -> Answered {
+        let request = read_one(body).await?;
+        let begun = self.shell.now();
+        let pulled = match caller {
+            Ok(caller) => self.pull(&caller, request).await,
             Err(refusal) => Err(refusal),
         };
-        let (contents, len, code) = pulled.unwrap_or_else(|refusal| {
-            let code = refusal.code as i32;
-            let content = Some(pull_message_response::Content::Status(refusal.into()));
-            (Box::pin(Ready([PullMessageResponse { content }].into())), 0, code)
-        });
-        self.count::<PullMessageRequest>(code, begun);
-        Ok(keeping(contents, Kept(len)))
+        let code = pulled.as_ref().map_or_else(|refusal| refusal.code as i32, |(.., code)| *code);
+        self.count("PullMessage", code, begun);
+        Ok(match pulled {
+            Ok((contents, len, _)) => keeping(Kept(len), write_many(contents)),
+            Err(refusal) => {
+                let content = Some(pull_message_response::Content::Status(refusal.into()));
+                write_one(&PullMessageResponse { content })
+            }
+        })
     }
 
-    type TelemetryStream = Boxed<TelemetryCommand>;
-
-    async fn telemetry(
-        &self,
-        request: Request<Streaming<TelemetryCommand>>,
-    ) -> Result<Response<Self::TelemetryStream>, tonic::Status> {
-        let caller = self.caller(request.metadata(), request.extensions());
-        let (client, caller) = match caller.and_then(|caller| Ok((self.0.client(&caller)?, caller)))
-        {
+    fn telemetry(self: &Arc<Self>, caller: Known, body: impl Incoming) -> Response<Body> {
+        let (client, caller) = match caller.and_then(|caller| Ok((self.client(&caller)?, caller))) {
             Ok(known) => known,
             Err(refusal) => {
-                let refused = TelemetryCommand { status: Some(refusal.into()), command: None };
-                return Ok(Response::new(Box::pin(Ready([refused].into()))));
+                return write_one(&TelemetryCommand {
+                    status: Some(refusal.into()),
+                    command: None,
+                });
             }
         };
-        let (outgoing, commands) = mpsc::channel(COMMANDS_MAX);
-        let room = Room::new(&self.0.options.pushes, &client, commands);
-        let number = client.opened(ToClient::new(outgoing.clone(), room.clone()));
-        let told = Conversation {
-            front: self.0.clone(),
-            client,
-            number,
-            caller,
-            outgoing: outgoing.downgrade(),
-            room: room.clone(),
-        };
+        let room = Room::new(&self.options.pushes, &client);
+        let number = client.opened(ToClient(room.clone()));
+        let told = Conversation { front: self.clone(), client, number, caller, room: room.clone() };
         // The answer's headers go out at once: some clients say nothing before they come.
-        self.0.shell.spawn(Box::pin(told.listen(request.into_inner())));
-        Ok(Response::new(Box::pin(Commands(room))))
+        let mut incoming = read_many(body);
+        self.shell.spawn(Box::pin(async move { told.listen(&mut incoming).await }));
+        write_many(Commands(room))
     }
 }
 
@@ -257,13 +206,11 @@ struct Conversation {
     client: Arc<Client>,
     number: u64,
     caller: Caller,
-    /// The stream ends when the client lets go of its end, so this one does not count.
-    outgoing: mpsc::WeakSender<Said>,
     room: Arc<Room>,
 }
 
 impl Conversation {
-    async fn listen(self, mut incoming: Streaming<TelemetryCommand>) {
+    async fn listen(&self, incoming: &mut Streaming<TelemetryCommand>) {
         // An error is the end of the connection.
         loop {
             // The work is boxed, so that an idle client does not keep its memory.
@@ -280,17 +227,10 @@ impl Conversation {
         self.client.stream_ended(self.number, self.front.shell.now());
     }
 
-    async fn say(
-        &self,
-        said: Result<TelemetryCommand, tonic::Status>,
-    ) -> Result<(), tonic::Status> {
-        let gone = || tonic::Status::cancelled("the client does not read its stream");
-        let outgoing = self.outgoing.upgrade().ok_or_else(gone)?;
-        if let Ok(command) = &said {
-            let full = |error: PeerError| tonic::Status::resource_exhausted(error.to_string());
-            self.room.take(&self.client, command).map_err(full)?;
-        }
-        outgoing.send(said.map(Box::new)).await.map_err(|_| gone())
+    async fn say(&self, said: Said) -> Result<(), tonic::Status> {
+        self.room.has_place().await;
+        let full = |error: PeerError| tonic::Status::resource_exhausted(error.to_string());
+        self.room.push(&self.client, said).map_err(full)
     }
 
     async fn take(&self, told: TelemetryCommand) -> Result<(), tonic::Status> {
@@ -326,20 +266,8 @@ fn status_of(refusal: Refusal) -> tonic::Status {
     }
 }
 
-/// Answers that are all there.
-struct Ready<T>(VecDeque<T>);
-
-impl<T: Unpin> Stream for Ready<T> {
-    type Item = Result<T, tonic::Status>;
-
-    fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        Poll::Ready(self.0.pop_front().map(Ok))
-    }
-}
-
 /// An answer that keeps more memory than its first part until the client reads it.
-fn keeping<T>(contents: T, kept: Kept) -> Response<T> {
-    let mut answer = Response::new(contents);
+fn keeping(kept: Kept, mut answer: Response<Body>) -> Response<Body> {
     answer.extensions_mut().insert(kept);
     answer
 }
@@ -357,7 +285,7 @@ impl Stream for Commands {
     type Item = Result<TelemetryCommand, tonic::Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next(context).map_ok(|command| *command)
+        self.0.poll_next(context)
     }
 }
 

@@ -7,16 +7,15 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tonic::body::Body;
-use tonic::codegen::{Body as HttpBody, Service, StdError, http};
+use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 use tonic_health::ServingStatus;
 
+use crate::bodies::Incoming;
+use crate::entry::{Admitted, service_of};
 use crate::front::Front;
-use crate::proto::DESCRIPTORS;
-use crate::proto::messaging_service_server::{MessagingServiceServer, SERVICE_NAME};
-use crate::service::Messaging;
+use crate::proto::{DESCRIPTORS, SERVICE_NAME};
 
 /// Longest request: 32 messages with the longest body, and their properties.
 const REQUEST_MAX: usize = 130 << 20;
@@ -40,20 +39,19 @@ pub fn is_long_lived(path: &str) -> bool {
 #[derive(Clone, Copy, Debug)]
 pub struct Kept(pub usize);
 
-type Answer = Pin<Box<dyn Future<Output = http::Response<Body>> + Send>>;
-type Other = Box<dyn Fn(http::Request<Body>) -> Answer + Send + Sync>;
+/// An error ends the call with a gRPC status.
+pub(crate) type Answered = Result<http::Response<Body>, tonic::Status>;
+pub(crate) type Answer<'a> = Pin<Box<dyn Future<Output = Answered> + Send + 'a>>;
+type Other = Box<dyn Fn(http::Request<Body>) -> Answer<'static> + Send + Sync>;
 
 pub struct Services {
-    messaging: MessagingServiceServer<Messaging>,
+    front: Arc<Front>,
     /// By the name of the service.
     others: Vec<(&'static str, Other)>,
 }
 
 impl Services {
     pub async fn new(front: Arc<Front>) -> Self {
-        let messaging = MessagingServiceServer::new(Messaging(front))
-            .max_decoding_message_size(REQUEST_MAX)
-            .max_encoding_message_size(usize::MAX);
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status(SERVICE_NAME, ServingStatus::Serving).await;
         let reflection = || {
@@ -65,41 +63,25 @@ impl Services {
         // The descriptors are generated, so that they are always well-formed.
         others.extend(reflection().build_v1().ok().map(other));
         others.extend(reflection().build_v1alpha().ok().map(other));
-        Self { messaging, others }
+        Self { front, others }
     }
 
     /// Serves one call.
-    pub fn call<B>(&self, request: http::Request<B>) -> Answer
-    where
-        B: HttpBody<Data = Bytes> + Send + Unpin + 'static,
-        B::Error: Into<StdError>,
-    {
-        let request = request.map(Body::new);
-        let service = request.uri().path().split('/').nth(1).unwrap_or_default();
+    pub fn call(&self, request: http::Request<impl Incoming>, admitted: Admitted) -> Answer<'_> {
+        let service = service_of(&request);
         if service == SERVICE_NAME {
-            return answer(self.messaging.clone().call(request));
+            return self.front.answer(request, admitted);
         }
         match self.others.iter().find(|(name, _)| *name == service) {
-            Some((_, other)) => other(request),
-            None => {
-                let text = format!("service `{service}` is not served here");
-                let status = tonic::Status::unimplemented(text);
-                Box::pin(std::future::ready(status.into_http()))
-            }
+            Some((_, other)) => other(request.map(Body::new)),
+            None => not_served("service", service),
         }
     }
 }
 
-fn answer<F>(answer: F) -> Answer
-where
-    F: Future<Output = Result<http::Response<Body>, Infallible>> + Send + 'static,
-{
-    Box::pin(async move {
-        match answer.await {
-            Ok(answer) => answer,
-            Err(never) => match never {},
-        }
-    })
+pub(crate) fn not_served(what: &str, name: &str) -> Answer<'static> {
+    let status = tonic::Status::unimplemented(format!("{what} `{name}` is not served here"));
+    Box::pin(std::future::ready(Err(status)))
 }
 
 fn other<S>(service: S) -> (&'static str, Other)
@@ -109,13 +91,13 @@ where
     S::Future: Send + 'static,
 {
     let call = move |request| {
-        let answer = answer(service.clone().call(request));
+        let answer = service.clone().call(request);
         let keeping = async move {
-            let mut answer = answer.await;
+            let Ok(mut answer) = answer.await;
             answer.extensions_mut().insert(Kept(REFLECTION));
-            answer
+            Ok(answer)
         };
-        Box::pin(keeping) as Answer
+        Box::pin(keeping) as Answer<'static>
     };
     (S::NAME, Box::new(call))
 }

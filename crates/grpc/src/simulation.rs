@@ -22,10 +22,9 @@ use skua_protocol::{
     Command, Millis, PhysicalOffset, QueueId, QueueOffset, RequestCode, ResponseCode, json,
 };
 use skua_seeds::Random;
-use tokio::sync::mpsc;
 
 use crate::brokers::OneBroker;
-use crate::client::{COMMANDS_MAX, Caller, Client, Room, Stream};
+use crate::client::{Caller, Client, Room, Stream};
 use crate::front::tests::options;
 use crate::front::{Front, Shell};
 use crate::handle::Handle;
@@ -276,7 +275,7 @@ impl Run {
         self.next_id += 1;
         let addr = ([127, 0, 0, 1], 1).into();
         let caller = Caller {
-            client_id: format!("consumer-{}", self.next_id),
+            client_id: format!("consumer-{}", self.next_id).into(),
             language: Language::JAVA,
             version: 0,
             addr,
@@ -301,11 +300,10 @@ impl Run {
     /// A consumer opens its telemetry stream and sends its settings.
     fn connect(&mut self, at: usize) {
         self.calls(at);
-        let (sender, stream) = mpsc::channel(COMMANDS_MAX);
         let caller = &self.consumers[at].caller;
         let client = self.front.client(caller).expect("there is room");
-        let room = Room::new(&self.front.options.pushes, &client, stream);
-        let number = client.opened(Stream::new(sender, room.clone()));
+        let room = Room::new(&self.front.options.pushes, &client);
+        let number = client.opened(Stream(room.clone()));
         let subscription = Subscription { group: named("G"), ..Subscription::default() };
         let settings = Settings {
             client_type: Some(ClientType::PushConsumer as i32),

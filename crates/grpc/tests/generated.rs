@@ -22,9 +22,9 @@ fn the_committed_code_is_that_of_the_proto_file() {
     let folder = tempfile::tempdir().expect("a folder");
     tonic_prost_build::configure()
         .build_client(false)
+        .build_server(false)
         .build_transport(false)
         .bytes(".")
-        .codec_path("crate::codec::Codec")
         .out_dir(folder.path())
         .compile_fds(descriptors.clone())
         .expect("code can be generated");

@@ -1,3 +1,7 @@
+use std::task::{Context, Poll, Waker};
+
+use skua_protocol::pushes::Pushes;
+
 use super::*;
 use crate::front::tests::{self, Still};
 
@@ -17,12 +21,13 @@ fn a_client_that_gives_way_loses_its_commands_at_once() {
     let all = Arc::new(Pushes::new(1000));
     let [deaf, other] = ["eve", "ann"].map(|user| {
         let client = Client::new(&tests::caller(Some(user)), 0, Arc::new(Still));
-        let (sender, commands) = mpsc::channel(COMMANDS_MAX);
-        let room = Room::new(&all, &client, commands);
-        client.opened(Stream::new(sender, room.clone()));
+        let room = Room::new(&all, &client);
+        client.opened(Stream(room.clone()));
         let long = PrintThreadStackTraceCommand { nonce: "7".repeat(900) };
         assert_eq!(client.tell(Told::PrintThreadStackTraceCommand(long)), Ok(()));
         room
     });
-    assert_eq!((deaf.commands().len(), other.commands().len()), (0, 1));
+    let context = &mut Context::from_waker(Waker::noop());
+    assert!(matches!(deaf.poll_next(context), Poll::Ready(None)));
+    assert!(matches!(other.poll_next(context), Poll::Ready(Some(Ok(_)))));
 }

@@ -43,7 +43,7 @@ impl Front {
             );
             return Err(Refusal::new(Code::BadRequest, text));
         }
-        let key = (caller.user(), caller.client_id.as_str().into());
+        let key = (caller.user(), caller.client_id.clone());
         let found = read_lock(&self.clients).get(&key).cloned();
         if let Some(client) = found {
             client.called(caller, now);

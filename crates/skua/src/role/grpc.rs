@@ -2,7 +2,6 @@
 
 use std::io::{self, Cursor};
 use std::net::{IpAddr, SocketAddr};
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -12,7 +11,7 @@ use futures_util::FutureExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use skua_acl::{Door, Refusal as Denied};
 use skua_broker::Broker;
 use skua_config::{ServerConfig, Settings};
@@ -38,6 +37,7 @@ use tokio::time::{sleep, timeout};
 
 use self::held::{Answer, Connection, Connections, OpenConnection, Request};
 use self::metrics::{Node, WatchedPort};
+use self::round::Rounds;
 use super::server_options;
 use crate::clock;
 use crate::role::proxy::gate::identify;
@@ -46,6 +46,7 @@ use crate::security::Tls;
 
 mod held;
 pub(super) mod metrics;
+pub(super) mod round;
 mod slowed;
 
 /// Calls of one connection at a time, waiting receives among them.
@@ -97,19 +98,22 @@ impl Shared {
         request: hyper::Request<Incoming>,
     ) -> hyper::Response<Answer<tonic::body::Body>> {
         connection.caught_up().await;
-        let mut request = request;
         let call = connection.call(request.headers().len());
         if let Err(no_room) = call.check_room() {
             return no_room.into_http().map(|body| Answer::new(body, call, 0));
         }
-        if let Some(refused) = slowed::admit(&self.front, &connection, ends, &mut request).await {
-            return refused.map(|body| Answer::new(body, call, 0));
-        }
+        let admitted = match slowed::admit(&self.front, &connection, ends, &request).await {
+            Ok(admitted) => admitted,
+            Err(refusal) => {
+                return self.front.refuse(&request, refusal).map(|body| Answer::new(body, call, 0));
+            }
+        };
         let path = request.uri().path();
         let (message_max, is_long_lived) = (request_max(path), is_long_lived(path));
         let request =
             request.map(|body| Request::new(body, call.clone(), message_max, is_long_lived));
-        let answer = self.services.call(request).await;
+        let answer = self.services.call(request, admitted).await;
+        let answer = answer.unwrap_or_else(tonic::Status::into_http);
         if !is_long_lived {
             call.is_done();
         }
@@ -172,12 +176,13 @@ impl Grpc {
             stopping: stops,
             connections: connections.clone(),
         });
+        let idle_ms_max = u64::from(server.server_channel_max_idle_time_seconds) * 1000;
         let ticking = tokio::spawn({
             let (front, connections) = (front.clone(), connections.clone());
             async move {
                 loop {
                     sleep(TICK).await;
-                    connections.close_unread();
+                    connections.close_unused(idle_ms_max);
                     front.run_due().await;
                 }
             }
@@ -448,28 +453,35 @@ async fn serve<S>(
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let (calls, held) = (shared.clone(), held.clone());
-    let service = service_fn(move |mut request: hyper::Request<Incoming>| {
-        request.extensions_mut().insert(ends);
-        let answer = calls.clone().answer(held.clone(), ends, request);
+    let rounds = Rounds::default();
+    let service = service_fn(|request| {
+        let answer = shared.clone().answer(held.clone(), ends, request);
         // The box is small to move, and a telemetry stream does not keep it.
         Box::pin(answer).map(Ok::<_, std::convert::Infallible>)
     });
-    let mut http = http2::Builder::new(TokioExecutor::new());
-    http.timer(TokioTimer::new())
-        .max_concurrent_streams(STREAMS_MAX)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .keep_alive_interval(PING)
-        .keep_alive_timeout(PING_ANSWER);
-    let mut served = pin!(http.serve_connection(TokioIo::new(stream), service));
+    let mut served = Box::pin(
+        http2::Builder::new(rounds.clone())
+            .timer(TokioTimer::new())
+            .auto_date_header(false)
+            .max_concurrent_streams(STREAMS_MAX)
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .keep_alive_interval(PING)
+            .keep_alive_timeout(PING_ANSWER)
+            .serve_connection(TokioIo::new(stream), service),
+    );
+    let round_ended = || shared.front.round_ended();
     let mut stopping = shared.stopping.clone();
     tokio::select! {
-        ended = served.as_mut() => return Ok(ended?),
-        _ = stopping.wait_for(|stops| *stops) => served.as_mut().graceful_shutdown(),
+        ended = rounds.drive(served.as_mut(), round_ended) => return Ok(ended?),
+        _ = stopping.wait_for(|stops| *stops) => {}
+        () = held.idle() => {
+            tracing::debug!(remote = %ends.remote, "gRPC connection closed, because it had no call for serverChannelMaxIdleTimeSeconds");
+        }
     }
+    served.as_mut().graceful_shutdown();
     // Calls that need longer are cut off.
-    timeout(DRAIN, served).await.unwrap_or(Ok(()))?;
+    timeout(DRAIN, rounds.drive(served.as_mut(), round_ended)).await.unwrap_or(Ok(()))?;
     Ok(())
 }
 

@@ -68,6 +68,7 @@ pub struct Connection {
     moved: AtomicU64,
     was_read: Notify,
     closing: Notify,
+    idle: Notify,
     all: Arc<Connections>,
 }
 
@@ -132,6 +133,7 @@ impl Connections {
             moved: AtomicU64::new(now),
             was_read: Notify::new(),
             closing: Notify::new(),
+            idle: Notify::new(),
             all: self.clone(),
         });
         open.insert(connection.id, connection.clone());
@@ -183,11 +185,16 @@ impl Connections {
         gone
     }
 
-    /// Closes connections whose clients do not read. To be called each second.
-    pub fn close_unread(&self) {
+    /// Closes connections whose clients do not read, or have had no call for `idle_ms_max`.
+    /// To be called each second.
+    pub fn close_unused(&self, idle_ms_max: u64) {
         let now = self.clock();
         for one in lock(&self.open).values() {
-            if one.unread.load(Relaxed) > 0 && one.moved.load(Relaxed) + UNREAD_MS <= now {
+            let still_ms = now.saturating_sub(one.moved.load(Relaxed));
+            if one.bytes.load(Relaxed) == 0 && still_ms >= idle_ms_max {
+                one.idle.notify_one();
+            }
+            if one.unread.load(Relaxed) > 0 && still_ms >= UNREAD_MS {
                 tracing::info!(holder = ?one.holder(), bytes = one.unread.load(Relaxed), "gRPC connection closed, because its client does not read answers");
                 one.close();
             }
@@ -254,6 +261,11 @@ impl Connection {
     /// Returns when the connection has to be closed.
     pub async fn closed(&self) {
         self.closing.notified().await;
+    }
+
+    /// Returns when the connection has had no call for too long.
+    pub async fn idle(&self) {
+        self.idle.notified().await;
     }
 
     /// Returns when the client has read most of its answers.

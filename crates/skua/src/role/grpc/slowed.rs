@@ -2,19 +2,19 @@
 
 use skua_acl::Turn;
 use skua_grpc::proto::Code;
-use skua_grpc::{Ends, Front, Refusal};
+use skua_grpc::{Admitted, Ends, Front, Refusal};
 use tokio::time::sleep;
 
 use super::held::Connection;
 use crate::clock;
 
-/// Checks the signature of a call when its turn comes. Returns the answer if the call is refused.
+/// Checks the signature of a call when its turn comes.
 pub async fn admit<B>(
     front: &Front,
     connection: &Connection,
     ends: Ends,
-    call: &mut hyper::Request<B>,
-) -> Option<hyper::Response<tonic::body::Body>> {
+    call: &hyper::Request<B>,
+) -> Result<Admitted, Refusal> {
     let ((trials, id), from) = (connection.trials(), ends.remote.ip());
     let is_suspect =
         trials.is_suspect(id, from, || front.user_of(call)) && front.user_of(call).is_some();
@@ -24,18 +24,22 @@ pub async fn admit<B>(
             Turn::After(wait) => sleep(wait.time()).await,
             Turn::Never => {
                 let text = "too many wrong signatures from this address";
-                return Some(front.refuse(call, Refusal::new(Code::TooManyRequests, text)));
+                return Err(Refusal::new(Code::TooManyRequests, text));
             }
         }
     }
-    let Err(refusal) = front.admit(call).await else {
-        if is_suspect && let Some(user) = front.user_of(call) {
-            trials.passed(id, user);
+    let admitted = front.admit(call, ends).await;
+    match &admitted {
+        Ok(_) => {
+            if is_suspect && let Some(user) = front.user_of(call) {
+                trials.passed(id, user);
+            }
         }
-        return None;
-    };
-    if front.user_of(call).is_some() {
-        trials.failed(id, from, clock::now());
+        Err(_) => {
+            if front.user_of(call).is_some() {
+                trials.failed(id, from, clock::now());
+            }
+        }
     }
-    Some(front.refuse(call, refusal))
+    admitted
 }

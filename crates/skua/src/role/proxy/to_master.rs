@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 
 use super::cluster::Cluster;
 use super::follow;
+use crate::role::grpc::round;
 use crate::security::Tls;
 
 pub struct ToMaster {
@@ -60,7 +61,9 @@ impl Service for ToMaster {
     }
 
     fn round_ended(&self) {
-        self.broker.round_ended();
+        if !round::is_open() {
+            self.broker.round_ended();
+        }
     }
 
     fn closed(&self, peer: ConnectionId, now: Millis) {
