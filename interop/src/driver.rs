@@ -319,9 +319,11 @@ fn grpc(client: Client) -> Command {
     match client {
         Client::GrpcJava => {
             let mut command = process::command("java");
-            let path = format!("{}/java/*", clients.display());
-            command.args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-cp", &path]);
-            command.arg(drivers.join("java/Driver.java"));
+            let java = format!("{}/java", clients.display());
+            command
+                .args(["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xlog:disable"])
+                .arg(format!("-XX:SharedArchiveFile={java}/driver/driver.jsa"))
+                .args(["-cp", &format!("{java}/driver/driver.jar:{java}/*"), "Driver"]);
             command
         }
         Client::GrpcGo => process::command(clients.join("go-driver")),

@@ -42,6 +42,8 @@ public class Driver {
         }
         return builder
             .setEndpoints(values.get("namesrv"))
+            // The usual 3 s are too few for the first call of a JVM on a busy machine.
+            .setRequestTimeout(Duration.ofSeconds(15))
             .enableSsl(values.containsKey("tls"))
             .setNamespace(values.getOrDefault("ns", ""))
             .build();

@@ -25,6 +25,9 @@ def request_of(case):
         message.topic.name, message.system_properties.message_id = "NormalT", "01" * 17
     else:
         json_format.ParseDict(given, request, ignore_unknown_fields=True)
+    if case["rpc"] == "ReceiveMessage" and "deadline" not in case["case"]:
+        # The code of an empty answer is the same after a short wait.
+        request.long_polling_timeout.FromMilliseconds(200)
     return request
 
 

@@ -1,14 +1,20 @@
 """Checks the calls that no released client makes: batches, pulls, offsets, health and reflection. Also checks
-the addresses of a route, and the metrics. Usage: other_calls.py HOST:PORT HOST:HTTP_PORT"""
+the addresses of a route, trace contexts, waiting times and the metrics.
+Usage: NAMESRV_ADDR=HOST:PORT other_calls.py HOST:PORT HOST:HTTP_PORT SKUA"""
 
 import http.client
+import socket
+import subprocess
 import sys
+import time
 
 import grpc
 from rocketmq.grpc_protocol import definition_pb2 as definition
 from rocketmq.grpc_protocol import service_pb2 as service
 from rocketmq.grpc_protocol import service_pb2_grpc as stubs
 
+idle = socket.create_connection(tuple(sys.argv[1].split(":")), timeout=60)
+idle.sendall(b"PRI * HTTP/2.0")
 channel = grpc.insecure_channel(sys.argv[1])
 topic, group = {"name": "Pulled"}, {"name": "pullers"}
 
@@ -47,6 +53,23 @@ call("UpdateOffset", offset=2, **place)
 expect(call("GetOffset", **place).offset, 2)
 expect(call("QueryOffset", message_queue=queues[3], query_offset_policy="END").offset, 3)
 
+
+def receive(seconds):
+    waits = {"invisible_duration": {"seconds": 600}, "long_polling_timeout": {"seconds": seconds}}
+    parts = call("ReceiveMessage", group=group, message_queue={"topic": {"name": "Traced"}}, batch_size=8, **waits)
+    return [part.message.system_properties.trace_context for part in parts if part.HasField("message")]
+
+
+# Remoting clients have the trace context as a property.
+subprocess.run([sys.argv[3], "produce", "-t", "Traced", "-p", "TRACE_CONTEXT=trace-old"], input=b"x", check=True)
+expect(receive(20), ["trace-old"])
+printed = subprocess.check_output([sys.argv[3], "consume", "-t", "Pulled", "--format", "json"])
+assert b'"TRACE_CONTEXT":"trace-a"' in printed, printed
+
+begun = time.monotonic()
+expect(receive(1), [])
+assert time.monotonic() - begun > 1, "an empty receive ended early"
+
 SERVING, LIST_SERVICES = b"\x08\x01", b"\x3a\x00"
 expect(channel.unary_unary("/grpc.health.v1.Health/Check")(b"", timeout=60), SERVING)
 for version in ("v1", "v1alpha"):
@@ -56,3 +79,7 @@ for version in ("v1", "v1alpha"):
 metrics = http.client.HTTPConnection(sys.argv[2])
 metrics.request("GET", "/metrics")
 assert b'request_code="PullMessage"' in metrics.getresponse().read()
+
+# The server closes a connection without calls.
+while idle.recv(4096):
+    pass

@@ -54,7 +54,7 @@ fn doctor(namesrv: &str, more: &[&str]) -> (Findings, bool) {
 }
 
 /// Waits until doctor reports this finding, because the cluster needs time to notice a fault.
-fn finds(namesrv: &str, more: &[&str], code: &str, of: &str, level: &str) -> String {
+pub(super) fn finds(namesrv: &str, more: &[&str], code: &str, of: &str, level: &str) -> String {
     let mut last = Findings::new();
     let begun = std::time::Instant::now();
     loop {

@@ -5,11 +5,15 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
+use serde_json::json;
 use skua_interop::{
-    Broker, Client, Cluster, Driver, Encoding, Kind, Namesrv, Scene, Tuning, check, grpc_drivers,
-    grpc_of, skua, wait_until,
+    Admin, Broker, Client, Cluster, Driver, Encoding, Kind, Namesrv, Process, Scene, Tuning, check,
+    free_port, grpc_drivers, grpc_of, skua, skua_binary, wait_until, wire,
 };
 
+use super::doctor::finds;
+
+const LIMIT: Duration = Duration::from_secs(120);
 pub(super) const CLIENTS: [Client; 5] =
     [Client::GrpcJava, Client::GrpcGo, Client::GrpcNode, Client::GrpcPython, Client::GrpcRust];
 
@@ -50,10 +54,21 @@ fn every_client_receives_what_every_other_sends() {
 }
 
 #[test]
-fn transactions_retries_order_priorities_and_delays_of_the_java_client() {
+fn transactions_retries_order_priorities_delays_and_a_killed_consumer() {
     let scene = Scene::new();
     let cluster = Cluster::start(&scene);
     let mut java = Driver::start(&scene, Client::GrpcJava, &cluster.grpc());
+    // The messages of a killed push consumer go to another one after 10 s.
+    java.run("producer k topic=left");
+    java.run("send k topic=left count=3 prefix=m");
+    let mut killed = Driver::start(&scene, Client::GrpcJava, &cluster.grpc());
+    killed.run("consumer k group=k topic=left kind=push hang=1");
+    wait_until("the messages at the first", LIMIT, || {
+        (killed.event_count("hung") == 3).then_some(())
+    });
+    drop(killed);
+    java.run("consumer k group=k topic=left kind=simple");
+
     java.run("producer t topic=transactions");
     java.run("send t topic=transactions count=2 prefix=committed end=commit");
     let committed = java.sent("transactions");
@@ -62,12 +77,13 @@ fn transactions_retries_order_priorities_and_delays_of_the_java_client() {
 
     // The first message sets the type of its topic. Groups set themselves whether they need the
     // order.
-    java.run("producer o topic=ordered");
-    java.run("send o topic=ordered count=20 prefix=m ordered=one");
+    java.run("producer orders topic=ordered");
+    java.run("send orders topic=ordered count=20 prefix=m ordered=one");
     let (namesrv, broker) = (cluster.namesrv(), cluster.broker());
-    let command =
-        ["mqadmin", "updateSubGroup", "-n", namesrv, "-b", &broker, "-g", "o", "-o", "true"];
-    assert!(skua().args(command).status().expect("it runs").success());
+    for group in ["o", "hangs"] {
+        let command = ["updateSubGroup", "-n", namesrv, "-b", &broker, "-g", group, "-o", "true"];
+        assert_eq!(Admin::Skua.run(&command).status, 0);
+    }
     java.run("consumer o group=o topic=ordered kind=push");
 
     java.run("producer d topic=delayed");
@@ -95,15 +111,90 @@ fn transactions_retries_order_priorities_and_delays_of_the_java_client() {
     let order: Vec<_> = java.got("o").iter().map(|event| event.get("body").to_owned()).collect();
     assert_eq!(order, (0..20).map(|i| format!("m-{i}")).collect::<Vec<_>>());
     assert!(java.got("r").iter().all(|event| event.number("times") == 1));
+
+    java.run("consumer h group=hangs topic=ordered kind=push hang=1");
+    java.run("send orders topic=ordered count=20 prefix=more ordered=one");
+    let told = finds(namesrv, &["--lag-max", "0"], "group-lags", "hangs", "warning");
+    assert!(told.contains("by 1 consumer"), "{told}");
+
+    java.wait_got("k", 3);
+    check::each_once(&java.sent("left"), &java.got("k"));
 }
 
-/// Recall, dead letters, lite topics, name spaces, compressed bodies, and what mqadmin asks of a client.
+/// Each family retries the messages of the other one, and reads the other one's dead letters.
+fn retries_and_dead_letters_pass(java: &mut Driver, remoting: &mut Driver, namesrv: &str) {
+    remoting.run("producer crossing group=traced trace=true");
+    remoting.run(
+        "send crossing topic=crossing mode=sync count=1 prefix=old tags=A size=20000 props=due:1",
+    );
+    java.run("producer crossing topic=crossing");
+    java.run("send crossing topic=crossing count=1 prefix=new tags=B props=due:1");
+    let sent = [remoting.sent("crossing"), java.sent("crossing")].concat();
+    java.run("consumer never group=new-never topic=crossing kind=push fail=9");
+    remoting.run(
+        "consumer never group=old-never topic=crossing kind=concurrent fail=9 retries=1 trace=true",
+    );
+    for (driver, other, kind) in
+        [(&mut *java, "old", "simple"), (&mut *remoting, "new", "concurrent")]
+    {
+        let topic = format!("%DLQ%{other}-never");
+        wait_until(&topic, LIMIT, || {
+            let (header, _) = wire::call(namesrv, 105, json!({ "topic": topic }), b"")?;
+            (header["code"] == 0).then_some(())
+        });
+        driver.run(&format!("consumer grave group={other}-grave topic={topic} kind={kind}"));
+        driver.wait_got("grave", sent.len());
+    }
+    for driver in [java, remoting] {
+        let mut retried = driver.events("refused");
+        retried.retain(|event| event.get("by") == "never" && event.number("times") == 1);
+        for got in [retried, driver.got("grave")] {
+            check::each_once(&sent, &got);
+            for event in got {
+                assert_eq!(event.get("due"), "1", "{event:?}");
+                assert!(sent.iter().any(|sent| sent.get("id") == event.get("id")), "{event:?}");
+            }
+        }
+    }
+}
+
+/// Remoting clients write traces, which operators find by the ids that gRPC clients know.
+fn traces_pass(java: &Driver, namesrv: &str) {
+    for event in java.got("grave") {
+        let writer = if event.get("body") == "old-0" { "traced" } else { "old-never" };
+        wait_until(&format!("the trace of {writer}"), LIMIT, || {
+            let query = ["queryMsgTraceById", "-n", namesrv, "-i", event.get("id")];
+            Admin::Skua.run(&query).out.contains(writer).then_some(())
+        });
+    }
+}
+
+fn console_shows(scene: &Scene, namesrv: &str, group: &str, client: &str) {
+    // `wire::http` adds 3 to the port.
+    let port = free_port();
+    let mut command = skua();
+    command.args(["console", "-n", namesrv, "--listen", &format!("127.0.0.1:{port}")]);
+    let _console = Process::start(&mut command, scene.path().join("console.log"));
+    wait_until("the client in the console", LIMIT, || {
+        let path = format!("/api/clients?group={group}");
+        wire::http(&format!("127.0.0.1:{}", port - 3), &path)
+            .filter(|(_, page)| page.contains(client))
+    });
+}
+
+/// Recall, dead letters, traces, lite topics, name spaces, compressed bodies, and what operators see.
 #[test]
 fn everything_else_that_the_java_client_can_do() {
     let scene = Scene::new();
     let namesrv = Namesrv::start(&scene, Kind::Skua);
     let tuning = Tuning {
-        settings: vec!["recallMessageEnable=true", "enableLmq=true", "enableMultiDispatch=true"],
+        settings: vec![
+            "recallMessageEnable=true",
+            "enableLmq=true",
+            "enableMultiDispatch=true",
+            "traceTopicEnable=true",
+            "messageDelayLevel=1s 1s 1s 1s",
+        ],
         ..Tuning::default()
     };
     let mut broker = Broker::start_tuned(&scene, Kind::Skua, "broker-a", &namesrv.addr, tuning);
@@ -120,6 +211,8 @@ fn everything_else_that_the_java_client_can_do() {
     admin(&format!("updateTopic -b {at} -t lite -a +message.type=LITE"));
     admin(&format!("updateSubGroup -b {at} -g lite --attributes +lite.bind.topic=lite"));
     admin(&format!("updateSubGroup -b {at} -g ordered -o true -r 1"));
+    admin(&format!("updateSubGroup -b {at} -g new-never -r 1"));
+    wire::make_topic(at, "%RETRY%old-never", 1);
     // The port for remoting clients takes gRPC clients, too.
     let mut java = Driver::start(&scene, Client::GrpcJava, at);
 
@@ -149,6 +242,8 @@ fn everything_else_that_the_java_client_can_do() {
     remoting.run("consumer spaced group=remoting topic=spaced kind=concurrent ns=space");
     let mut node = Driver::start(&scene, Client::GrpcNode, at);
     node.run("consumer packed group=packed topic=space%spaced kind=simple");
+
+    retries_and_dead_letters_pass(&mut java, &mut remoting, &namesrv.addr);
 
     java.wait("two refusals of each ordered message", |events| {
         events.iter().filter(|e| e.word == "refused" && e.get("by") == "refuses").count() == 4
@@ -181,24 +276,8 @@ fn everything_else_that_the_java_client_can_do() {
     let told = admin(&format!("queryMsgByUniqueKey -t delayed -i {id} -g delayed -d {client}"));
     assert!(told.contains("CR_SUCCESS"), "{told}");
     assert_eq!(java.got("delayed").len(), 2, "the client consumes the message once more");
-}
-
-#[test]
-fn messages_of_a_killed_push_consumer_go_to_another() {
-    let scene = Scene::new();
-    let cluster = Cluster::start(&scene);
-    let mut java = Driver::start(&scene, Client::GrpcJava, &cluster.grpc());
-    java.run("producer p topic=T");
-    java.run("send p topic=T count=3 prefix=m");
-    let mut killed = Driver::start(&scene, Client::GrpcJava, &cluster.grpc());
-    killed.run("consumer c group=G topic=T kind=push hang=1");
-    wait_until("the messages at the first", Duration::from_secs(60), || {
-        (killed.event_count("hung") == 3).then_some(())
-    });
-    drop(killed);
-    java.run("consumer c group=G topic=T kind=simple");
-    java.wait_got("c", 3);
-    check::each_once(&java.sent("T"), &java.got("c"));
+    console_shows(&scene, &namesrv.addr, "delayed", client);
+    traces_pass(&java, &namesrv.addr);
 }
 
 #[test]
@@ -235,11 +314,16 @@ fn odd_calls_get_the_codes_of_javas_proxy_or_have_a_reason() {
 #[test]
 fn batches_pulls_routes_health_reflection_and_metrics() {
     let scene = Scene::new();
-    let cluster = Cluster::start(&scene);
-    let broker: SocketAddr = cluster.broker().parse().expect("an address");
+    let namesrv = Namesrv::start(&scene, Kind::Skua);
+    let tuning =
+        Tuning { settings: vec!["serverChannelMaxIdleTimeSeconds=2"], ..Tuning::default() };
+    let mut broker = Broker::start_tuned(&scene, Kind::Skua, "broker-a", &namesrv.addr, tuning);
+    broker.wait_registered();
+    let port = broker.addr.parse::<SocketAddr>().expect("an address").port();
     let [clients, drivers] = grpc_drivers();
     let mut script = Command::new(clients.join("python/bin/python"));
-    script.arg(drivers.join("python/other_calls.py")).arg(cluster.grpc());
-    let output = script.arg(format!("127.0.0.1:{}", broker.port() + 3)).output().expect("it runs");
+    script.arg(drivers.join("python/other_calls.py")).arg(grpc_of(&broker.addr));
+    script.arg(format!("127.0.0.1:{}", port + 3)).arg(skua_binary());
+    let output = script.env("NAMESRV_ADDR", &namesrv.addr).output().expect("it runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

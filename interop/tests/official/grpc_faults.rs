@@ -22,8 +22,17 @@ const ANN: &str = "ak=ann sk=ann-secret";
 /// Messages that each client sends before the kill, and again after the restart.
 const EACH: usize = 10;
 
-fn make_ordered_group(broker: &str, name: &str) {
-    let config = json!({"groupName": name, "consumeMessageOrderly": true});
+/// The consumers of a client: name, kind, and whether its group keeps the order.
+fn consumers(client: Client) -> &'static [(&'static str, &'static str, bool)] {
+    let all =
+        &[("c", "simple invisible=10", true), ("push", "push", false), ("fifo", "push", true)];
+    if matches!(client, Client::GrpcJava | Client::GrpcGo) { all } else { &all[..1] }
+}
+
+fn make_group(broker: &str, name: &str, is_ordered: bool) {
+    // Messages that were on their way to a push consumer come again after this time.
+    let config =
+        json!({"groupName": name, "consumeMessageOrderly": is_ordered, "consumeTimeoutMinute": 1});
     assert_eq!(as_user(broker, ADMIN, 200, json!({}), &config.to_string()).0, 0);
 }
 
@@ -49,12 +58,12 @@ fn a_restart_loses_nothing_and_keeps_the_order_for_every_client() {
         let mut driver = Driver::start(&scene, client, &grpc_of(&broker.addr));
         driver.run(&format!("producer p topic=own-1 {ANN}"));
         driver.run(&format!("send p topic=own-1 count=1 prefix={client:?} ordered={client:?}"));
-        make_ordered_group(&broker.addr, &format!("own-{client:?}"));
-        // After the crash, an ordered push consumer may wait for a minute. `PUSH=1` tests that.
-        let is_push = client == Client::GrpcJava && number("PUSH").is_some();
-        let kind = if is_push { "push" } else { "simple invisible=10" };
-        driver.run(&format!("consumer c group=own-{client:?} topic=own-1 kind={kind} {ANN}"));
-        driver.wait_got("c", 1);
+        for &(name, kind, is_ordered) in consumers(client) {
+            let group = format!("own-{client:?}-{name}");
+            make_group(&broker.addr, &group, is_ordered);
+            driver.run(&format!("consumer {name} group={group} topic=own-1 kind={kind} {ANN}"));
+            driver.wait_got(name, 1);
+        }
         driver
     });
 
@@ -79,25 +88,30 @@ fn a_restart_loses_nothing_and_keeps_the_order_for_every_client() {
         restarts.store(1, SeqCst);
     });
 
+    let last_send = Instant::now();
     let sent = drivers.each_ref().map(|driver| driver.sent("own-1"));
     let all = sent.concat();
     for driver in &drivers {
         let client = driver.client;
-        wait_until(&format!("everything at {client:?}"), LIMIT, || {
-            check::has_all(&all, &driver.got("c")).then_some(())
-        });
-        let got = driver.got("c");
-        let first = check::first_deliveries(&got);
-        println!("{client:?}: {} messages, {} duplicates", first.len(), got.len() - first.len());
-        for sent in &sent {
-            let (sent, mut got) = (bodies(sent), bodies(&first));
-            got.retain(|body| sent.contains(body));
-            assert_eq!(got, sent, "the order at {client:?}");
+        for &(name, _, is_ordered) in consumers(client) {
+            wait_until(&format!("everything at {client:?} {name}"), LIMIT, || {
+                check::has_all(&all, &driver.got(name)).then_some(())
+            });
+            let got = driver.got(name);
+            let first = check::first_deliveries(&got);
+            let (count, duplicates) = (first.len(), got.len() - first.len());
+            let took = first[count - 1].at.saturating_duration_since(last_send);
+            println!("{client:?} {name}: {count} messages, {duplicates} duplicates, {took:?} late");
+            for sent in sent.iter().filter(|_| is_ordered) {
+                let (sent, mut got) = (bodies(sent), bodies(&first));
+                got.retain(|body| sent.contains(body));
+                assert_eq!(got, sent, "the order at {client:?} {name}");
+            }
         }
     }
     // Operators see a client again after its next heartbeat. The Rust client would need 30 s.
     for client in CLIENTS.into_iter().filter(|client| *client != Client::GrpcRust) {
-        wait_connected(&broker.addr, &format!("own-{client:?}"));
+        wait_connected(&broker.addr, &format!("own-{client:?}-c"));
     }
 }
 
