@@ -61,8 +61,8 @@ config_table! {
     inert file "grpcClientConsumerMaxLongPollingTimeoutMillis": i64 = 20_000;
     /// The shortest time that a receive waits for messages. Skua has no lower limit.
     inert file "grpcClientConsumerMinLongPollingTimeoutMillis": i64 = 5000;
-    /// Milliseconds after which an unused connection is closed. Skua keeps connections that answer its pings.
-    inert file "grpcClientIdleTimeMills": i64 = 120_000;
+    /// Milliseconds after which a connection without calls is closed.
+    restart file idle_ms_max "grpcClientIdleTimeMills": i64 = 120_000;
     /// Threads for heartbeats and settings.
     needless file "grpcClientManagerThreadPoolNums": i32 = env.cores, shown "cores";
     /// Heartbeats that may wait for a thread.

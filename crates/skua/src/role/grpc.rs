@@ -155,15 +155,17 @@ impl Grpc {
         let broker = OneBroker::new(&own.broker_name, service.clone(), runtime.clone(), new_queues)
             .remote_while(move || service.forwards());
         let front = Front::new(Arc::new(broker), runtime, gate, options);
-        Self::serve(listener, front, &settings.server, tls).await.map(Some)
+        let idle_ms_max = u64::from(settings.server.server_channel_max_idle_time_seconds) * 1000;
+        Self::serve(listener, front, &settings.server, tls, idle_ms_max).await.map(Some)
     }
 
-    /// Serves the clients that connect to `listener`.
+    /// Serves the clients that connect to `listener`. Closes connections without calls after `idle_ms_max`.
     pub async fn serve(
         listener: TcpListener,
         front: Arc<Front>,
         server: &ServerConfig,
         tls: &Tls,
+        idle_ms_max: u64,
     ) -> anyhow::Result<Self> {
         let addr = listener.local_addr()?;
         let (stopping, stops) = watch::channel(false);
@@ -176,7 +178,6 @@ impl Grpc {
             stopping: stops,
             connections: connections.clone(),
         });
-        let idle_ms_max = u64::from(server.server_channel_max_idle_time_seconds) * 1000;
         let ticking = tokio::spawn({
             let (front, connections) = (front.clone(), connections.clone());
             async move {
@@ -476,7 +477,7 @@ where
         ended = rounds.drive(served.as_mut(), round_ended) => return Ok(ended?),
         _ = stopping.wait_for(|stops| *stops) => {}
         () = held.idle() => {
-            tracing::debug!(remote = %ends.remote, "gRPC connection closed, because it had no call for serverChannelMaxIdleTimeSeconds");
+            tracing::debug!(remote = %ends.remote, "gRPC connection closed, because it had no call for serverChannelMaxIdleTimeSeconds (proxy: grpcClientIdleTimeMills)");
         }
     }
     served.as_mut().graceful_shutdown();

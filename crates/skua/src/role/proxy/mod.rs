@@ -63,7 +63,9 @@ impl Proxy {
             .context("grpcServerPort, the port for clients")?;
         let brokers = Arc::new(cluster.clone());
         let front = Front::new(brokers, Arc::new(Runtime::new()), gate, options(config)?);
-        let grpc = Grpc::serve(listener.into_socket(), front, &settings.server, tls).await?;
+        let idle_ms_max = config.idle_ms_max.max(1000).unsigned_abs();
+        let grpc =
+            Grpc::serve(listener.into_socket(), front, &settings.server, tls, idle_ms_max).await?;
         let following = tokio::spawn(follow(cluster.clone()));
         let (of, name) = (config.proxy_cluster_name.clone(), config.proxy_name.clone());
         let port = grpc.watched(Node { cluster: of, name, mode: "cluster" });
