@@ -42,7 +42,24 @@ fn code(answer: Option<(Value, Vec<u8>)>) -> i64 {
 
 #[test]
 fn three_skua_brokers_survive_every_fault() {
-    ControlledCluster::start((Skua, 1), &[Skua; 3], &[]).survive(&[Kill, Freeze, Cut, Stop]);
+    let mut cluster = ControlledCluster::start((Skua, 1), &[Skua; 3], &[]);
+    cluster.survive(&[Kill, Freeze, Cut, Stop]);
+    // A gRPC client stays at the slave that it has dialled. One of the two slaves stays a slave.
+    let master = cluster.wait_in_sync(3);
+    let mut drivers = [1, 2].map(|nth| {
+        let slave = &cluster.brokers[(master + nth) % 3];
+        let mut driver = Driver::start(&cluster.scene, Client::GrpcGo, &slave.addr);
+        driver.run("producer p topic=codes");
+        driver.run("send p topic=codes count=1 prefix=before");
+        driver
+    });
+    cluster.brokers[master].process.kill();
+    wait_until("an election", LIMIT, || cluster.state().filter(|(next, _)| *next != master));
+    cluster.wait_in_sync(2);
+    for driver in &mut drivers {
+        driver.run("send p topic=codes count=1 prefix=after");
+        assert_eq!(driver.sent("codes").len(), 2);
+    }
 }
 
 #[test]
@@ -191,6 +208,27 @@ fn a_replica_that_has_lost_records_does_not_wipe_the_others() {
     let master = &cluster.brokers[cluster.wait_in_sync(2)];
     assert_ne!(file(master, "epochFileCheckpoint"), epochs);
     wait_visible(master, "codes", 4);
+    // The controller loses its data, and an operator names the master.
+    cluster.controllers.destroy(0);
+    cluster.controllers.launch(0);
+    let elect = json!({
+        "clusterName": "DefaultCluster", "brokerName": "broker-a", "brokerId": "3",
+        "designateElect": "true",
+    });
+    wait_until("both brokers at the new controller", LIMIT, || {
+        let row = cluster.controllers.replicas("broker-a").to_string();
+        (row.matches("\"alive\":true").count() == 2).then_some(())
+    });
+    assert_eq!(code(wire::call(&cluster.controllers.addrs[0], 1002, elect, &[])), 0);
+    cluster.wait_in_sync(2);
+    // Logs without epochs are compared by their bytes, as after a move from fixed roles.
+    for broker in &mut cluster.brokers {
+        broker.process.kill();
+        fs::write(broker.store().join("epochFileCheckpoint"), "damaged").expect("a store");
+    }
+    cluster.brokers.iter_mut().for_each(|broker| broker.start_again(Skua));
+    assert_eq!(wire::send_code(&cluster.brokers[cluster.wait_in_sync(2)].addr), 0);
+    cluster.brokers.iter().for_each(|broker| wait_visible(broker, "codes", 5));
 }
 
 #[test]

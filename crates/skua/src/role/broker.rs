@@ -313,6 +313,8 @@ impl BrokerRole {
             raft.leave().await;
         }
         if let Some(member) = self.member {
+            // Routes would have no master if this broker registered as a slave before its successor.
+            self.registrar.keep_role();
             member.leave().await;
         }
         self.registrar.stop().await;

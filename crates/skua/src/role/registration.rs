@@ -171,6 +171,11 @@ impl Registrar {
         self.reached.clone()
     }
 
+    /// Makes no more registrations, so that the name servers keep the present role.
+    pub fn keep_role(&self) {
+        self.task.abort();
+    }
+
     /// Ends the tasks and unregisters the broker at every name server.
     pub async fn stop(self) {
         self.task.abort();
