@@ -495,7 +495,7 @@ mod tests {
         };
         let told = TelemetryCommand { status: None, command: Some(Told::Settings(settings)) };
         let client = front.client(&caller).expect("there is room");
-        front.told(&client, told).now_or_never().expect("at once").expect("good settings");
+        front.told(&client, &told).now_or_never().expect("at once").expect("good settings");
 
         for asked in [None, Some(3_000), Some(0)] {
             let request = ReceiveMessageRequest {

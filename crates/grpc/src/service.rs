@@ -215,7 +215,7 @@ impl Conversation {
         loop {
             // The work is boxed, so that an idle client does not keep its memory.
             let work = match incoming.message().await {
-                Ok(Some(told)) => Box::pin(self.take(told)),
+                Ok(Some(told)) => Box::pin(async move { self.take(&told).await }),
                 _ => break,
             };
             self.client.see(self.front.shell.now());
@@ -233,7 +233,7 @@ impl Conversation {
         self.room.push(&self.client, said).map_err(full)
     }
 
-    async fn take(&self, told: TelemetryCommand) -> Result<(), tonic::Status> {
+    async fn take(&self, told: &TelemetryCommand) -> Result<(), tonic::Status> {
         let has_settings = matches!(told.command, Some(Told::Settings(_)));
         let answer = match self.front.told(&self.client, told).await {
             Err(refusal) if refusal.code == Code::Unauthorized => {

@@ -311,7 +311,7 @@ impl Run {
             ..Settings::default()
         };
         let told = TelemetryCommand { status: None, command: Some(Told::Settings(settings)) };
-        let answer = self.front.told(&client, told).now_or_never().expect("at once");
+        let answer = self.front.told(&client, &told).now_or_never().expect("at once");
         assert!(answer.expect("good settings").is_some());
         let consumer = &mut self.consumers[at];
         consumer.stream = Some((client, number, room));

@@ -44,7 +44,7 @@ impl Front {
     pub(crate) async fn told(
         &self,
         client: &Arc<Client>,
-        told: TelemetryCommand,
+        told: &TelemetryCommand,
     ) -> Result<Option<TelemetryCommand>, Refusal> {
         let nonce = match &told.command {
             Some(Told::Settings(settings)) => {
@@ -65,7 +65,7 @@ impl Front {
             Some(Told::VerifyMessageResult(result)) => result.nonce.clone(),
             _ => return Ok(None),
         };
-        client.answered(&nonce, told);
+        client.answered(&nonce, told.clone());
         Ok(None)
     }
 

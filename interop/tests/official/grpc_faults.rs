@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use skua_interop::{
-    Broker, Client, Driver, Event, Kind, Namesrv, Scene, Tuning, check, grpc_of, wait_until,
+    Broker, Client, ControlledCluster, Driver, Event, Kind, Namesrv, Scene, Tuning, check, grpc_of,
+    wait_until,
 };
 use skua_seeds::number;
 
@@ -150,6 +151,27 @@ fn clients_of_the_other_members_go_on_within_a_second_after_the_leader_is_killed
         group.wait_same_logs();
     }
     assert!(number("FAILOVER").is_some(), "each pause was longer than a second");
+}
+
+#[test]
+fn clients_of_a_slave_go_on_when_a_controller_replaces_the_killed_master() {
+    let mut pair = ControlledCluster::start((Kind::Skua, 1), &[Kind::Skua; 2], &[]);
+    let mut go = Driver::start(&pair.scene, Client::GrpcGo, &grpc_of(&pair.brokers[1].addr));
+    go.run("producer p topic=T");
+    go.run("send p topic=T count=5 prefix=before");
+    go.run("consumer c group=G topic=T kind=push");
+    go.wait_got("c", 5);
+    assert_eq!(pair.wait_in_sync(2), 0);
+
+    let killed = Instant::now();
+    pair.brokers[0].process.kill();
+    go.run("send p topic=T count=1 prefix=after");
+    let sent = killed.elapsed();
+    go.wait_got_all(&go.sent("T"));
+    println!(
+        "after the kill, a message was sent in {sent:?} and received in {:?}",
+        killed.elapsed()
+    );
 }
 
 #[test]
