@@ -1,6 +1,7 @@
 //! A broker joins the parts of this crate. The files in `broker/` have the work that needs several
 //! parts.
 
+pub mod acting;
 pub mod agreement;
 pub mod controlled;
 mod counting;
@@ -42,6 +43,7 @@ use crate::cold_data::{self, ColdData};
 use crate::delay::{self, DelayLevels, SaveRules};
 use crate::deleted_topics::{self, DeletedTopics};
 use crate::error::SettingsError;
+use crate::escaped::Escaped;
 use crate::files::{ConfigFile, Files};
 use crate::filters::Filters;
 use crate::group_table::AutoCreateGroups;
@@ -82,6 +84,8 @@ pub struct Broker {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) slave_state: SlaveState,
     pub(crate) controlled: ControlledState,
+    acting: acting::Acting,
+    pub(crate) escaped: Arc<Escaped>,
     pub(crate) system_topics: SystemTopics,
     pub(crate) deleted_topics: DeletedTopics,
     pub(crate) filters: Arc<Filters>,
@@ -168,6 +172,10 @@ impl Broker {
         let expire_after_ms = broker.channel_expired_timeout;
         let deleted_topics = DeletedTopics::open(file(deleted_topics::FILE), store.appended())?;
         let transactions = Transactions::new();
+        let is_complete = !broker.enable_slave_acting_master || broker.skip_pre_online;
+        let escaped = Arc::new(Escaped::open(store.config_files(), is_complete, now));
+        let asked = escaped.clone();
+        store.decide_due(Box::new(move |record, now| asked.due_action(record, now)));
         let broker = Self {
             system_topics: SystemTopics::new(
                 &broker.broker_cluster_name,
@@ -186,6 +194,8 @@ impl Broker {
             replicas,
             slave_state: SlaveState::default(),
             controlled: ControlledState::default(),
+            acting: acting::Acting::new(&settings),
+            escaped,
             deleted_topics,
             tables,
             filters,

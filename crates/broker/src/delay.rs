@@ -14,7 +14,9 @@ use skua_protocol::properties::{self, Properties, PropertiesEditor};
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
-use skua_store::{AppendError, DiskError, Epoch, ReadError, ReadLimits, ReadStatus, Store};
+use skua_store::{
+    AppendError, DiskError, DueAction, Epoch, ReadError, ReadLimits, ReadStatus, Store,
+};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::stats::Traffic;
@@ -359,15 +361,15 @@ impl DelayLevels {
 }
 
 /// A waiting message.
-struct Waiting {
-    queue_offset: i64,
-    physical_offset: PhysicalOffset,
+pub struct Waiting {
+    pub queue_offset: i64,
+    pub physical_offset: PhysicalOffset,
     size: u32,
-    deliver_at: i64,
+    pub deliver_at: i64,
 }
 
 /// The waiting messages from `next` on. Moves `next` into the queue if it is outside.
-fn waiting(store: &Store, queue: QueueId, next: &mut i64) -> Vec<Waiting> {
+pub fn waiting(store: &Store, queue: QueueId, next: &mut i64) -> Vec<Waiting> {
     let mut entries = Vec::new();
     let limits = ReadLimits { max_messages: ENTRIES_AT_A_TIME };
     let read = store.read(SCHEDULE_TOPIC, queue, *next, limits, &mut |entry| {
@@ -434,6 +436,9 @@ fn store_again(
         .ok_or(Refused::NotThere)?
         .for_broker();
     let record = Record::parse(&bytes).map_err(|error| unreadable(&error))?;
+    if store.due_action(&record, now) == DueAction::Skip {
+        return Ok(());
+    }
     let given = record.properties();
     let topic = given.get(properties::REAL_TOPIC).ok_or(Refused::NoProperty("REAL_TOPIC"))?;
     let queue = given.get(properties::REAL_QID).and_then(|queue| queue.parse().ok());

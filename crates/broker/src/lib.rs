@@ -19,6 +19,7 @@ mod deleted_topics;
 mod divergence;
 mod elected;
 mod error;
+mod escaped;
 mod files;
 mod filter;
 mod filters;
@@ -55,6 +56,7 @@ mod transaction;
 mod users;
 mod waiting;
 
+pub use broker::acting::members::Members;
 pub use broker::controlled::{IS_LEARNER, IS_SKUA};
 pub use broker::denied::deny;
 pub use broker::figures::{Figures, Lag};

@@ -158,7 +158,7 @@ fn found_batch_topics(disk: &dyn Disk, root: &str) -> Vec<String> {
 }
 
 /// Topics that were deleted. Recovery must not bring their messages back.
-fn found_deletions(disk: &dyn Disk, root: &str) -> Option<Deletions> {
+pub(crate) fn found_deletions(disk: &dyn Disk, root: &str) -> Option<Deletions> {
     let file = PathBuf::from(root).join("config").join(deleted_topics::FILE);
     skua_protocol::json::from_trusted(&disk.read_whole(&file).ok()??).ok()
 }

@@ -28,6 +28,7 @@ use crate::broker::{Broker, BrokerOptions};
 use crate::delay;
 use crate::oneshot::{Sender, oneshot};
 use crate::outside::{CallFailed, Outside};
+use crate::store_options::found_deletions;
 use crate::test_peer::TestPeer;
 
 pub const START: Millis = Millis(1_795_465_219_000);
@@ -47,6 +48,8 @@ pub struct TestOutside {
     pub others: Arc<Mutex<HashMap<String, Other>>>,
     /// The address of the master.
     pub master: Mutex<Option<String>>,
+    /// The routes at the name servers, by topic.
+    pub routes: Mutex<HashMap<String, RouteData>>,
     /// Requests that this broker has sent to others with its own account.
     pub in_own_name: Mutex<Vec<Command>>,
 }
@@ -84,8 +87,8 @@ impl Outside for TestOutside {
         }
     }
 
-    fn route(&self, _topic: &str) -> BoxFuture<Option<RouteData>> {
-        Box::pin(std::future::ready(None))
+    fn route(&self, topic: &str) -> BoxFuture<Option<RouteData>> {
+        Box::pin(std::future::ready(lock(&self.routes).get(topic).cloned()))
     }
 
     fn wake(&self, at: Millis) {
@@ -201,6 +204,7 @@ impl TestBroker {
         let (settings, _) = Settings::load(Role::Broker, &properties, &[], &environment)
             .expect("tests give what is accepted");
         let mut options = StoreOptions::new("/store");
+        options.deleted_topics = found_deletions(&disk, "/store").unwrap_or_default();
         options.window_bytes = 1 << 17;
         let is_member = settings.store.enable_dleger_commit_log;
         options.confirmed = is_member.then_some(0);
@@ -215,6 +219,7 @@ impl TestBroker {
             precision_ms: i64::from(settings.store.timer_precision_ms),
             slots: 3600,
             roll_window: 1800,
+            delivers: settings.store.broker_role != BrokerRole::Slave,
             ..skua_store::TimerOptions::default()
         });
         options.delay_levels =
@@ -236,6 +241,7 @@ impl TestBroker {
             saved: Mutex::default(),
             others: Arc::default(),
             master: Mutex::default(),
+            routes: Mutex::default(),
             in_own_name: Mutex::default(),
         });
         let gap_max = u64::try_from(settings.store.ha_max_gap_not_in_sync).expect("not negative");
@@ -412,6 +418,23 @@ impl TestBroker {
         }
     }
 
+    /// Lets this broker reach `other` at `addr`.
+    pub fn reach(&self, addr: &str, other: &Self) {
+        other.broker.clock.set(other.now);
+        lock(&self.asked.others)
+            .insert(addr.to_owned(), (other.broker.clone(), other.peer.clone()));
+    }
+
+    /// Copies the rest of the master's log to this slave.
+    pub fn copy_log(&self, master: &Self) {
+        let (at, end) = (self.store.appended(), master.store.appended());
+        if at < end {
+            let bytes = master.store.log_bytes(at, (end.0 - at.0) as usize).expect("its log");
+            self.store.append_copy(at, &bytes).expect("nothing fails on this disk");
+        }
+        self.dispatch();
+    }
+
     /// Stores a record that no client may send.
     pub fn append(&self, record: &NewRecord<'_>) {
         self.store.append(record, self.now).expect("stored");
@@ -425,8 +448,8 @@ pub fn poll<F: Future + ?Sized>(future: &mut Pin<Box<F>>) -> Poll<F::Output> {
 }
 
 /// The answer of a request that has stopped waiting.
-pub fn ready(mut waiting: Waiting) -> Command {
-    match poll(&mut waiting) {
+pub fn ready<T>(waiting: impl Future<Output = T>) -> T {
+    match poll(&mut Box::pin(waiting)) {
         Poll::Ready(answer) => answer,
         Poll::Pending => panic!("there is no answer yet"),
     }

@@ -554,6 +554,8 @@ requests! {
     /// Skua only: bytes of the commit log, for a damaged copy. They hold all topics, so the sender
     /// needs the right with which it could give itself all other rights.
     ReadLog = 770010, "SKUA_READ_LOG", Broker, Reads, Users(&[Update]), FromBrokers;
+    /// Skua only: the messages that a slave has settled for its master. The slave stops acting.
+    GetEscaped = 770020, "SKUA_GET_ESCAPED", Broker, Changes, Cluster(&[Update]), FromBrokers;
 }
 
 #[cfg(test)]

@@ -61,5 +61,5 @@ pub use retention::{DiskFull, DiskUse, NeededFrom, RetentionRules};
 pub use scrub::{LogHealth, heal_log};
 pub use store::{IMPORT_MARK, OnArrival, OnTimerDelivery, Store};
 pub use time::Boundary;
-pub use timer::{TIMER_TOPIC, TimerCheckpoint, TimerOptions, TimerState, copy_timer};
+pub use timer::{DueAction, TIMER_TOPIC, TimerCheckpoint, TimerOptions, TimerState, copy_timer};
 pub use unchecked::UncheckedRecord;

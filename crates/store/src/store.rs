@@ -61,6 +61,7 @@ pub struct Store {
     on_arrival: OnceLock<OnArrival>,
     bit_map: Arc<OnceLock<BitMap>>,
     pub(crate) on_timer_delivery: OnceLock<OnTimerDelivery>,
+    pub(crate) decide_due: OnceLock<crate::timer::DecideDue>,
     /// Held by an append whose record must contain its queue offsets: messages for several queues,
     /// and messages of batch topics.
     pub(crate) assigning_offsets: Mutex<()>,
@@ -207,6 +208,7 @@ impl Store {
             on_arrival: OnceLock::new(),
             bit_map,
             on_timer_delivery: OnceLock::new(),
+            decide_due: OnceLock::new(),
             dispatched: Mutex::new((dispatcher.position, dispatcher.timestamp)),
             assigning_offsets: Mutex::default(),
             dispatcher: Mutex::new(dispatcher),

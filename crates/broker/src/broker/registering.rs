@@ -62,7 +62,13 @@ impl Broker {
         let broker = &settings.broker;
         let (perm, compressed) = (broker.broker_permission, broker.compressed_register);
         let id = self.role().id();
-        self.identity.registration(id, version, topics, &self.static_topics, perm, compressed)
+        let mut registration =
+            self.identity.registration(id, version, topics, &self.static_topics, perm, compressed);
+        if let Some(timeout_ms) = self.acting.timeout_ms {
+            registration.header.enable_acting_master = Some(true);
+            registration.header.heartbeat_timeout_millis = Some(timeout_ms);
+        }
+        registration
     }
 
     /// The request that removes this broker from the name servers when it stops.

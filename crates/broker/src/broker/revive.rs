@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use skua_protocol::names::{PREFIXED_TOPIC_LEN_MAX, RETRY_PREFIX, SYSTEM_GROUP_PREFIX};
 use skua_protocol::record::{NewRecord, Record};
@@ -40,7 +41,7 @@ const RETRY_QUEUES: i32 = 1;
 
 /// Why a message was not stored again.
 #[derive(Debug, thiserror::Error)]
-enum Refused {
+pub(super) enum Refused {
     /// The message is tried again later.
     #[error("{0}")]
     ForNow(String),
@@ -81,12 +82,10 @@ impl Broker {
     /// on after the messages that it has popped, because those are either acknowledged or delivered
     /// again.
     pub(crate) fn recover_pops(&self, offsets_are_old: bool, now: Millis) {
-        let group = revive_group();
         *lock(&self.pop.barrier) = None;
         self.pop.revived_end.store(0, Ordering::Relaxed);
         for (queue, revival) in (0..).zip(&self.pop.revivals) {
-            let settled = self.tables.offsets.committed(&group, &self.pop.revive_topic, queue);
-            *lock(revival) = Revival::new(settled.map_or(0, |settled| settled + 1).max(0));
+            *lock(revival) = self.unread_revival(queue);
             let mut resume = Resume::default();
             self.read_entries(queue, |stored| resume.note(stored.as_ref()));
             for ((topic, group, queue), next) in resume.next_offsets().filter(|_| offsets_are_old) {
@@ -97,6 +96,22 @@ impl Broker {
             }
         }
         self.count_pending();
+    }
+
+    /// The state of a revive queue before its first entry that may not be settled.
+    fn unread_revival(&self, queue: i32) -> Revival {
+        let settled = self.tables.offsets.committed(&revive_group(), &self.pop.revive_topic, queue);
+        Revival::new(settled.map_or(0, |settled| settled + 1).max(0))
+    }
+
+    /// Reads the pending check points of all revive queues, without changing the broker's own state.
+    pub(super) fn read_revivals(&self) -> Vec<Revival> {
+        let read = |queue| {
+            let mut revival = self.unread_revival(queue);
+            self.read_into(&mut revival, queue, |_| {});
+            revival
+        };
+        (0..self.pop.revivals.len() as i32).map(read).collect()
     }
 
     /// Writes a mark, so that earlier check points no longer say where groups go on.
@@ -161,7 +176,7 @@ impl Broker {
             earlier(self.waiting.pops.run_due(now), self.waiting.notifications.run_due(now));
         next = earlier(next, next_release);
         // The master handles the check points that a slave has copied.
-        if !self.is_slave() {
+        if self.is_master() && self.escaped.is_complete(now) {
             next = earlier(next, self.follow_revive_topic(now));
         }
         next
@@ -215,9 +230,12 @@ impl Broker {
     }
 
     /// Reads the new entries of a revive queue.
-    fn read_entries(&self, queue: i32, mut each: impl FnMut(&Option<Stored>)) {
+    fn read_entries(&self, queue: i32, each: impl FnMut(&Option<Stored>)) {
+        self.read_into(&mut lock(&self.pop.revivals[queue as usize]), queue, each);
+    }
+
+    fn read_into(&self, revival: &mut Revival, queue: i32, mut each: impl FnMut(&Option<Stored>)) {
         let Some(queue_id) = self.pop.revive_queue(queue) else { return };
-        let mut revival = lock(&self.pop.revivals[queue as usize]);
         let limits = ReadLimits { max_messages: ENTRIES_AT_A_TIME };
         loop {
             let from = revival.next();
@@ -304,9 +322,8 @@ impl Broker {
         more.then_some(now)
     }
 
-    /// Stores a message in the group's retry topic, together with an acknowledgement, so that the
-    /// next start does not store it again.
-    fn revive(&self, queue: i32, due: &Due, offset: i64, now: Millis) -> Result<(), Refused> {
+    /// The record of a popped message, if the group may get it again.
+    pub(super) fn popped_record(&self, due: &Due, offset: i64) -> Result<Bytes, Refused> {
         let source = u32::try_from(due.queue).map(QueueId);
         let source = source.map_err(|_| Refused::ForEver(format!("queue {}", due.queue)))?;
         let limits = ReadLimits { max_messages: 1 };
@@ -332,6 +349,17 @@ impl Broker {
         {
             return Err(gone("the message belongs to another group"));
         }
+        Ok(read.body)
+    }
+
+    /// Stores a message in the group's retry topic, together with an acknowledgement, so that the
+    /// next start does not store it again.
+    fn revive(&self, queue: i32, due: &Due, offset: i64, now: Millis) -> Result<(), Refused> {
+        if self.escaped.has(|| due.key(offset)) {
+            return Ok(());
+        }
+        let bytes = self.popped_record(due, offset)?;
+        let record = Record::parse(&bytes).map_err(|error| Refused::ForEver(error.to_string()))?;
         let retry_topic = self.ensure_retry_topic(&due.topic, &due.group, now)?;
         let properties = revived_properties(&record, due.pop_time, &due.group);
         let again = NewRecord {

@@ -84,7 +84,7 @@ impl Broker {
         let mut next = self.clock.deadlines.run_due(now);
         next = earlier(next, self.waiting.pulls.run_due(now));
         // A slave copies delivered messages from its master.
-        if !self.is_slave() {
+        if self.is_master() && self.escaped.is_complete(now) {
             let delivered = |topic: &str, put: Traffic| self.count_delivery(topic, put, now);
             next = earlier(next, self.delay.run_due(&self.store, &delivered, now));
         }

@@ -17,11 +17,12 @@ use skua_store::{AppendError, Epoch, Receipt, Store};
 
 use super::{Broker, later};
 use crate::clock::earlier;
+use crate::escaped::Key;
 use crate::role::Role;
 use crate::stats::Traffic;
 use crate::transaction::WorkError;
 use crate::transaction::half_queue::{HalfQueue, HalfState, Rules, TransactionOffsets};
-use crate::transaction::work::{self, Round, Turn};
+use crate::transaction::work::{self, Copied, Queues as _, Round, Turn};
 use stored::{HALF_QUEUE, StoredQueues};
 
 pub(crate) use stored::COPY_ROOM;
@@ -166,7 +167,6 @@ impl Transactions {
     /// The number of open transactions of each topic. Reads the disk. Messages that are not read
     /// count for the empty name.
     pub fn open_by_topic(&self, broker: &Broker) -> BTreeMap<String, u64> {
-        use work::Queues as _;
         let mut counts = BTreeMap::new();
         let Some(queue) = self.queue.load_full() else { return counts };
         let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE).map_or(0, |end| end.0);
@@ -205,6 +205,7 @@ impl Transactions {
     pub fn run_due(&self, broker: &Broker, now: Millis) -> Option<Millis> {
         let settings = broker.settings();
         match broker.role() {
+            Role::Master if !broker.escaped.is_complete(now) => return None,
             Role::Master => {}
             // Keep the queue, because some of its state may still have to be written.
             Role::Neither(_) => return None,
@@ -369,6 +370,40 @@ impl Transactions {
     }
 }
 
+/// Reads the open transactions from the store of a slave.
+pub(super) fn for_each_open(
+    broker: &Broker,
+    now: Millis,
+    mut each: impl FnMut(HalfMessage),
+) -> Result<(), WorkError> {
+    let queues = StoredQueues { broker };
+    let queue = work::load(&queues, stored_progress(broker), now)?;
+    let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE).map_or(0, |end| end.0);
+    for offset in queue.open(end, usize::MAX).1 {
+        if let Some(half) = queues.half_message(offset)?
+            && queue.state_of(offset, half.identity()) == HalfState::Open(offset)
+        {
+            each(half);
+        }
+    }
+    Ok(())
+}
+
+/// Asks a producer about a transaction that is old enough, without storing its half message again.
+pub(super) fn ask_in_place(broker: &Broker, message: &HalfMessage, now: Millis) {
+    let queues = StoredQueues { broker };
+    let half = queues.half(message);
+    let from = match half.immunity_ms {
+        Some(_) => half.immune_until(),
+        None => half.born.min(half.stored).plus(broker.settings().broker.transaction_time_out),
+    };
+    if now > from {
+        let queue_offset = message.record().queue_offset().max(0) as u64;
+        let place = Copied { queue_offset, physical_offset: PhysicalOffset(half.place) };
+        queues.ask(message, half.checks.unwrap_or(0).saturating_add(1), place);
+    }
+}
+
 fn op_size_max(settings: &Settings) -> usize {
     usize::try_from(settings.broker.transaction_op_msg_max_size).unwrap_or(0)
 }
@@ -422,7 +457,13 @@ fn settle(
         }
         return Ok(Ended::Before);
     };
-    if decision == Decision::Commit {
+    if !broker.escaped.is_complete(now) {
+        return Err(WorkError::ChangingHands);
+    }
+    // A decision that an acting slave got came first.
+    let is_committed = broker.escaped.has(|| Key::committed(half.identity()));
+    let decision = if is_committed { Decision::Commit } else { decision };
+    if decision == Decision::Commit && !broker.escaped.has(|| Key::ended(half.identity())) {
         deliver(broker, &half.record(), append, now)?;
     }
     queue.settle(live);

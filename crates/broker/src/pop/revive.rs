@@ -13,6 +13,7 @@ use skua_protocol::share::may_take;
 use super::INVISIBLE_MS_MAX;
 use super::record::{Ack, CheckPoint, Entry, MESSAGES_MAX, Stored};
 use super::resume::deleted_topic;
+use crate::escaped;
 
 /// Acknowledgements from Java's timer may arrive this long after their check point is due.
 const TIMER_GRACE_MS: i64 = 3000;
@@ -86,6 +87,11 @@ pub struct Due {
 }
 
 impl Due {
+    /// The name of one of these messages in the list of an acting slave.
+    pub fn key(&self, offset: i64) -> escaped::Key {
+        escaped::Key::popped((&self.topic, &self.group, self.queue), offset, self.pop_time)
+    }
+
     /// An acknowledgement of all these messages.
     pub fn end(&self) -> Entry {
         Entry::Ack(Ack {

@@ -52,6 +52,12 @@ pub fn ack(call: &Call<'_>, request: Command) -> Served {
         start_offset: receipt.start_offset,
         topic: header.topic.to_string(),
     };
+    if broker.is_acting(now) {
+        let broker = broker.clone();
+        return Ok(blocking(move || {
+            Ok(broker.ack_acting(&ack, now).map(|()| Command::success())?)
+        }));
+    }
     let stored = append(broker, receipt.revive_queue, &[Entry::Ack(ack)], true, now);
     Ok(reply(stored.map(|()| Command::success())))
 }
@@ -219,6 +225,9 @@ fn ack_item(
         start_offset: item.start_offset,
         topic,
     };
+    if broker.is_acting(now) {
+        return Ok(broker.ack_acting(&ack, now)?);
+    }
     append(broker, item.revive_queue_id, &[Entry::Ack(ack)], false, now)
 }
 

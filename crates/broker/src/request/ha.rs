@@ -214,6 +214,11 @@ pub fn read_log(call: &Call<'_>, request: Command) -> Answer {
     })
 }
 
+/// The messages that a slave has settled for its master.
+pub fn escaped(call: &Call<'_>, request: Command) -> Answer {
+    Ok(call.broker.list_escaped(&request.header()?, call.now))
+}
+
 /// Does what operators ask of the group.
 pub fn raft_control(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;

@@ -91,8 +91,8 @@ pub fn export_rocksdb(_: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_remark("export done."))
 }
 
-/// Handles a name server's notice that another broker of the group has the lowest id. This does not
-/// change anything for a master, or for a slave that does not act as master.
+/// Handles a name server's notice that another broker of the group has the lowest id. This changes
+/// nothing, because a slave that may act for its master asks all name servers every second.
 pub fn min_broker_id(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: NotifyMinBrokerIdChange = request.header()?;

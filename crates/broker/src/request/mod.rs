@@ -54,6 +54,8 @@ use call::{Call, reply};
 use row::{Agrees, Row, ServedBy, Share};
 
 pub use forward::NOT_TAKEN;
+#[cfg(test)]
+pub use pop::tests as pop_tests;
 pub use table::is_consuming;
 
 impl Service for Broker {
@@ -140,7 +142,9 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
                 outcome => outcome,
             }
         }
-        _ if broker.forwards_to_master() => forward::serve(call, request),
+        _ if broker.forwards_to_master() && !broker.is_acting(call.now) => {
+            forward::serve(call, request)
+        }
         _ => run(call, row, request),
     }
 }

@@ -178,7 +178,11 @@ fn check(
 ) -> Result<Pull, RequestError> {
     let settings = broker.settings();
     // Java: a slave serves consumers only with `slaveReadEnable`.
-    if broker.is_slave() && !settings.broker.slave_read_enable && !broker.forwards_to_master() {
+    if broker.is_slave()
+        && !settings.broker.slave_read_enable
+        && !broker.forwards_to_master()
+        && !broker.is_acting(now)
+    {
         return Err(RequestError::Slave);
     }
     if settings.broker.broker_permission & PERM_READ == 0 {

@@ -24,6 +24,7 @@ use skua_store::{AppendError, Receipt, note_appends};
 use super::call::Call;
 use super::recall;
 use super::retries::RetryUser;
+use crate::broker::acting::ESCAPED;
 use crate::broker::transactions::COPY_ROOM;
 use crate::broker::{Broker, later};
 use crate::client::sender;
@@ -415,6 +416,9 @@ impl Send<'_> {
     /// a group that consumes in order go there at once.
     fn dead_letter_topic(&self, header: &SendHeader<'_>) -> Result<Option<Arc<Topic>>, Stop> {
         let Some(group) = header.topic.strip_prefix(RETRY_PREFIX) else { return Ok(None) };
+        if self.request.fields.get(ESCAPED).is_some() {
+            return Ok(None);
+        }
         // The retry topics of pop add `+` and the topic to the group's name.
         let group = group.split('+').next().unwrap_or(group);
         let broker = self.broker;

@@ -176,6 +176,7 @@ table! {
     ResetMasterFlushOffset => ha::reset_flushed, Blocking, Anyone, Nothing, Counted [Files];
     ReadLog => ha::read_log, Blocking, Anyone, Nothing, Counted;
     GetAllHeld => ha::all_held, Here, Anyone, CopiedTable, Counted;
+    GetEscaped => ha::escaped, Blocking, Anyone, Nothing, Vital;
     RaftControl => ha::raft_control, Here, Anyone, Nothing, Counted [Roles];
     HandOver => ha::hand_over, Here, Anyone, Nothing, Counted [Roles];
     Vouch => ha::vouch, Here, Anyone, Nothing, Counted;

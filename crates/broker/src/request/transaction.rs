@@ -23,6 +23,7 @@ struct EndRequest {
     header: EndTransaction,
     ending: Ending,
     half_at: PhysicalOffset,
+    at_slave: bool,
 }
 
 /// Ends a transaction, by the producer's own decision or after the broker has asked. This does not
@@ -39,7 +40,9 @@ fn settle(call: &Call<'_>, request: Command) -> Result<Outcome, RequestError> {
     };
     // A producer may answer before the disk has the copy of the half message that it was asked
     // about.
-    if let Some(found) = broker.store.hot_record(asked.half_at) {
+    if !asked.at_slave
+        && let Some(found) = broker.store.hot_record(asked.half_at)
+    {
         let bytes = broker.open_record(&**peer, &request, found, now)?;
         let half = asked.half(broker, bytes, now)?;
         if let Some(ended) = broker.transactions.try_end(broker, &half, asked.ending, now) {
@@ -51,14 +54,18 @@ fn settle(call: &Call<'_>, request: Command) -> Result<Outcome, RequestError> {
         let found = broker.store.appended_record_at(asked.half_at, None)?.ok_or_else(missing)?;
         let bytes = broker.open_record(&*peer, &request, found, now)?;
         let half = asked.half(&broker, bytes, now)?;
-        Ok(answer_to(broker.transactions.end(&broker, &half, asked.ending, now)?))
+        Ok(answer_to(match asked.at_slave {
+            true => broker.end_acting(&half, asked.ending.decision, now)?,
+            false => broker.transactions.end(&broker, &half, asked.ending, now)?,
+        }))
     }))
 }
 
 /// Returns `None` if the producer has not decided yet.
 fn checked(call: &Call<'_>, request: &Command) -> Result<Option<EndRequest>, RequestError> {
     let header: EndTransaction = request.header()?;
-    if call.broker.is_slave() && !call.is_in_flight {
+    let at_slave = call.broker.is_slave() && !call.is_in_flight;
+    if at_slave && !call.broker.is_acting(call.now) {
         return Err(RequestError::TransactionOnSlave);
     }
     let decision = match header.commit_or_rollback {
@@ -75,7 +82,7 @@ fn checked(call: &Call<'_>, request: &Command) -> Result<Option<EndRequest>, Req
     };
     let half_at = u64::try_from(header.commit_log_offset).map_err(|_| missing())?;
     let ending = Ending { decision, is_awaited: !request.is_one_way() };
-    Ok(Some(EndRequest { header, ending, half_at: PhysicalOffset(half_at) }))
+    Ok(Some(EndRequest { header, ending, half_at: PhysicalOffset(half_at), at_slave }))
 }
 
 fn missing() -> RequestError {

@@ -45,7 +45,7 @@ pub struct Half {
 
 impl Half {
     /// The sender chooses its own time, so a time in the future does not count.
-    fn immune_until(&self) -> Millis {
+    pub fn immune_until(&self) -> Millis {
         self.born.min(self.stored).plus(self.immunity_ms.unwrap_or(0))
     }
 }

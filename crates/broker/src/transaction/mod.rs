@@ -10,11 +10,11 @@ mod ranges;
 pub mod work;
 
 use skua_protocol::record::RecordError;
-use skua_store::{AppendError, ReadError};
+use skua_store::{AppendError, DiskError, ReadError};
 
 use crate::files::SaveError;
 
-/// Why the work on transactions has stopped for now.
+/// Why the work on transactions, or the work of an acting slave, has stopped for now.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkError {
     #[error(transparent)]
@@ -25,6 +25,12 @@ pub enum WorkError {
     Record(#[from] RecordError),
     #[error(transparent)]
     Save(#[from] SaveError),
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    #[error("the waiting messages are moving between the master and its acting slave; try again")]
+    ChangingHands,
+    #[error("this slave has settled {0} messages for its master; further ones wait for the master")]
+    TooManyEscaped(usize),
     #[error("a committed message cannot be delayed: {0}")]
     Later(String),
     #[error("the queue of {topic} cannot be read from {from} on")]

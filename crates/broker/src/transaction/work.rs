@@ -50,6 +50,11 @@ pub trait Queues {
     /// Messages that were committed after the half message was stored.
     fn committed_since(&self, half: &Self::Message) -> Result<Vec<Committed>, Self::Error>;
     fn half(&self, message: &Self::Message) -> Half;
+    /// Carries out the decision that an acting slave got about an open transaction. Returns false if
+    /// the transaction stays open.
+    fn adopt_decision(&self, _: &Self::Message, _: Millis) -> bool {
+        false
+    }
 
     /// Whether the message itself causes this error, so that it can never be stored again.
     fn is_for_ever(error: &Self::Error) -> bool;
@@ -215,6 +220,12 @@ fn work_on<Q: Queues>(
     rules: &Rules,
 ) -> Result<Turn, Q::Error> {
     let half = queues.half(message);
+    if queue.state_of(offset, half.identity) == HalfState::Open(offset)
+        && queues.adopt_decision(message, now)
+    {
+        queue.settle(offset);
+        return Ok(Turn::GoOn);
+    }
     // One message must not keep the producers of all others from being asked.
     let pass_over = |error| {
         if !Q::is_for_ever(&error) {

@@ -298,6 +298,7 @@ impl Settings {
                 });
             }
         }
+        self.derive_acting(warnings).or_else(wrong)?;
         let store = &mut self.store;
         if store.ha_listen_port == 0 && self.server.listen_port != 0 {
             let Some(port) = self.server.listen_port.checked_add(1) else {
@@ -310,6 +311,38 @@ impl Settings {
         let root = store.store_path_root_dir.trim_end_matches('/');
         if store.store_path_commit_log.is_empty() {
             store.store_path_commit_log = format!("{root}/commitlog");
+        }
+        Ok(())
+    }
+
+    /// Checks the keys of `enableSlaveActingMaster`.
+    fn derive_acting(&mut self, warnings: &mut Vec<Warning>) -> Result<(), String> {
+        let keys = &mut self.broker;
+        let mut switch_off = |key, value: &mut bool, reason| {
+            if std::mem::take(value) {
+                let (given, taken) = ("true".into(), "false".into());
+                warnings.push(Warning::Overruled { key, given, taken, reason });
+            }
+        };
+        if self.store.enable_dleger_commit_log || keys.enable_controller_mode {
+            let reason = "a new master is elected, and goes on with all waiting messages";
+            switch_off("enableSlaveActingMaster", &mut keys.enable_slave_acting_master, reason);
+        }
+        if !keys.enable_slave_acting_master {
+            let reason = "only a slave with enableSlaveActingMaster=true sends to other masters";
+            switch_off("enableRemoteEscape", &mut keys.enable_remote_escape, reason);
+            return Ok(());
+        }
+        let timeout = keys.broker_not_active_timeout_millis;
+        for (key, period) in [
+            ("brokerHeartbeatInterval", keys.broker_heartbeat_interval),
+            ("syncBrokerMemberGroupPeriod", keys.sync_broker_member_group_period),
+        ] {
+            if !(1..=timeout / 2).contains(&i64::from(period)) {
+                return Err(format!(
+                    "{key}={period} must be from 1 to half of brokerNotActiveTimeoutMillis={timeout}"
+                ));
+            }
         }
         Ok(())
     }

@@ -67,7 +67,7 @@ config_table! {
     /// Name that a master and its slaves share. The default is the machine's name.
     restart guarded @important broker_name "brokerName": String = env.host_name.clone(), in 1..=255, shown "<host name>";
     /// Milliseconds of silence after which name servers drop the broker, if a slave may act as master.
-    inert open "brokerNotActiveTimeoutMillis": i64 = 10_000;
+    restart open broker_not_active_timeout_millis "brokerNotActiveTimeoutMillis": i64 = 10_000;
     /// Permissions of clients, as a sum: 2 for writing, 4 for reading.
     live open @important broker_permission "brokerPermission": i32 = 6, in 0..=7;
     /// Creates a topic with the broker's name at the start.
@@ -95,7 +95,7 @@ config_table! {
     /// Bytes that count as one message in the commercial counters.
     inert open "commercialSizePerMsg": i32 = 4096;
     /// Expects name servers of RocketMQ 4.
-    inert open "compatibleWithOldNameSrv": bool = true;
+    needless open "compatibleWithOldNameSrv": bool = true;
     /// Compresses the body of registrations at name servers.
     live open compressed_register "compressedRegister": bool = false;
     /// Keys that no request may change, separated by `;`.
@@ -172,8 +172,8 @@ config_table! {
     live open @important enable_property_filter "enablePropertyFilter": bool = false;
     /// Tracks producers.
     inert open "enableRegisterProducer": bool = true;
-    /// Allows a broker without a master to send messages to other brokers.
-    inert open "enableRemoteEscape": bool = false;
+    /// A slave that acts for its master sends due messages to masters of other broker names.
+    live open enable_remote_escape "enableRemoteEscape": bool = false;
     /// Exports metrics of requests.
     inert open "enableRemotingMetrics": bool = true;
     /// Exports metrics of request sizes and times.
@@ -184,8 +184,8 @@ config_table! {
     inert open "enableSingleTopicRegister": bool = false;
     /// Skips check points whose acknowledgements never come.
     inert open "enableSkipLongAwaitingAck": bool = false;
-    /// The slave with the smallest id replaces a lost master.
-    inert open @important "enableSlaveActingMaster": bool = false;
+    /// The slave with the smallest id goes on with the delays, timers, transactions and popped messages of a lost master.
+    restart open @important enable_slave_acting_master "enableSlaveActingMaster": bool = false;
     /// Sends the list of all topics or groups in parts if the request asks for that.
     live open enable_split_metadata "enableSplitMetadata": bool = true;
     /// Splits registrations with very many topics.
@@ -449,7 +449,7 @@ config_table! {
     /// Folder of the RocketMQ installation. The access control lists of aclEnable are below it.
     restart file @important rocketmq_home "rocketmqHome": Option<String> = env.installation(), shown "$ROCKETMQ_HOME";
     /// Time limit for a heartbeat to a name server, in milliseconds.
-    inert open "sendHeartbeatTimeoutMillis": i32 = 1000;
+    restart open send_heartbeat_timeout_millis "sendHeartbeatTimeoutMillis": i32 = 1000;
     /// Threads for sends.
     needless open @important "sendMessageThreadPoolNums": i32 = env.cores.min(4), shown "min(cores,4)";
     /// Sends that may wait for a thread.
@@ -458,8 +458,8 @@ config_table! {
     live open server_load_balancer_enable "serverLoadBalancerEnable": bool = true;
     /// Milliseconds that a pull without messages waits if longPollingEnable is false.
     live open short_polling_time_mills "shortPollingTimeMills": i64 = 1000, in 0..=i64::MAX;
-    /// Starts without waiting for the group's other brokers.
-    inert open "skipPreOnline": bool = false;
+    /// A master starts without waiting for the progress of a slave that acted for it.
+    restart open skip_pre_online "skipPreOnline": bool = false;
     /// Removes check points that were stored again too often.
     inert open "skipWhenCKRePutReachMaxTimes": bool = false;
     /// Lets consumers read old messages from a slave.
@@ -475,7 +475,7 @@ config_table! {
     /// Milliseconds after which a subscription from a pull or pop is removed.
     live open subscription_expired_timeout "subscriptionExpiredTimeout": i64 = 600_000;
     /// Milliseconds between two requests for the group's brokers.
-    inert open "syncBrokerMemberGroupPeriod": i32 = 1000;
+    restart open sync_broker_member_group_period "syncBrokerMemberGroupPeriod": i32 = 1000;
     /// Milliseconds between two requests for the group's state to the controller.
     needless open "syncBrokerMetadataPeriod": i64 = 5000;
     /// Milliseconds between two requests for the leader of the controllers.

@@ -453,7 +453,7 @@ config_table! {
     /// Locks over queues while offsets are assigned.
     needless open "topicQueueLockNum": i32 = 32;
     /// Copies in a group, including the master's.
-    inert open @important "totalReplicas": i32 = 1;
+    needless open @important "totalReplicas": i32 = 1;
     /// Writes to memory first and copies to the file later.
     needless open @important "transientStorePoolEnable": bool = false;
     /// Buffers of the transient pool.

@@ -96,6 +96,25 @@ headers! {
         /// The physical offset of the first byte.
         offset: i64,
         length: i32,
+}
+
+    /// Skua only: a broker asks another one of its name which waiting messages a slave has settled.
+    request GetEscaped => GetEscapedResponse {
+        /// The id of the sender. A slave with a higher id stops acting for its master.
+        broker_id: i64,
+        /// `version` and `next` are those of the last answer, or 0.
+        version: i64,
+        next: i64,
+    }
+
+    /// The body has the next lines of the list, and is empty at its end.
+    response GetEscapedResponse {
+        version: i64,
+        next: i64,
+        /// Further messages are on their way to other masters.
+        is_sending: bool,
+        /// The slave has consumer offsets that its master lacks.
+        has_offsets: bool,
     }
 
     /// Skua only: a name server asks a broker who signed a request. The body is the frame of that

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::access::open_door;
+use super::acting::Acting;
 use super::address::{Given, host_and_port};
 use super::fast_port::FastPort;
 use super::grpc::Grpc;
@@ -56,6 +57,7 @@ pub struct BrokerRole {
     servers: Vec<Server>,
     grpc: Option<Grpc>,
     registrar: Registrar,
+    acting: Option<Acting>,
     replication: Option<Replication>,
     raft: Option<Raft>,
     member: Option<Member>,
@@ -231,6 +233,8 @@ impl BrokerRole {
         });
         let member = parts.map(|parts| Member::start(parts, given.text.clone())).transpose()?;
         let period = settings.broker.register_name_server_period.clamp(10_000, 60_000);
+        let mut online = serves.subscribe();
+        let acting = Acting::start(&broker, &addrs, &client, &mut online);
         let registrar = Registrar::start(
             broker.clone(),
             outbound.clone(),
@@ -238,7 +242,7 @@ impl BrokerRole {
             client,
             Duration::from_millis(u64::try_from(period).unwrap_or(30_000)),
             settings.broker.force_register,
-            serves.subscribe(),
+            online,
         );
         let name = settings.broker.broker_name.clone();
         Ok(Self {
@@ -250,6 +254,7 @@ impl BrokerRole {
             servers,
             grpc,
             registrar,
+            acting,
             replication,
             raft,
             member,
@@ -316,6 +321,9 @@ impl BrokerRole {
             // Routes would have no master if this broker registered as a slave before its successor.
             self.registrar.keep_role();
             member.leave().await;
+        }
+        if let Some(acting) = self.acting {
+            acting.stop().await;
         }
         self.registrar.stop().await;
         self.following.iter().for_each(JoinHandle::abort);

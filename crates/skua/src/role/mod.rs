@@ -1,6 +1,7 @@
 //! The roles of a process, with their sockets, threads and timers.
 
 mod access;
+mod acting;
 pub mod address;
 pub mod broker;
 pub mod controller;

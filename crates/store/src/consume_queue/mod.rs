@@ -201,7 +201,8 @@ impl Queues {
         self.recovering.store(false, Ordering::SeqCst);
         self.rewriting.store(false, Ordering::SeqCst);
         // A deletion after the end of a truncated log must not hide new records.
-        self.forget_deleted(u64::MAX);
+        // Other deletions stay, because a member of a group dispatches a part of its log later.
+        lock(&self.deleted).retain(|_, end| *end <= self.log.appended());
         for queue in self.loaded() {
             self.trim(&queue)?;
         }

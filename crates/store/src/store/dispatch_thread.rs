@@ -89,7 +89,7 @@ impl Store {
     }
 
     /// Returns the store time of the last dispatched record.
-    pub(crate) fn dispatched_time(&self) -> Millis {
+    pub fn dispatched_time(&self) -> Millis {
         lock(&self.dispatched).1
     }
 

@@ -23,7 +23,7 @@ use skua_protocol::{Millis, QueueId};
 use super::layout::{NONE, TimerUnit};
 use super::log::TimerLog;
 use super::messages::Stored;
-use super::{Messages, TIMER_TOPIC, Timer, TimerOptions, Work};
+use super::{DueAction, Messages, TIMER_TOPIC, Timer, TimerOptions, Work};
 use crate::disk::DiskResult;
 
 /// Units of a piece.
@@ -449,6 +449,11 @@ pub(super) fn store_again(
     work: &mut Work,
     now: Millis,
 ) -> Sent {
+    match messages.due_action(record, now) {
+        DueAction::Deliver => {}
+        DueAction::Skip => return Sent::Yes,
+        DueAction::Wait => return Sent::NotNow,
+    }
     let offset = record.physical_offset();
     let passed_over = |cause: &dyn std::fmt::Display| {
         tracing::error!(offset, %cause, "a timer message cannot be delivered and is skipped");

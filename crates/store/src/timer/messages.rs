@@ -1,9 +1,10 @@
 //! The store as the timer uses it: the timer topic's queue, records, and a way to store
 //! messages. Tests use a small implementation of their own.
 
-use skua_protocol::record::NewRecord;
+use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 
+use super::DueAction;
 use crate::Store;
 use crate::consume_queue::Entry;
 use crate::disk::{DiskError, DiskResult, Wait};
@@ -49,6 +50,9 @@ pub(crate) trait Messages {
 
     fn put(&self, record: &NewRecord<'_>, now: Millis) -> Result<(), AppendError>;
 
+    fn due_action(&self, _: &Record<'_>, _: Millis) -> DueAction {
+        DueAction::Deliver
+    }
     /// Returns the end of the log.
     fn appended(&self) -> u64;
 
@@ -90,6 +94,10 @@ impl Messages for Store {
             tell(record.topic, record.queue_id, receipt.size);
         }
         Ok(())
+    }
+
+    fn due_action(&self, record: &Record<'_>, now: Millis) -> DueAction {
+        Self::due_action(self, record, now)
     }
 
     fn appended(&self) -> u64 {

@@ -33,6 +33,7 @@ mod recover;
 mod run;
 #[cfg(test)]
 mod tests;
+mod waiting;
 mod wheel;
 
 use std::collections::VecDeque;
@@ -57,6 +58,8 @@ pub use layout::TimerCheckpoint;
 pub(crate) use messages::Messages;
 pub use messages::TIMER_TOPIC;
 pub use moved::copy_timer;
+pub(crate) use waiting::DecideDue;
+pub use waiting::DueAction;
 
 /// Number of slots of half a turn: the seconds of a week (Java: `TIMER_WHEEL_TTL_DAY`).
 const WEEK_SLOTS: u32 = 7 * 24 * 3600;

@@ -13,10 +13,11 @@ use skua_protocol::record::{
 };
 use skua_protocol::request::CheckTransactionState;
 use skua_protocol::{Command, Millis, PhysicalOffset, QueueId, QueueOffset};
-use skua_store::{Entry, ReadLimits, ReadStatus, Receipt, UncheckedRecord};
+use skua_store::{Entry, ReadLimits, ReadStatus, Receipt, Store, UncheckedRecord};
 
 use crate::broker::Broker;
 use crate::client::Member;
+use crate::escaped::Key;
 use crate::transaction::WorkError;
 use crate::transaction::half_queue::{GiveUpReason, Half, Identity};
 use crate::transaction::work::{Chunk, Committed, Copied, Queues};
@@ -254,6 +255,13 @@ impl Queues for StoredQueues<'_> {
             place: record.physical_offset().max(0) as u64,
             size: record.size() as u64,
         }
+    }
+
+    fn adopt_decision(&self, half: &HalfMessage, now: Millis) -> bool {
+        let escaped = &self.broker.escaped;
+        escaped.has(|| Key::ended(half.identity()))
+            || escaped.has(|| Key::committed(half.identity()))
+                && super::deliver(self.broker, &half.record(), Store::append, now).is_ok()
     }
 
     fn is_for_ever(error: &WorkError) -> bool {

@@ -36,6 +36,7 @@ fn every_administrative_request_has_a_subject() {
     // These come from other servers, change nothing in Skua, or only deliver messages.
     let exceptions = [
         Code::NotifyMinBrokerIdChange,
+        Code::GetEscaped,
         Code::ExchangeBrokerHaInfo,
         Code::SwitchTimerEngine,
         Code::ResumeCheckHalfMessage,

@@ -1,0 +1,297 @@
+//! The work that a dead master has left in its slave's log. The log does not grow meanwhile.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use skua_protocol::names::{SCHEDULE_TOPIC, TIMER_TOPIC};
+use skua_protocol::properties::{REAL_TOPIC, TIMER_DEL_UNIQKEY, TIMER_OUT_MS, UNIQ_KEY};
+use skua_protocol::record::Record;
+use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use skua_store::UncheckedRecord;
+
+use super::escape::{Escape, Item, Kind};
+use crate::broker::Broker;
+use crate::broker::transactions::{self, Decision, Ended, HalfMessage};
+use crate::delay;
+use crate::escaped::{ENTRIES_MAX, Key};
+use crate::pop::receipt::normal_topic;
+use crate::pop::revive::Revival;
+use crate::transaction::WorkError;
+use crate::transaction::half_queue::Identity;
+
+/// Messages of one kind that one call looks at, so that requests get their turn.
+const LOOKED_AT_MAX: usize = 4096;
+/// Most messages, and about the most bytes, that are on their way together.
+const SENT_MAX: usize = 128;
+const SENT_LEN_MAX: usize = 8 << 20;
+/// Pause for a topic after no master took its messages.
+const RETRY_AFTER_MS: i64 = 1000;
+/// A message that was due this long before the master's last record is left to the master. The master
+/// has most likely delivered it, and this slave lacks the progress because it was still being filled.
+const OVERDUE_MS: i64 = 60_000;
+
+/// The due messages of one topic.
+#[derive(Default)]
+struct Line {
+    items: VecDeque<Item>,
+    next_turn: Millis,
+}
+
+#[derive(Default)]
+pub(super) struct Backlog {
+    pub log_end: PhysicalOffset,
+    /// The popped messages that were not acknowledged.
+    pub popped: HashSet<Key>,
+    revivals: Vec<Revival>,
+    /// The next queue offset of each delay level.
+    levels: Vec<(QueueId, i64)>,
+    /// The next slot of the wheel, and the next timer message that is not in the wheel.
+    timer_slot: i64,
+    timer_next: Option<u64>,
+    /// Timer messages by the time of their slot.
+    timers: BTreeSet<(i64, PhysicalOffset)>,
+    /// Delete requests for timer messages: the time of the slot, and `topic+id`.
+    recalled: HashSet<(i64, String)>,
+    /// The records of open transactions.
+    halves: HashMap<Identity, PhysicalOffset>,
+    next_check: Millis,
+    due: BTreeMap<String, Line>,
+}
+
+impl Backlog {
+    pub fn read(broker: &Broker, now: Millis) -> Result<Self, WorkError> {
+        let levels = broker.delay.progress(&broker.store).into_iter();
+        let mut backlog = Self {
+            log_end: broker.store.appended(),
+            revivals: broker.read_revivals(),
+            levels: levels.map(|(level, next, _)| (QueueId(level as u32 - 1), next)).collect(),
+            timer_next: broker.store.timer_queue_offset(),
+            ..Self::default()
+        };
+        for due in backlog.revivals.iter().flat_map(|all| all.due(Millis(i64::MAX), usize::MAX)) {
+            backlog.popped.extend(due.offsets.iter().map(|&offset| due.key(offset)));
+        }
+        transactions::for_each_open(broker, now, |half| {
+            let identity = half.identity();
+            if broker.escaped.has(|| Key::committed(identity)) {
+                backlog.push_waiting(&half.record(), Key::ended(identity), Kind::Committed);
+            } else if !broker.escaped.has(|| Key::ended(identity)) {
+                backlog.halves.insert(identity, place(&half.record()));
+            }
+        })?;
+        Ok(backlog)
+    }
+
+    /// Asks about open transactions in every interval. Only the master gives a transaction up.
+    pub fn ask_producers(&mut self, broker: &Broker, now: Millis) -> Result<(), WorkError> {
+        if now < self.next_check {
+            return Ok(());
+        }
+        self.next_check = now.plus(broker.settings().broker.transaction_check_interval);
+        for at in self.halves.values() {
+            if let Some(half) = record_at(broker, *at)?.and_then(HalfMessage::of) {
+                transactions::ask_in_place(broker, &half, now);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn end(&mut self, broker: &Broker, half: &HalfMessage, decision: Decision) -> Ended {
+        let identity = half.identity();
+        if self.halves.remove(&identity).is_none() {
+            return Ended::Before;
+        }
+        if decision == Decision::Commit {
+            broker.escaped.add(Key::committed(identity), self.log_end);
+            self.push_waiting(&half.record(), Key::ended(identity), Kind::Committed);
+        } else {
+            broker.escaped.add(Key::ended(identity), self.log_end);
+        }
+        Ended::Now
+    }
+
+    /// The next messages to send. The topic that has waited longest for its turn comes first.
+    pub fn take_due(&mut self, broker: &Broker, now: Millis) -> Result<Vec<Escape>, WorkError> {
+        self.due.retain(|_, line| !line.items.is_empty());
+        if self.due.values().map(|line| line.items.len()).sum::<usize>() < ENTRIES_MAX {
+            let oldest = broker.store.dispatched_time().plus(-OVERDUE_MS).0;
+            self.find_delayed(broker, oldest, now)?;
+            self.find_timers(broker, oldest, now)?;
+            self.find_popped(broker, now);
+        }
+        let mut lines: Vec<_> = self.due.iter_mut().collect();
+        lines.sort_by_key(|(_, line)| line.next_turn);
+        let (mut taken, mut len) = (Vec::new(), 0);
+        for (topic, line) in lines.into_iter().filter(|(_, line)| line.next_turn <= now) {
+            while taken.len() < SENT_MAX
+                && len < SENT_LEN_MAX
+                && let Some(item) = line.items.pop_front()
+            {
+                line.next_turn = now;
+                if !broker.escaped.has(|| item.key)
+                    && let Ok(Some(bytes)) = record_at(broker, item.at)
+                {
+                    len += bytes.len();
+                    taken.extend(Escape::new(broker, topic, item, &bytes));
+                }
+            }
+        }
+        Ok(taken)
+    }
+
+    /// Queues the messages again that no master took. They come last, so that a message which
+    /// every master refuses does not hold up its topic.
+    pub fn put_back(&mut self, sent: Vec<Escape>, now: Millis) {
+        for Escape { topic, mut item, failure, .. } in sent {
+            let Some(cause) = failure else { continue };
+            item.failures += 1;
+            let next_turn = now.plus(RETRY_AFTER_MS);
+            let line = self.due.entry(topic.clone()).or_default();
+            if line.next_turn < next_turn && item.failures.is_power_of_two() {
+                tracing::warn!(
+                    topic,
+                    cause,
+                    "due messages wait, because no other master took them"
+                );
+            }
+            line.next_turn = next_turn;
+            line.items.push_back(item);
+        }
+    }
+
+    fn push(&mut self, topic: &str, record: &Record<'_>, key: Key, kind: Kind) {
+        let item = Item { key, at: place(record), kind, failures: 0 };
+        self.due.entry(topic.to_owned()).or_default().items.push_back(item);
+    }
+
+    fn push_waiting(&mut self, record: &Record<'_>, key: Key, kind: Kind) {
+        if let Some(topic) = record.properties().get(REAL_TOPIC) {
+            self.push(topic, record, key, kind);
+        }
+    }
+
+    fn find_delayed(&mut self, broker: &Broker, oldest: i64, now: Millis) -> Result<(), WorkError> {
+        let mut due = Vec::new();
+        for (queue, next) in &mut self.levels {
+            let end = broker.store.max_offset(SCHEDULE_TOPIC, *queue).map_or(0, |end| end.0 as i64);
+            let end = end.min(next.saturating_add(LOOKED_AT_MAX as i64));
+            while *next < end {
+                let waiting = delay::waiting(&broker.store, *queue, next);
+                let count = waiting.iter().take_while(|entry| entry.deliver_at <= now.0).count();
+                let Some(last) = waiting[..count].last() else { break };
+                *next = last.queue_offset + 1;
+                let recent = waiting[..count].iter().filter(|entry| entry.deliver_at >= oldest);
+                due.extend(recent.map(|entry| entry.physical_offset));
+            }
+        }
+        for at in due {
+            let Some(bytes) = record_at(broker, at)? else { continue };
+            let record = Record::parse(&bytes)?;
+            self.push_waiting(&record, Key::delivered(&record), Kind::Due);
+        }
+        Ok(())
+    }
+
+    fn find_timers(&mut self, broker: &Broker, oldest: i64, now: Millis) -> Result<(), WorkError> {
+        // A message is delivered only after all delete requests for its slot were read.
+        if !self.read_timers(broker, oldest, now)? {
+            return Ok(());
+        }
+        let over = now.0 - broker.store.timer_precision_ms();
+        for _ in 0..LOOKED_AT_MAX {
+            let Some(&(slot, at)) = self.timers.first().filter(|(slot, _)| *slot <= over) else {
+                break;
+            };
+            self.timers.pop_first();
+            let Some(bytes) = record_at(broker, at)? else { continue };
+            let record = Record::parse(&bytes)?;
+            let names = record.properties().get_each([REAL_TOPIC, UNIQ_KEY]);
+            let [topic, id] = names.map(Option::unwrap_or_default);
+            if !self.recalled.contains(&(slot, format!("{topic}+{id}"))) {
+                self.push_waiting(&record, Key::delivered(&record), Kind::Due);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the timer messages that are not in the wheel, and the slots that are over. Returns
+    /// false if there are more.
+    fn read_timers(
+        &mut self,
+        broker: &Broker,
+        oldest: i64,
+        now: Millis,
+    ) -> Result<bool, WorkError> {
+        let store = &broker.store;
+        let first = store.min_offset(TIMER_TOPIC, QueueId(0)).map_or(0, |first| first.0);
+        let end = store.max_offset(TIMER_TOPIC, QueueId(0)).map_or(0, |end| end.0);
+        let mut looked_at = 0;
+        while looked_at < LOOKED_AT_MAX {
+            looked_at += 1;
+            if let Some(next) = self.timer_next.map(|next| next.max(first)).filter(|at| *at < end) {
+                if let Some(at) = store.physical_offset(TIMER_TOPIC, QueueId(0), QueueOffset(next))
+                {
+                    self.note_timer(broker, at, oldest)?;
+                }
+                self.timer_next = Some(next + 1);
+            } else if let Some((slot, records)) = store.due_timer_slot(self.timer_slot, now)? {
+                looked_at += records.len();
+                records.into_iter().try_for_each(|at| self.note_timer(broker, at, oldest))?;
+                self.timer_slot = slot + 1;
+            } else {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn note_timer(
+        &mut self,
+        broker: &Broker,
+        at: PhysicalOffset,
+        oldest: i64,
+    ) -> Result<(), WorkError> {
+        let Some(bytes) = record_at(broker, at)? else { return Ok(()) };
+        let record = Record::parse(&bytes)?;
+        let [slot, topic, deleted] =
+            record.properties().get_each([TIMER_OUT_MS, REAL_TOPIC, TIMER_DEL_UNIQKEY]);
+        let slot = slot.and_then(|slot| slot.parse::<i64>().ok()).filter(|slot| *slot >= oldest);
+        let (TIMER_TOPIC, Some(slot), Some(topic)) = (record.topic(), slot, topic) else {
+            return Ok(());
+        };
+        if let Some(id) = deleted {
+            let id = id.strip_prefix(&format!("{topic}+")).unwrap_or(id);
+            self.recalled.insert((slot, format!("{topic}+{id}")));
+        } else if self.timers.len() < ENTRIES_MAX {
+            self.timers.insert((slot, at));
+        }
+        Ok(())
+    }
+
+    fn find_popped(&mut self, broker: &Broker, now: Millis) {
+        for queue in 0..self.revivals.len() {
+            for due in self.revivals[queue].due(now, SENT_MAX).into_iter().map(Arc::new) {
+                self.revivals[queue].drop_check_point(due.revive_offset);
+                for &offset in &due.offsets {
+                    if broker.tables.groups.contains(&due.group)
+                        && let Ok(bytes) = broker.popped_record(&due, offset)
+                        && let Ok(record) = Record::parse(&bytes)
+                    {
+                        let topic = normal_topic(&due.topic, &due.group);
+                        self.push(topic, &record, due.key(offset), Kind::Popped(due.clone()));
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn place(record: &Record<'_>) -> PhysicalOffset {
+    PhysicalOffset(record.physical_offset().max(0) as u64)
+}
+
+/// Returns `None` if the record has expired.
+fn record_at(broker: &Broker, at: PhysicalOffset) -> Result<Option<Bytes>, WorkError> {
+    Ok(broker.store.record_at(at, None)?.map(UncheckedRecord::for_broker))
+}

@@ -1,0 +1,129 @@
+//! Decides which broker of a broker name delivers the waiting messages.
+//!
+//! Each broker asks the others for their lists of settled messages in every round. A slave stops
+//! acting when a broker with a lower id asks. A master delivers only for
+//! `brokerNotActiveTimeoutMillis` after the start of its last round, because name servers remove a
+//! silent broker after that time. So a master that was dead, frozen or cut off first learns what
+//! its slave has done.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures_util::future::join_all;
+use skua_protocol::request::{GetEscaped, GetEscapedResponse};
+use skua_protocol::sync::lock;
+use skua_protocol::{Command, Millis, ResponseCode};
+
+use crate::broker::Broker;
+use crate::escaped::Cursor;
+
+/// Longest wait for one answer.
+const CALL_MS: u64 = 2_000;
+/// Most answers of one broker in a round.
+const PAGES_MAX: usize = 50;
+/// A slave does not act for this many rounds after a broker with a lower id has asked.
+const YIELD_ROUNDS: i64 = 3;
+
+/// The other brokers of this broker's name.
+pub struct Members {
+    broker: Arc<Broker>,
+    /// How far the list of each is copied, by its address.
+    others: BTreeMap<String, Cursor>,
+    /// Since when this broker waits for a list.
+    waits_since: Option<Millis>,
+}
+
+impl Members {
+    pub fn new(broker: Arc<Broker>) -> Self {
+        Self { broker, others: BTreeMap::new(), waits_since: None }
+    }
+
+    /// Runs a round that began at `began`. `listed` has the addresses by broker id that the name
+    /// servers know; `None` if none has answered. Returns true if this broker has all progress of
+    /// the others, including the consumer offsets that were committed there.
+    pub async fn round(&mut self, listed: Option<&BTreeMap<i64, String>>, began: Millis) -> bool {
+        let broker = &*self.broker;
+        if broker.slave_view().diverged {
+            // This broker waits for an operator, and must not keep another one from acting.
+            return false;
+        }
+        let own = &broker.identity.address;
+        if let Some(listed) = listed {
+            let others = listed.values().filter(|addr| *addr != own);
+            let cursor = |addr| self.others.get(addr).copied().unwrap_or_default();
+            self.others = others.map(|addr| (addr.clone(), cursor(addr))).collect();
+        }
+        let copies = self.others.iter_mut().map(|(addr, cursor)| copy(broker, addr, cursor));
+        let answers = join_all(copies).await;
+        let has_all = (listed.is_some() || !answers.is_empty())
+            && answers.iter().all(|answer| answer.as_ref().is_some_and(|of| !of.is_sending));
+        let is_cut_off =
+            listed.is_none() && !answers.is_empty() && answers.iter().all(Option::is_none);
+        let timeout_ms = broker.acting.timeout_ms.unwrap_or_default();
+        let was_complete = broker.escaped.is_complete(began);
+        if is_cut_off {
+            self.waits_since = None;
+        } else if has_all
+            || was_complete
+            || began.since(*self.waits_since.get_or_insert(began)) >= timeout_ms
+        {
+            if !has_all && !was_complete {
+                tracing::warn!(
+                    "not all brokers of this name have answered, so messages that a slave has delivered may be delivered again"
+                );
+            }
+            self.waits_since = None;
+            broker.escaped.set_complete(began.plus(timeout_ms));
+            broker.outside().wake(began);
+        }
+        let is_lowest = listed.is_some_and(|listed| listed.values().next() == Some(own));
+        let is_complete = broker.escaped.is_complete(began);
+        broker.acting.is_lowest.store(is_lowest && is_complete, Ordering::SeqCst);
+        has_all && answers.iter().flatten().all(|answer| !answer.has_offsets)
+    }
+}
+
+/// Copies the rest of a broker's list. Returns its last answer; `None` if the copy failed.
+async fn copy(broker: &Broker, addr: &str, cursor: &mut Cursor) -> Option<GetEscapedResponse> {
+    for _ in 0..PAGES_MAX {
+        let Cursor { version, next } = *cursor;
+        let asked = GetEscaped { broker_id: broker.role().id(), version, next };
+        let answer = broker.outside().call(addr, Command::request(&asked), CALL_MS).await.ok()?;
+        let header: GetEscapedResponse = match ResponseCode::from_i32(answer.code)? {
+            ResponseCode::Success => answer.header().ok()?,
+            // A broker of RocketMQ has no list.
+            ResponseCode::RequestCodeNotSupported => return Some(GetEscapedResponse::default()),
+            _ => return None,
+        };
+        broker.escaped.add_lines(&answer.body);
+        *cursor = Cursor { version: header.version, next: header.next };
+        if answer.body.is_empty() {
+            return Some(header);
+        }
+    }
+    None
+}
+
+impl Broker {
+    /// The answer to request 770020. May wait for the disk.
+    pub(crate) fn list_escaped(&self, asked: &GetEscaped, now: Millis) -> Command {
+        if asked.broker_id < self.role().id() {
+            let period = i64::from(self.settings().broker.sync_broker_member_group_period);
+            self.acting.yields_until.store(now.plus(YIELD_ROUNDS * period).0, Ordering::SeqCst);
+        }
+        // Work that began before holds this lock, or has set `is_sending`.
+        drop(lock(&self.acting.backlog));
+        let is_sending = self.acting.is_sending.load(Ordering::SeqCst);
+        let (lines, Cursor { version, next }) =
+            self.escaped.page(Cursor { version: asked.version, next: asked.next });
+        let has_offsets = self.is_slave() && !self.local_commits().is_empty();
+        let header = GetEscapedResponse { version, next, is_sending, has_offsets };
+        Command::success().with_header(&header).with_body(lines)
+    }
+
+    /// Registers again, because a name server has removed this broker.
+    pub fn register_again(&self) {
+        drop(self.register_all());
+    }
+}

@@ -1,0 +1,206 @@
+//! The waiting messages that a slave has settled while it acted for its master. All brokers of a
+//! broker name copy this list from each other, and deliver none of these messages again.
+//!
+//! The list names single messages, not offsets up to which all is done. So a message that no other
+//! master takes does not hold up later ones, and the master skips no message that the slave lacked.
+//!
+//! The file and the answer to request 770020 have a line for each entry: the end of the log when
+//! the entry was made, a blank, and the [`Key`] as 32 hexadecimal digits.
+
+use std::collections::HashSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io::Write;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+
+use skua_protocol::record::Record;
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset};
+use skua_store::{ConfigFiles, DiskError, DueAction};
+
+use crate::transaction::half_queue::Identity;
+
+/// Name of the file under `config/`.
+const FILE: &str = "escaped";
+/// With this many entries, a slave leaves further messages to its master.
+pub const ENTRIES_MAX: usize = 1_000_000;
+/// Most entries in one answer.
+const PAGE: usize = if cfg!(test) { 2 } else { 50_000 };
+
+/// Names a waiting message on all brokers that have its record. If two versions of Skua ever
+/// calculate different hashes, the message is delivered twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Key(u128);
+
+impl Key {
+    /// A delayed or timer message is delivered. The time is a part of the key, because another
+    /// record can get the same offset after a power cut.
+    pub fn delivered(record: &Record<'_>) -> Self {
+        Self::of(("delivered", record.physical_offset(), record.store_timestamp().0))
+    }
+
+    /// A transaction is committed. Its message may not be delivered yet.
+    pub fn committed(half: Identity) -> Self {
+        Self::of(("committed", half))
+    }
+
+    /// A transaction is rolled back, or its message is delivered.
+    pub fn ended(half: Identity) -> Self {
+        Self::of(("ended", half))
+    }
+
+    /// A message that was popped from (topic, group, queue) is acknowledged or delivered again.
+    pub fn popped(from: (&str, &str, i32), offset: i64, pop_time: i64) -> Self {
+        Self::of(("popped", from, offset, pop_time))
+    }
+
+    fn of(parts: impl Hash) -> Self {
+        let half = |salt: u8| {
+            let mut hasher = DefaultHasher::new();
+            (salt, &parts).hash(&mut hasher);
+            u128::from(hasher.finish())
+        };
+        Self(half(1) << 64 | half(2))
+    }
+}
+
+/// A position in the list of one broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Cursor {
+    /// Changes whenever entries may have moved.
+    pub version: i64,
+    pub next: i64,
+}
+
+/// A key, and an offset after the record of its message.
+type Entry = (Key, PhysicalOffset);
+
+#[derive(Default)]
+struct List {
+    version: i64,
+    entries: Vec<Entry>,
+    keys: HashSet<Key>,
+    /// The number of entries that are in the file.
+    saved: usize,
+    log_begin: u64,
+}
+
+pub struct Escaped {
+    files: ConfigFiles,
+    list: Mutex<List>,
+    /// Held during a write, and locked before `list`.
+    writing: Mutex<()>,
+    len: AtomicUsize,
+    /// No slave acts before this time.
+    complete_until: AtomicI64,
+}
+
+impl Escaped {
+    pub fn open(files: ConfigFiles, is_complete: bool, now: Millis) -> Self {
+        let lines = files.read(FILE).unwrap_or_else(|error| {
+            tracing::error!(%error, "messages that a slave has delivered may be delivered again");
+            None
+        });
+        let escaped = Self {
+            files,
+            list: Mutex::new(List { version: now.0, ..List::default() }),
+            writing: Mutex::default(),
+            len: AtomicUsize::new(0),
+            complete_until: AtomicI64::new(if is_complete { i64::MAX } else { i64::MIN }),
+        };
+        escaped.add_lines(&lines.unwrap_or_default());
+        lock(&escaped.list).saved = escaped.count();
+        escaped
+    }
+
+    pub fn count(&self) -> usize {
+        self.len.load(Ordering::SeqCst)
+    }
+
+    /// Calls `key` only if the list has entries, so that other brokers pay nothing.
+    pub fn has(&self, key: impl FnOnce() -> Key) -> bool {
+        self.count() > 0 && lock(&self.list).keys.contains(&key())
+    }
+
+    /// False if a slave may have entries that this list lacks. A master then delivers nothing.
+    pub fn is_complete(&self, now: Millis) -> bool {
+        now.0 < self.complete_until.load(Ordering::SeqCst)
+    }
+
+    pub fn set_complete(&self, until: Millis) {
+        self.complete_until.store(until.0, Ordering::SeqCst);
+    }
+
+    pub fn due_action(&self, record: &Record<'_>, now: Millis) -> DueAction {
+        match self.is_complete(now) {
+            false => DueAction::Wait,
+            true if self.has(|| Key::delivered(record)) => DueAction::Skip,
+            true => DueAction::Deliver,
+        }
+    }
+
+    /// Adds an entry in memory. It is kept until the log begins at `log_end` or later.
+    pub fn add(&self, key: Key, log_end: PhysicalOffset) {
+        let mut list = lock(&self.list);
+        // The lists of several slaves together can be longer than the limit of each.
+        let has_room = list.entries.len() < 2 * ENTRIES_MAX;
+        if has_room && log_end.0 > list.log_begin && list.keys.insert(key) {
+            list.entries.push((key, log_end));
+            self.len.store(list.entries.len(), Ordering::SeqCst);
+        }
+    }
+
+    /// Skips broken lines, because a crash can leave half a line.
+    pub fn add_lines(&self, lines: &[u8]) {
+        for line in String::from_utf8_lossy(lines).lines() {
+            if let Some((end, key)) = line.split_once(' ').filter(|(_, key)| key.len() == 32)
+                && let (Ok(end), Ok(key)) = (end.parse(), u128::from_str_radix(key, 16))
+            {
+                self.add(Key(key), PhysicalOffset(end));
+            }
+        }
+    }
+
+    /// The next lines after `from`, and the position after them.
+    pub fn page(&self, from: Cursor) -> (Vec<u8>, Cursor) {
+        let list = lock(&self.list);
+        let first = usize::try_from(from.next).ok().filter(|_| from.version == list.version);
+        let first = first.unwrap_or(0).min(list.entries.len());
+        let end = (first + PAGE).min(list.entries.len());
+        (lines(&list.entries[first..end]), Cursor { version: list.version, next: end as i64 })
+    }
+
+    /// Makes all entries durable. Removes those whose messages were before `log_begin`.
+    pub fn save(&self, log_begin: PhysicalOffset) -> Result<(), DiskError> {
+        let _writing = lock(&self.writing);
+        let mut list = lock(&self.list);
+        let before = list.entries.len();
+        if std::mem::replace(&mut list.log_begin, log_begin.0) < log_begin.0 {
+            list.entries.retain(|(_, end)| *end > log_begin);
+        }
+        let len = list.entries.len();
+        if len < before {
+            list.keys = list.entries.iter().map(|(key, _)| *key).collect();
+            (list.version, list.saved) = (list.version + 1, 0);
+            self.len.store(len, Ordering::SeqCst);
+        }
+        let new = lines(&list.entries[list.saved..]);
+        drop(list);
+        if len < before {
+            // The backup would be read instead of an empty file.
+            self.files.write(FILE, &[b"\n", &new[..]].concat())?;
+        } else if !new.is_empty() {
+            self.files.append_lines(FILE, &new, u64::MAX)?;
+        }
+        lock(&self.list).saved = len;
+        Ok(())
+    }
+}
+
+fn lines(entries: &[Entry]) -> Vec<u8> {
+    let mut lines = Vec::new();
+    for (key, end) in entries {
+        let _ = writeln!(lines, "{} {:032x}", end.0, key.0);
+    }
+    lines
+}
