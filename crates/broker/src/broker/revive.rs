@@ -298,7 +298,11 @@ impl Broker {
         let due = lock(revival).due(time, CHECK_POINTS_AT_A_TIME);
         let more = due.len() == CHECK_POINTS_AT_A_TIME;
         for due in due {
-            let topic = normal_topic(&due.topic, &due.group);
+            let topic = match due.topic.len() {
+                // A shortened name does not tell its first topic.
+                PREFIXED_TOPIC_LEN_MAX => &due.topic,
+                _ => normal_topic(&due.topic, &due.group),
+            };
             if !self.tables.topics.contains(topic) || !self.tables.groups.contains(&due.group) {
                 tracing::info!(?due, "topic or group is gone, nothing is revived");
                 lock(revival).drop_check_point(due.revive_offset);
@@ -414,9 +418,6 @@ impl Broker {
         } else {
             retry_topic_v1(topic, group)
         };
-        if name.len() > PREFIXED_TOPIC_LEN_MAX {
-            return Err(Refused::ForEver("the name of its retry topic is too long".to_owned()));
-        }
         if !self.tables.topics.contains(&name) {
             let config = TopicConfig::new(&name, RETRY_QUEUES, PERM_READ | PERM_WRITE);
             let made = self.tables.topics.ensure(config, now);

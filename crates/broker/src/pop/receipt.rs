@@ -1,7 +1,8 @@
 //! Receipts, with which clients acknowledge popped messages (Java: `ExtraInfoUtil`). The answer to
 //! a pop has the texts from which the client builds them.
 
-use skua_protocol::names::RETRY_PREFIX;
+use skua_protocol::names::{PREFIXED_TOPIC_LEN_MAX, RETRY_PREFIX};
+use skua_protocol::record::body_crc;
 
 /// The revive queue id in receipts of ordered pops, which have no check point.
 pub const ORDERED: i32 = 999;
@@ -13,12 +14,25 @@ pub fn is_of_ordered(receipt: &str) -> bool {
 
 /// The first form of a retry topic: `%RETRY%group_topic`.
 pub fn retry_topic_v1(topic: &str, group: &str) -> String {
-    format!("{RETRY_PREFIX}{group}_{topic}")
+    let name = format!("{RETRY_PREFIX}{group}_{topic}");
+    shortened(&name).unwrap_or(name)
 }
 
 /// The second form of a retry topic: `%RETRY%group+topic`. It shows where the group ends.
 pub fn retry_topic_v2(topic: &str, group: &str) -> String {
-    format!("{RETRY_PREFIX}{group}+{topic}")
+    let name = format!("{RETRY_PREFIX}{group}+{topic}");
+    shortened(&name).unwrap_or(name)
+}
+
+/// The name under which a retry topic is stored if its own name is too long for a folder: the start
+/// of that name, the separator of its form, and a checksum. Clients go on using the long name.
+pub fn shortened(topic: &str) -> Option<String> {
+    if topic.len() <= PREFIXED_TOPIC_LEN_MAX || !topic.starts_with(RETRY_PREFIX) {
+        return None;
+    }
+    let separator = if kind(topic) == '2' { '+' } else { '_' };
+    let end = format!("{separator}{:08x}", body_crc(topic.as_bytes()));
+    Some(format!("{}{end}", topic.get(..PREFIXED_TOPIC_LEN_MAX - end.len())?))
 }
 
 /// Whether several groups can have a retry topic with this name.

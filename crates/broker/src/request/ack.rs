@@ -18,7 +18,7 @@ use super::pop::check_invisible_time;
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::pop::order::Acked;
-use crate::pop::receipt::{ORDERED, Receipt, real_topic};
+use crate::pop::receipt::{ORDERED, Receipt, real_topic, shortened};
 use crate::pop::record::{Ack, Entry, changed};
 
 /// Most messages that one item of a batch may acknowledge.
@@ -26,7 +26,8 @@ const BATCH_MAX: usize = 4096;
 
 pub fn ack(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
-    let header: AckMessage = request.header()?;
+    let mut header: AckMessage = request.header()?;
+    header.topic = shortened(&header.topic).map_or(header.topic, Into::into);
     check_queue(broker, peer, &header.topic, header.queue_id)?;
     if let Some(name) = lite_topic(&header.lite_topic) {
         let (broker, holder) = (broker.clone(), peer.holder());
@@ -266,10 +267,11 @@ pub fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {
         let header = ChangeMessageInvisibleTimeResponse::default();
         Outcome::Reply(error.answer().with_header(&header))
     };
-    let header: ChangeMessageInvisibleTime = match request.header() {
+    let mut header: ChangeMessageInvisibleTime = match request.header() {
         Ok(header) => header,
         Err(error) => return reply(Err(error.into())),
     };
+    header.topic = shortened(&header.topic).map_or(header.topic, Into::into);
     if let Err(error) = check_queue(broker, peer, &header.topic, header.queue_id) {
         return refuse(error);
     }

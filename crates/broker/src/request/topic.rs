@@ -20,6 +20,7 @@ use crate::broker::Broker;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::lite;
+use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::static_topics::Mapping;
 use crate::topic_table::attributes::{self, MESSAGE_TYPE, MESSAGE_TYPE_MIXED};
 
@@ -155,10 +156,9 @@ fn delete_one(call: &Call<'_>, topic: &str) -> Result<(), RequestError> {
     let mut topics = vec![topic.to_owned()];
     if broker.settings().broker.clear_retry_topic_when_delete_topic {
         for group in broker.tables.offsets.groups_of(topic) {
-            let prefix = names::RETRY_PREFIX;
-            topics.push(format!("{prefix}{group}+{topic}"));
+            topics.push(retry_topic_v2(topic, &group));
             // The retry topic of another group can have the same name.
-            let retry = format!("{prefix}{group}_{topic}");
+            let retry = retry_topic_v1(topic, &group);
             if !broker.tables.groups.contains(&format!("{group}_{topic}"))
                 && popping_groups(broker, &retry).all(|popping| popping == group)
             {

@@ -366,3 +366,24 @@ fn a_message_is_not_invisible_for_ever() {
     assert!(refused.remark.as_deref().unwrap_or_default().contains("the limit is 259200000 ms"));
     assert_eq!(code(&pop(INVISIBLE_MS_MAX)), ResponseCode::Success);
 }
+
+#[test]
+fn a_message_comes_again_although_the_name_of_its_retry_topic_is_too_long() {
+    let topic = format!("%DLQ%{}", "t".repeat(245));
+    let mut test = TestBroker::new();
+    test.create_topic(TopicConfig::new(&topic, 1, 6));
+    assert_eq!(test.send(&topic, 0, "", "one").code, 0);
+    let pop_later = |test: &mut TestBroker| {
+        test.dispatch();
+        test.run_after(INVISIBLE_MS);
+        test.dispatch();
+        popped(&test.request(&PopMessage { topic: topic.as_str().into(), ..request(1) }))
+    };
+    for delivery in 1..=2 {
+        assert_eq!(pop_later(&mut test).len(), 1, "delivery {delivery}");
+    }
+    let third = pop_later(&mut test);
+    let of_client = AckMessage { topic: format!("%RETRY%g_{topic}").into(), ..ack(&third[0]) };
+    assert_eq!(test.request(&of_client).code, 0);
+    assert!(pop_later(&mut test).is_empty());
+}
