@@ -2,7 +2,8 @@
 //!
 //! A slave has the same log as its master, but its queues still hold the messages of a deleted
 //! topic. Without this table, a slave that becomes master would deliver these messages from a new
-//! topic of the same name. Groups that elect their master have the deletions in their log.
+//! topic of the same name. The members of a group that elects its master fill the table from the
+//! group's log, for the time when they rebuild their queues.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -32,6 +33,8 @@ pub enum EmptyError {
 pub(crate) struct DeletedTopics {
     file: ConfigFile,
     deletions: Mutex<Deletions>,
+    /// The master's deletions whose queues this slave has not emptied yet.
+    pending: Mutex<Deletions>,
     changes: AtomicU64,
 }
 
@@ -47,7 +50,12 @@ impl DeletedTopics {
         {
             tracing::error!(%error, "deletions of topics that are not in the log any more stay");
         }
-        Ok(Self { file, deletions: Mutex::new(deletions), changes: AtomicU64::new(0) })
+        Ok(Self {
+            file,
+            deletions: Mutex::new(deletions),
+            pending: Mutex::default(),
+            changes: AtomicU64::new(0),
+        })
     }
 
     /// A number that changes whenever the table does.
@@ -59,11 +67,31 @@ impl DeletedTopics {
         lock(&self.deletions).clone()
     }
 
+    /// Notes which of the master's deletions are new here.
+    pub fn announce(&self, mut masters: Deletions) {
+        let known = lock(&self.deletions);
+        masters.retain(|topic, end| known.get(topic) != Some(end));
+        *lock(&self.pending) = masters;
+    }
+
+    /// Whether a log that begins at `log_begin` may have messages of a pending deletion of the topic.
+    pub fn is_pending(&self, topic: &str, log_begin: PhysicalOffset) -> bool {
+        lock(&self.pending).get(topic).is_some_and(|end| *end > log_begin.0)
+    }
+
+    /// The pending deletions that a log which ends at `log_end` has reached.
+    pub fn reached(&self, log_end: PhysicalOffset) -> Deletions {
+        let mut pending = lock(&self.pending).clone();
+        pending.retain(|_, end| *end <= log_end.0);
+        pending
+    }
+
     /// Adds deletions and saves the table. Forgets those before `log_begin`, because the log has
     /// none of their messages.
     pub fn add(&self, new: Deletions, log_begin: PhysicalOffset) -> Result<(), SaveError> {
         let content = {
             let mut deletions = lock(&self.deletions);
+            lock(&self.pending).retain(|topic, end| new.get(topic).is_none_or(|new| new < end));
             deletions.extend(new);
             deletions.retain(|_, end| *end > log_begin.0);
             json::to_vec(&*deletions)

@@ -22,7 +22,7 @@ use skua_protocol::{Command, Millis, QueueId, QueueOffset, RequestCode, Response
 use skua_store::EndedQueue;
 
 use crate::broker::Broker;
-use crate::broker::held::{deletions, ended_queues};
+use crate::broker::held::{ONLY_DELETIONS, deletions, ended_queues};
 use crate::broker::replication::{ENDED_QUEUES, LOG_END, copied_at, log_end};
 use crate::deleted_topics::Deletions;
 
@@ -128,7 +128,7 @@ impl SlaveTables {
         self.note_old_queues(true);
     }
 
-    /// Notes whether the master may have deleted topics whose messages are still in the queues here.
+    /// Notes whether the master may have deleted topics that it has not named. Java names none.
     /// Members of a group know that from the group's log.
     fn note_old_queues(&self, are_old: bool) {
         if !self.broker.store.has_gate() {
@@ -165,21 +165,11 @@ impl SlaveTables {
             }
         }
         let end = self.broker.end_of_copy();
-        let were_old = self.broker.has_old_queues();
-        if self.may_lack_deletion(versions) {
-            self.note_old_queues(true);
-        }
-        // A master that does not answer may be dead, and then consumers need this slave.
-        let copied = self.copy_configs(addr, versions).await;
-        copied.inspect_err(|_| self.note_old_queues(were_old))?;
+        self.copy_configs(addr, versions).await?;
         (self.configs, self.topics_at) = (versions, end);
         // Newer tables would have to wait even longer.
         if self.waiting.is_none() {
             let (progress, missing) = self.ask_progress(addr, versions).await?;
-            // The tables may wait for long, but only a new deletion is a reason to hide messages.
-            if progress.has_only_known_deletions() {
-                self.note_old_queues(false);
-            }
             self.waiting = Some(progress);
             self.progress = versions.filter(|_| missing.is_none());
             if let Some(error) = missing.as_ref().filter(|_| !self.lacks_held) {
@@ -193,7 +183,9 @@ impl SlaveTables {
     /// For a slave without a master: where to begin to look for messages of unknown topics
     /// ([`Broker::adopt_topics`]).
     pub fn adopt_from(&self) -> Option<u64> {
-        self.topics_at.filter(|at| self.broker.end_of_copy() > Some(*at))
+        let broker = &self.broker;
+        let empties = !broker.deleted_topics.reached(broker.store.dispatched()).is_empty();
+        self.topics_at.filter(|at| empties || broker.end_of_copy() > Some(*at))
     }
 
     /// The log was searched for unknown topics up to `end`.
@@ -216,13 +208,7 @@ impl SlaveTables {
     /// The tables were applied. `has_ended` is the result of [`apply`](CopiedProgress::apply).
     pub fn applied(&mut self, has_ended: bool) {
         self.wants_ended &= !has_ended;
-        self.note_old_queues(self.may_lack_deletion(self.configs));
-    }
-
-    /// Whether a Skua master has deleted topics since the last copy of its deletions. A Java master
-    /// does not tell.
-    fn may_lack_deletion(&self, now: Option<Versions>) -> bool {
-        now.is_some() && has_changed(self.progress, now, |versions| versions.others)
+        self.note_old_queues(false);
     }
 
     /// An error occurred, so everything is copied again.
@@ -238,6 +224,15 @@ impl SlaveTables {
         if has_changed(|versions| versions.topics) {
             let end = broker.store.dispatched().0;
             let (table, at) = self.topics(addr).await?;
+            // A topic in this table may be a new one with an old name. So its old messages are hidden
+            // before consumers can find the topic here.
+            if versions.is_some() && !broker.store.has_gate() {
+                let mut request = Command::raw_request(RequestCode::GetAllHeld, Fields::new());
+                request.fields.push(ONLY_DELETIONS, "true");
+                let deleted = deletions(&self.call(addr, request).await?.body);
+                broker.deleted_topics.announce(deleted.map_err(with("deleted topics"))?);
+                self.note_old_queues(false);
+            }
             broker.take_topics(table, at).map_err(with("topics"))?;
             broker.controlled.note_topics_known(end);
         }
@@ -500,15 +495,6 @@ impl SlaveTables {
 }
 
 impl CopiedProgress {
-    /// True if the master has named its deleted topics, and this slave has emptied all of them.
-    fn has_only_known_deletions(&self) -> bool {
-        self.tables.iter().any(|table| {
-            let Table::Deleted(deleted) = table else { return false };
-            let known = self.broker.deleted_topics.all();
-            deleted.iter().all(|(topic, end)| known.get(topic) == Some(end))
-        })
-    }
-
     /// Applies the master's progress to this broker. Returns whether the tables included the queues
     /// whose messages have all expired. May write to the disk.
     pub fn apply(self, now: Millis) -> Result<bool, CopyError> {
@@ -565,3 +551,6 @@ fn version_text(version: &DataVersion) -> ByteString {
 fn total(answer: &Command, field: &str) -> Option<usize> {
     answer.fields.get(field)?.parse().ok()
 }
+
+#[cfg(test)]
+mod tests;

@@ -16,6 +16,7 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{AppendError, Epoch, ReadLimits, ReadStatus, Unconfirmed};
 
 use super::Broker;
+use crate::deleted_topics::Deletions;
 use crate::table_change::{Change, LoggedTable};
 use crate::tables::log::{Step, TableLog};
 
@@ -168,6 +169,10 @@ impl Broker {
                         );
                         return Err(NotLogged::Lost);
                     }
+                    let topics = change.topics.into_iter().flat_map(|topics| topics.entries);
+                    let deleted = topics.filter(|(_, config)| config.is_none());
+                    let end = receipt.physical_offset.0;
+                    log.deletes(change.at, deleted.map(|(topic, _)| (topic, end)).collect());
                     if sets_back {
                         log.set_back();
                     }
@@ -257,7 +262,7 @@ impl Broker {
             // are its own or older.
             let max = self.store.max_offset(TABLES_TOPIC, QUEUE).map_or(0, |max| max.0);
             if log.leads(self.store.epoch()) {
-                log.agreed_up_to(max);
+                self.keep_deletions(log.agreed_up_to(max));
             }
             if self.is_master()
                 && self.tables.has_changes()
@@ -306,6 +311,15 @@ impl Broker {
         }
     }
 
+    /// Saves deletions that the group has agreed on, so that rebuilt queues lack their messages.
+    fn keep_deletions(&self, agreed: Deletions) {
+        if !agreed.is_empty()
+            && let Err(error) = self.deleted_topics.add(agreed, self.store.min_physical_offset())
+        {
+            tracing::error!(%error, "deletions of topics are not saved");
+        }
+    }
+
     fn follow_record(&self, message: &Message) {
         let change = match json::from_trusted::<Change>(&message.body) {
             Ok(change) => change,
@@ -319,10 +333,11 @@ impl Broker {
             return;
         }
         self.tables.apply_logged(change, |deleted| {
+            let end = PhysicalOffset(message.physical_offset as u64);
+            self.keep_deletions(deleted.iter().map(|topic| (topic.clone(), end.0)).collect());
             for topic in deleted {
                 // Otherwise this member would deliver the old messages if it led after the topic
                 // was created again.
-                let end = PhysicalOffset(message.physical_offset as u64);
                 if let Err(error) = self.store.empty_deleted_topic(&topic, end) {
                     tracing::error!(%topic, %error, "the queues of a deleted topic are not empty");
                 }

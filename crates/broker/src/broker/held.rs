@@ -13,6 +13,9 @@ use crate::deleted_topics::Deletions;
 use crate::pop::order;
 use crate::queue_locks::Holders;
 
+/// A field of request 770004. The answer then has only the deleted topics.
+pub const ONLY_DELETIONS: &str = "onlyDeletions";
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Held {
@@ -51,6 +54,11 @@ pub fn deletions(body: &[u8]) -> Result<Deletions, JsonError> {
 }
 
 impl Broker {
+    /// The answer to request 770004 with [`ONLY_DELETIONS`].
+    pub(crate) fn held_deletions(&self) -> Vec<u8> {
+        json::to_vec(&Held { deleted_topics: self.deleted_topics.all(), ..Held::default() })
+    }
+
     /// The answer to request 770004, for slaves. `with_ended` looks at every queue.
     pub(crate) fn held(&self, with_ended: bool) -> Result<Vec<u8>, DiskError> {
         let (orders, locks) = (self.tables.orders.snapshot(), self.tables.locks.snapshot());
@@ -66,7 +74,9 @@ impl Broker {
                 }));
             }
         }
-        let deleted_topics = self.deleted_topics.all();
+        // The members of a group read the deletions from its log, in order with the offsets.
+        let deleted_topics =
+            if self.store.has_gate() { Deletions::new() } else { self.deleted_topics.all() };
         Ok(json::to_vec(&Held { orders, locks, ended, deleted_topics }))
     }
 

@@ -24,6 +24,7 @@ use skua_store::{FlushError, ReadError, TimerCheckpoint};
 use super::Broker;
 use crate::consumer_offsets::LocalCommit;
 use crate::delay::TakeError;
+use crate::deleted_topics::EmptyError;
 use crate::error::RequestError;
 use crate::files::SaveError;
 use crate::role::Role;
@@ -40,6 +41,8 @@ pub enum AdoptError {
     Read(#[from] ReadError),
     #[error(transparent)]
     Save(#[from] SaveError),
+    #[error(transparent)]
+    Empty(#[from] EmptyError),
 }
 
 /// Copies that a SYNC_MASTER needs if no number is configured: its own and one more. RocketMQ 5
@@ -81,10 +84,16 @@ impl Broker {
         self.slave_state.sees_master.load(Ordering::Relaxed)
     }
 
-    /// Whether the queues of this slave may still have the messages of topics that were deleted and
-    /// created again, because its log does not reach the deletion yet. Consumers must not see them.
-    pub(crate) fn has_old_queues(&self) -> bool {
-        self.slave_state.queues_are_old.load(Ordering::Relaxed) && self.is_slave()
+    /// Whether the queues of this slave may still have the messages of a deleted topic with this
+    /// name, because its log does not reach the deletion yet. Consumers must not see them.
+    pub(crate) fn has_old_queues(&self, topic: &str) -> bool {
+        if self.is_master() {
+            return false;
+        }
+        // A dead master will not name its deletions any more, and consumers need this slave then.
+        let will_know = self.sees_master() || self.store.has_gate();
+        will_know && self.slave_state.queues_are_old.load(Ordering::Relaxed)
+            || self.deleted_topics.is_pending(topic, self.store.min_physical_offset())
     }
 
     pub(crate) fn set_old_queues(&self, are_old: bool) {
@@ -328,7 +337,7 @@ const LATE: &str = "the record is stored, but not safe yet: the disk or a slave 
 #[derive(Default)]
 pub(crate) struct SlaveState {
     sees_master: AtomicBool,
-    /// The copied topics are newer than the queues here.
+    /// The copied topics may be newer than the queues here, and it is unknown which were deleted.
     queues_are_old: AtomicBool,
     /// Until this time a new master waits for slaves, although none is connected.
     grace_until: AtomicI64,
@@ -395,8 +404,10 @@ impl Broker {
     /// Creates topics that were new when the master was lost. This slave has their messages after
     /// `from`, but has not copied the master's table since. If the master comes back, its table
     /// replaces these topics. Reads the log from `from`, and returns where it stopped.
+    /// Also empties the deleted topics whose deletion the log has reached.
     pub fn adopt_topics(&self, from: u64, now: Millis) -> Result<u64, AdoptError> {
         let end = self.store.dispatched().0;
+        self.take_deletions(self.deleted_topics.reached(PhysicalOffset(end)))?;
         let mut queues = BTreeMap::<String, i32>::new();
         self.store.walk(PhysicalOffset(from), &mut |record| {
             let topic = record.topic();

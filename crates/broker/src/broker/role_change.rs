@@ -136,6 +136,12 @@ impl Broker {
             return Err(LeadError::Behind { appended, dispatched });
         }
         self.lead_tables();
+        // Deletions that the log has not reached are lost with the old master's last records.
+        let reached = self.deleted_topics.reached(PhysicalOffset(appended));
+        if let Err(error) = self.take_deletions(reached) {
+            tracing::error!(%error, "the queues of a deleted topic are not empty");
+        }
+        self.deleted_topics.announce(Default::default());
         self.tables.locks.lead(now);
         // A Java broker that is elected next registers with its epoch, which must be greater.
         let next = self.tables.topics.version().state_version.saturating_add(1);

@@ -15,6 +15,7 @@ use skua_store::Fetched;
 use super::call::{Answer, Call, Served, blocking, reply};
 use crate::broker::Broker;
 use crate::broker::controlled::{IS_LEARNER, IS_SKUA};
+use crate::broker::held::ONLY_DELETIONS;
 use crate::broker::replication::ENDED_QUEUES;
 use crate::error::RequestError;
 
@@ -191,6 +192,9 @@ pub fn all_held(call: &Call<'_>, request: Command) -> Outcome {
     let answer = |broker: &Broker, with_ended| -> Answer {
         Ok(Command::success().with_body(broker.held(with_ended)?))
     };
+    if request.fields.get(ONLY_DELETIONS).is_some() {
+        return reply(Ok(Command::success().with_body(broker.held_deletions())));
+    }
     if request.fields.get(ENDED_QUEUES).is_none() {
         return reply(answer(broker, false));
     }

@@ -89,7 +89,7 @@ fn start(
         return refuse(&RequestError::LimitedPull(exceeded));
     }
     let is_long = !may_block && is_long(broker, &pull);
-    if broker.has_old_queues() {
+    if broker.has_old_queues(&pull.topic.config.topic_name) {
         return nothing_yet(broker, &pull, now);
     }
     let found = match may_block {

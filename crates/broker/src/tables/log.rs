@@ -4,6 +4,8 @@
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Epoch;
 
+use crate::deleted_topics::Deletions;
+
 #[derive(Debug, Default)]
 pub struct TableLog {
     /// The epoch in which this broker writes the log.
@@ -23,6 +25,8 @@ pub struct TableLog {
     set_back: u64,
     /// When the disk first had no room for this leader's records.
     full_since: Option<Millis>,
+    /// The deleted topics in this leader's records from `kept` on, with the offset of each record.
+    deleted: Vec<(u64, Deletions)>,
 }
 
 /// The work that an answer waits for. With a number, all changes must be written once more after that round.
@@ -97,6 +101,7 @@ impl TableLog {
     /// This broker has read everything, and writes from now on.
     pub fn lead(&mut self, epoch: Option<Epoch>) {
         self.leads = epoch;
+        self.deleted.clear();
         self.end = PhysicalOffset(0);
         self.full_since = None;
         // Offsets that earlier leaders set back are not looked for.
@@ -106,12 +111,22 @@ impl TableLog {
     /// This broker does not write any more. Records may be gone that the group has not agreed on.
     pub fn give_up(&mut self) {
         self.leads = None;
+        self.deleted.clear();
         self.next = self.kept;
     }
 
-    /// The group has agreed on this leader's records before `max`.
-    pub fn agreed_up_to(&mut self, max: u64) {
+    /// The record at `at` deletes topics.
+    pub fn deletes(&mut self, at: u64, topics: Deletions) {
+        if !topics.is_empty() {
+            self.deleted.push((at, topics));
+        }
+    }
+
+    /// The group has agreed on this leader's records before `max`. Returns the topics that the
+    /// newly agreed records delete.
+    pub fn agreed_up_to(&mut self, max: u64) -> Deletions {
         self.kept = self.kept.max(max.min(self.next));
+        self.deleted.extract_if(.., |(at, _)| *at < max).flat_map(|(_, topics)| topics).collect()
     }
 
     /// A record was stored. Returns false if the record is ignored because another leader was in

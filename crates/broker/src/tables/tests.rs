@@ -522,3 +522,27 @@ fn a_slave_that_becomes_master_goes_on_with_locks_and_ordered_pops() {
     assert!(takes_lock(&slave, "one"));
     assert_ne!(slave.call(pop_in_order()).code, 0, "it is hidden");
 }
+
+#[test]
+fn messages_of_a_deleted_topic_stay_away_when_members_rebuild_their_queues() {
+    use skua_store::Disk;
+    let mut leader = leader();
+    let mut follower = TestBroker::with(MEMBER);
+    let send = |queue| Command::request(&leader.message("T", queue, "")).with_body("body");
+    let delete = Command::request(&DeleteTopicInBroker { topic: "T".into() });
+    for request in [make_topic("T", 2), send(0), delete, make_topic("T", 2), send(1)] {
+        let waiting = leader.start(&leader.peer, request).expect_err("not agreed on yet");
+        agree(&leader.store);
+        assert_eq!(ready(waiting).code, 0);
+    }
+    leader.run_after(GATHER_MS);
+    replicate(&leader, &mut follower);
+    for member in [leader, follower] {
+        member.broker.shutdown(member.now);
+        member.store.close().expect("the disk works");
+        member.disk.remove_dir("/store/consumequeue".as_ref()).expect("the disk works");
+        let member = member.crash();
+        agree(&member.store);
+        assert_eq!([0, 1].map(|queue| member.stored("T", queue).len()), [0, 1]);
+    }
+}

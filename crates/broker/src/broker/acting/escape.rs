@@ -59,7 +59,7 @@ impl Escape {
         let record = Record::parse(bytes).ok()?;
         let mut message = PropertiesEditor::from(record.properties());
         if !broker.tables.topics.contains(topic)
-            || broker.has_old_queues()
+            || broker.has_old_queues(topic)
             || topic == broker.pop.revive_topic
             || broker.static_topics.get(topic).is_some()
             || message.get(properties::INNER_MULTI_DISPATCH).is_some()
