@@ -102,6 +102,11 @@ fn doctor_names_each_fault_of_a_cluster() {
     let reset = ["mqadmin", "resetOffsetByTime", "-n", &first.addr, "-g", "Idle", "-t", "Lonely"];
     run(&[&reset[..], &["-s", "0"]].concat());
     finds(&first.addr, &[], "group-without-consumer", "Idle", "warning");
+    // Messages also count in queues that are only read.
+    let shrink = ["mqadmin", "updateTopic", "-n", &first.addr, "-b", &a.addr, "-t", "Lonely"];
+    run(&[&shrink[..], &["-r", "8", "-w", "1"]].concat());
+    let what = finds(&first.addr, &[], "group-without-consumer", "Idle", "warning");
+    assert!(what.starts_with("50 messages"), "{what}");
 
     // A master that must have a slave has none.
     let alone = ["brokerRole=SYNC_MASTER"];
