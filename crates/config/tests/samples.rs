@@ -34,9 +34,15 @@ fn every_key_of_the_samples_is_known_and_obeyed() {
         let (settings, warnings) = Settings::load(role, &properties, &[], &Environment::default())
             .unwrap_or_else(|cause| panic!("{}: {cause}", path.display()));
         assert_eq!(warnings, [], "{}", path.display());
-        // The file name of a slave's configuration says that it is a slave.
+        // The file name of a slave's configuration says that it is a slave. In controller mode every
+        // broker starts as one.
         let is_slave = settings.broker.broker_id > 0;
-        assert_eq!(is_slave, name.contains("-s."), "{}", path.display());
+        assert_eq!(
+            is_slave,
+            name.contains("-s.") || settings.broker.enable_controller_mode,
+            "{}",
+            path.display()
+        );
         assert_eq!(is_slave, settings.store.broker_role == BrokerRole::Slave, "{}", path.display());
     }
 }

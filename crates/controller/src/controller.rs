@@ -78,12 +78,14 @@ impl Controller {
         let id = beat.broker_id.ok_or(Refusal::Missing("brokerId"))?;
         check_text("brokerName", &beat.broker_name)?;
         check_text("brokerAddr", &beat.broker_addr)?;
-        match self.get(&beat.broker_name) {
-            Ok(set) if *set.cluster != *beat.cluster_name => {
-                return Err(Refusal::OtherCluster(set.cluster.clone()));
-            }
-            Ok(set) if set.replicas.contains_key(&id) => {}
-            _ => self.liveness.check_room(&beat.broker_name, id)?,
+        let set = self.get(&beat.broker_name).ok();
+        if let Some(set) = set.filter(|set| *set.cluster != *beat.cluster_name) {
+            return Err(Refusal::OtherCluster(set.cluster.clone()));
+        }
+        match set.and_then(|set| set.replicas.get(&id)) {
+            Some(known) if *known.address == *beat.broker_addr => {}
+            Some(known) => return Err(Refusal::IdInUse(known.address.clone())),
+            None => self.liveness.check_room(&beat.broker_name, id)?,
         }
         self.liveness.hear(on, id, beat, now);
         Ok(())
@@ -102,8 +104,19 @@ impl Controller {
         self.liveness.expire(now);
         let mut changed = Vec::new();
         for (name, set) in self.table.iter().flatten() {
-            let master = self.election(name, now).choose(set, Ballot::Automatic).ok();
-            if master != set.master {
+            let election = self.election(name, now);
+            let master = election.choose(set, Ballot::Automatic).ok();
+            if election.is_outdated(set) {
+                let BrokerSet { cluster, replicas, last_id, .. } = set.clone();
+                let adopted = BrokerSet {
+                    cluster,
+                    replicas,
+                    last_id,
+                    is_adopted: true,
+                    ..BrokerSet::default()
+                };
+                changed.push((name.clone(), adopted));
+            } else if master != set.master {
                 let mut set = set.clone();
                 set.set_master(master);
                 changed.push((name.clone(), set));
@@ -184,6 +197,11 @@ impl Controller {
         check_text("brokerAddress", address)?;
         set.is_adopted |= set.last_id == 0;
         match set.replicas.get_mut(&id) {
+            Some(replica)
+                if replica.address != address && !self.liveness.is_lost(name, id, now) =>
+            {
+                return Err(Refusal::IdInUse(replica.address.clone()));
+            }
             Some(replica) => address.clone_into(&mut replica.address),
             None if set.is_adopted => set.add(id, address, "")?,
             None => return Err(Refusal::NotRegistered),

@@ -42,6 +42,9 @@ impl Election<'_> {
     pub fn choose(&self, set: &BrokerSet, ballot: Ballot) -> Result<BrokerId, Refusal> {
         let Self { name, liveness, now, .. } = *self;
         let is_lost = |id: &BrokerId| liveness.is_lost(name, *id, now);
+        if self.is_outdated(set) {
+            return Err(Refusal::NotElected("the brokers have later epochs than the controller"));
+        }
         if let Ballot::Designated(id) = ballot {
             if !set.replicas.contains_key(&id) || liveness.alive(name, id, now).is_none() {
                 return Err(Refusal::NotElected("that broker sends no heartbeats"));
@@ -76,11 +79,32 @@ impl Election<'_> {
         chosen.ok_or(Refusal::NotElected("no member of the sync-state set sends heartbeats"))
     }
 
+    /// True if a broker has an epoch that the table has not reached, as after the restore of a backup.
+    /// A replica outside the sync-state set cannot unseat a living master in this way.
+    pub fn is_outdated(&self, set: &BrokerSet) -> bool {
+        let Self { name, liveness, now, .. } = *self;
+        let has_master = || set.master.is_some_and(|id| liveness.alive(name, id, now).is_some());
+        let counts =
+            |id| set.in_sync.contains(&id) || set.replicas.contains_key(&id) && !has_master();
+        let mut heard = liveness.all_alive(name, now);
+        set.master_epoch > 0
+            && heard.any(|(id, heard)| heard.epoch > set.master_epoch && counts(id))
+    }
+
     fn best(&self, set: &BrokerSet, may: impl Fn(BrokerId) -> bool) -> Option<BrokerId> {
         let candidates = self.liveness.all_alive(self.name, self.now).filter(|(id, _)| may(*id));
         let best = candidates.max_by_key(|(id, heard)| {
             let has_kept_log = !set.restarted.contains(id);
-            (has_kept_log, heard.epoch, heard.max_offset, Reverse(heard.priority), Reverse(*id))
+            // If a dead broker is elected, nobody can follow it, because it is the only member then.
+            let is_fresh = heard.is_fresh(self.now);
+            (
+                has_kept_log,
+                is_fresh,
+                heard.epoch,
+                heard.max_offset,
+                Reverse(heard.priority),
+                Reverse(*id),
+            )
         });
         best.map(|(id, _)| id)
     }

@@ -29,6 +29,10 @@ pub enum Refusal {
     OtherCluster(String),
     #[error("the broker id {0} is not free")]
     IdNotFree(i64),
+    #[error(
+        "the broker at {0} has this id; a copied store needs a new id, so delete its file brokerIdentity"
+    )]
+    IdInUse(String),
     #[error("brokers of this name have ids from other controllers; elect one of them first")]
     IdsUnknown,
     #[error("the controller does not know this broker name or this broker id")]
@@ -67,7 +71,9 @@ impl Refusal {
             }
             Self::NotLeader => ResponseCode::ControllerNotLeader,
             Self::UnknownName => ResponseCode::ControllerBrokerMetadataNotExist,
-            Self::IdNotFree(_) | Self::IdsUnknown => ResponseCode::ControllerBrokerIdInvalid,
+            Self::IdNotFree(_) | Self::IdInUse(_) | Self::IdsUnknown => {
+                ResponseCode::ControllerBrokerIdInvalid
+            }
             Self::NotRegistered => ResponseCode::ControllerBrokerNeedToBeRegistered,
             Self::NotAltered(_) => ResponseCode::ControllerAlterSyncStateSetFailed,
             Self::NotMaster(_) => ResponseCode::ControllerInvalidMaster,

@@ -51,6 +51,11 @@ impl Contact {
         }
     }
 
+    /// False if the broker has been silent for a quarter of its timeout.
+    pub fn is_fresh(&self, now: Millis) -> bool {
+        now.since(self.at) <= self.timeout_ms / 4
+    }
+
     fn is_alive(&self, now: Millis) -> bool {
         matches!(self.link, Link::Open(_)) && now.since(self.at) < self.timeout_ms
     }
@@ -80,7 +85,11 @@ impl Liveness {
     pub fn hear(&mut self, on: ConnectionId, id: BrokerId, beat: &BrokerHeartbeat, now: Millis) {
         let contact = self.entry(&beat.broker_name, id, now);
         // A late heartbeat on an old connection must not make the end of that connection count.
-        if contact.is_alive(now) && matches!(contact.link, Link::Open(newer) if newer > on) {
+        let is_same = *contact.address == *beat.broker_addr;
+        if is_same
+            && contact.is_alive(now)
+            && matches!(contact.link, Link::Open(newer) if newer > on)
+        {
             return;
         }
         let timeout_ms = beat.heartbeat_timeout_millis.filter(|ms| *ms > 0);

@@ -16,6 +16,9 @@ use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
 use crate::{Ballot, BrokerSet, Controller, Refusal};
 
+/// The most broker names in one question, because strangers may ask and the table is locked meanwhile.
+const ASKED_NAMES_MAX: usize = 1000;
+
 pub type Answer = Result<Command, Refusal>;
 
 /// The way in which a request is served.
@@ -187,6 +190,11 @@ fn alter(controller: &mut Controller, request: &Command, now: Millis) -> Answer 
 
 fn sync_state_data(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
     let table = controller.table()?;
+    if request.body.split(|byte| *byte == b',').nth(ASKED_NAMES_MAX).is_some() {
+        return Err(Refusal::Failed(format!(
+            "ask for at most {ASKED_NAMES_MAX} broker names at once"
+        )));
+    }
     let mut body = BrokerReplicasInfo::default();
     for name in json::from_slice::<BTreeSet<String>>(&request.body)? {
         let Some(set) = table.get(&name) else { continue };

@@ -84,7 +84,7 @@ fn a_playground_is_a_cluster_whose_servers_can_be_killed_and_started() {
     let scene = Scene::new();
     // Four brokers use every tenth port, and two name servers use the ports after them. No other
     // test uses these ports, and Linux does not use them for outgoing connections.
-    let port = 31_002 + (std::process::id() % 20) as u16 * 80;
+    let port = 31_002 + (std::process::id() % 10) as u16 * 160;
     let mut command = skua();
     command.args(["playground", "2m-2s-sync", "--dir"]).arg(scene.folder("playground"));
     command.args(["--listen-port", &port.to_string(), "--namesrv-port", &(port + 40).to_string()]);
@@ -105,4 +105,35 @@ fn a_playground_is_a_cluster_whose_servers_can_be_killed_and_started() {
     brokers(3);
     playground.type_line("start broker-a-s");
     brokers(4);
+}
+
+#[test]
+fn a_playground_with_controllers_elects_a_master_and_the_doctor_names_what_is_missing() {
+    let scene = Scene::new();
+    // These ports follow those of the playground above.
+    let port = 31_082 + (std::process::id() % 10) as u16 * 160;
+    let mut command = skua();
+    command.args(["playground", "controller", "--dir"]).arg(scene.folder("playground"));
+    command.args(["--listen-port", &port.to_string(), "--namesrv-port", &(port + 50).to_string()]);
+    let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("starts");
+    let mut playground = Playground(child);
+    let namesrv = format!("127.0.0.1:{}", port + 50);
+    wait_until("both brokers", LIMIT, || {
+        (wire::cluster_list(&namesrv)?.matches("127.0.0.1:").count() == 2).then_some(())
+    });
+    let doctor_finds = |wanted: bool| {
+        wait_until("the doctor's findings", LIMIT, || {
+            let output = skua().args(["doctor", "--json", "-n", &namesrv]).output().ok()?;
+            let text = String::from_utf8_lossy(&output.stdout);
+            let codes = ["controller-unreachable", "master-alone", "replica-not-in-sync"];
+            let has_leader = !text.contains("controller-no-leader");
+            (has_leader && codes.iter().all(|code| text.contains(code) == wanted)).then_some(())
+        });
+    };
+    doctor_finds(false);
+    playground.type_line("kill controller-0");
+    playground.type_line("kill broker-1");
+    doctor_finds(true);
+    let second = format!("127.0.0.1:{}", port + 10);
+    wait_until("a send", LIMIT, || wire::send(&second, "played").then_some(()));
 }

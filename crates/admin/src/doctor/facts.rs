@@ -25,6 +25,8 @@ pub struct Controllers {
     /// The size of the controllers' group; 0 if none has answered.
     pub members: usize,
     pub allows_unclean: bool,
+    /// The brokers check users, but a controller obeys requests without a signature.
+    pub is_open: bool,
     /// The replicas by broker name; `None` if no leader has answered.
     pub sets: Option<BTreeMap<String, ReplicasInfo>>,
 }

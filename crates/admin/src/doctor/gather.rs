@@ -19,6 +19,7 @@ use skua_protocol::request::{
     RaftControl,
 };
 use skua_protocol::{Command, json};
+use skua_remoting::{Client, ClientOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -89,12 +90,15 @@ pub async fn facts_through(
             managed.entry(listed.to_owned()).or_default().insert(broker.key.name.clone());
         }
     }
-    let asked = managed.into_iter().map(|(listed, names)| controllers(cluster, listed, names));
-    Facts { name_servers, brokers, controllers: client::all(asked).await, files }
+    let asked =
+        managed.into_iter().map(|(listed, names)| controllers(cluster, &brokers, listed, names));
+    let controllers = client::all(asked).await;
+    Facts { name_servers, brokers, controllers, files }
 }
 
 async fn controllers(
     cluster: &Cluster,
+    brokers: &[Broker],
     listed: String,
     broker_names: BTreeSet<String>,
 ) -> Controllers {
@@ -105,6 +109,10 @@ async fn controllers(
     ) -> Result<client::Answer, Failure> {
         cluster.call(addr, request).await?.accepted(Role::Controller)
     }
+    let has_users = brokers.iter().any(|broker| {
+        broker_names.contains(&broker.key.name)
+            && broker.answer.as_ref().is_ok_and(|answer| answer.access.is_some())
+    });
     let mut group = Controllers { listed, broker_names, ..Controllers::default() };
     for addr in client::split_addresses(&group.listed) {
         let told = ask(cluster, &addr, Command::request(&ControllerGetMetadataInfo {})).await;
@@ -119,6 +127,12 @@ async fn controllers(
         if let Ok(config) = ask(cluster, &addr, Command::request(&GetControllerConfig {})).await {
             let unclean = config.properties().remove("enableElectUncleanMaster");
             group.allows_unclean |= unclean.as_deref() == Some("true");
+        }
+        if has_users {
+            let (stranger, request) =
+                (Client::new(ClientOptions::default()), Command::request(&GetControllerConfig {}));
+            let answer = stranger.call(&addr, request, cluster.timeout().as_millis() as u64).await;
+            group.is_open |= answer.is_ok_and(|answer| answer.code == 0);
         }
         if let Some(leader) = told.controller_leader_address.filter(|_| group.sets.is_none()) {
             let request = Command::request(&ControllerGetSyncStateData {});

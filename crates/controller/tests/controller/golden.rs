@@ -120,3 +120,9 @@ fn changed_requests_leave_a_sound_table() {
         }
     });
 }
+
+#[test]
+fn a_question_about_very_many_names_is_refused() {
+    let request = recorded("1006-sync-state-data.req").with_body(json::to_vec(&[NAME; 1001][..]));
+    assert_eq!(serve(&mut after_the_recording(), &request).expect("an answer").code, 1);
+}

@@ -96,10 +96,10 @@ impl Lab {
 #[test]
 fn the_member_with_the_longest_log_is_elected_when_the_masters_connection_ends() {
     for (second, third, wanted) in
-        [((2, 5, 9), (1, 900, 0), 2), ((1, 5, 0), (1, 3 << 30, 9), 3), ((1, 5, 9), (1, 5, 0), 3)]
+        [((1, 5, 9), (0, 900, 0), 2), ((1, 5, 0), (1, 3 << 30, 9), 3), ((1, 5, 9), (1, 5, 0), 3)]
     {
         let mut lab = Lab::new();
-        for (id, (epoch, end, priority)) in [(2, second), (3, third), (4, (9, 9 << 30, 0))] {
+        for (id, (epoch, end, priority)) in [(2, second), (3, third), (4, (1, 9 << 30, 0))] {
             let (epoch, max_offset, election_priority) = (Some(epoch), Some(end), Some(priority));
             lab.hear(BrokerHeartbeat { epoch, max_offset, election_priority, ..heartbeat(id) });
         }
@@ -223,4 +223,36 @@ fn tables_are_bounded_and_known_brokers_are_always_heard() {
         );
     }
     assert_eq!((applied, heard, lab.hear(heartbeat(1))), (NAMES_MAX, NAMES_MAX, 0));
+}
+
+#[test]
+fn a_copy_of_a_store_gets_its_id_only_when_the_original_is_lost() {
+    let mut lab = Lab::new();
+    let copy = BrokerHeartbeat { broker_addr: "copy:1".into(), ..heartbeat(1) };
+    let register =
+        |lab: &mut Lab| code(lab.controller.register(CLUSTER, NAME, 1, "copy:1", lab.now));
+    assert_eq!([register(&mut lab), lab.hear(copy.clone())], [2014; 2]);
+    assert_eq!(lab.master(), (Some(1), 1));
+    lab.kill(&[1]);
+    assert_eq!([register(&mut lab), lab.hear(copy), lab.hear(heartbeat(1))], [0, 0, 2014]);
+}
+
+#[test]
+fn a_table_from_a_backup_elects_nobody() {
+    let mut lab = Lab::new();
+    for (id, master) in [(4, (Some(1), 1)), (2, (None, 0))] {
+        lab.hear(BrokerHeartbeat { epoch: Some(7), ..heartbeat(id) });
+        lab.pass(1, &[1]);
+        assert_eq!(lab.master(), master);
+    }
+    assert_eq!([lab.elect(Ballot::AskedBy(1)), lab.elect(Ballot::Designated(2))], [2012, 0]);
+    assert_eq!(lab.master(), (Some(2), 108));
+}
+
+#[test]
+fn a_member_that_has_fallen_silent_is_the_last_choice() {
+    let mut lab = Lab::new();
+    lab.pass(3, &[1, 3]);
+    lab.kill(&[1]);
+    assert_eq!(lab.master(), (Some(3), 2));
 }

@@ -39,6 +39,12 @@ fn controllers(group: &Controllers, out: &mut Vec<Finding>) {
         let what = format!("a group of {} controllers cannot lose any member", group.members);
         out.tell(Level::Warning, "controller-peers", of, what, "use three controllers or five");
     }
+    if group.is_open {
+        let what = "the brokers check users, but anybody can make a controller elect a master";
+        let advice =
+            "give Skua's controllers the innerClientAuthenticationCredentials of the brokers";
+        out.tell(Level::Critical, "controller-open", of, what, advice);
+    }
     if group.allows_unclean {
         let what = "enableElectUncleanMaster=true: a replica that lacks messages can become master";
         let advice = "set enableElectUncleanMaster=false on all controllers";

@@ -415,6 +415,7 @@ fn controllers_and_replicas_that_cannot_replace_a_master_are_reported() {
     };
     assert_eq!(codes(|_, _| {}), "");
     assert_eq!(codes(|group, _| group.sets = None), "controller-no-leader");
+    assert_eq!(codes(|group, _| group.is_open = true), "controller-open");
     assert_eq!(codes(|group, _| group.members = 1), "controller-peers");
     assert_eq!(codes(|group, _| group.allows_unclean = true), "election-can-lose");
     assert_eq!(

@@ -26,8 +26,8 @@ use crate::security::{Tls, signing};
 use metrics::WatchedController;
 use service::ControllerService;
 
-/// The longest request. A list of all broker names fits.
-const FRAME_LEN_MAX: usize = 2 << 20;
+/// The longest request. It is short, because requests are read while the table is locked.
+const FRAME_LEN_MAX: usize = 32 << 10;
 
 pub struct ControllerRole {
     service: Arc<ControllerService>,
