@@ -27,8 +27,8 @@ pub const ENTRIES_MAX: usize = 1_000_000;
 /// Most entries in one answer.
 const PAGE: usize = if cfg!(test) { 2 } else { 50_000 };
 
-/// Names a waiting message on all brokers that have its record. If two versions of Skua ever
-/// calculate different hashes, the message is delivered twice.
+/// Names a waiting message on all brokers that have its record. Keys are in files, so a test fails
+/// if a new version of Rust changes the hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Key(u128);
 

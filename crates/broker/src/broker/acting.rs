@@ -47,6 +47,13 @@ impl Acting {
 }
 
 impl Broker {
+    /// Whether the name servers have removed the master, and it has sent nothing for as long.
+    pub(super) fn has_silent_master(&self) -> bool {
+        let is_silent = |ms| self.clock.now().since(self.slave_view().heard) >= ms;
+        self.acting.is_lowest.load(Ordering::SeqCst)
+            && self.acting.timeout_ms.is_some_and(is_silent)
+    }
+
     /// Whether this slave acts for its master.
     pub(crate) fn is_acting(&self, now: Millis) -> bool {
         self.acting.is_lowest.load(Ordering::SeqCst)
@@ -78,7 +85,7 @@ impl Broker {
         let Some(known) = &mut *backlog else {
             // A master that comes back must not wait until the log is read.
             drop(backlog);
-            let read = Backlog::read(self, now)?;
+            let read = Backlog::read(self, now);
             *lock(&self.acting.backlog) = Some(read);
             tracing::warn!(enableRemoteEscape = escapes, "this slave acts for its master");
             return Ok(Vec::new());
@@ -86,7 +93,7 @@ impl Broker {
         if self.escaped.count() >= ENTRIES_MAX {
             return Err(WorkError::TooManyEscaped(ENTRIES_MAX));
         }
-        known.ask_producers(self, now)?;
+        known.ask_producers(self, now);
         let due = if escapes { known.take_due(self, now)? } else { Vec::new() };
         self.acting.is_sending.store(!due.is_empty(), Ordering::SeqCst);
         Ok(due)
@@ -120,7 +127,8 @@ impl Broker {
         decision: Decision,
         now: Millis,
     ) -> Result<Ended, WorkError> {
-        self.settle_acting(now, |backlog| backlog.end(self, half, decision))
+        self.settle_acting(now, |backlog| backlog.end(self, half, decision))?
+            .ok_or(WorkError::ChangingHands)
     }
 
     /// Acknowledges popped messages at an acting slave. Waits for the disk.

@@ -81,7 +81,7 @@ enum CopiesWanted {
 impl Broker {
     /// Whether this slave is connected to its master.
     pub(crate) fn sees_master(&self) -> bool {
-        self.slave_state.sees_master.load(Ordering::Relaxed)
+        self.slave_state.sees_master.load(Ordering::Relaxed) && !self.has_silent_master()
     }
 
     /// Whether the queues of this slave may still have the messages of a deleted topic with this

@@ -220,6 +220,11 @@ pub fn read_log(call: &Call<'_>, request: Command) -> Answer {
 
 /// The messages that a slave has settled for its master.
 pub fn escaped(call: &Call<'_>, request: Command) -> Answer {
+    // The sender may remember an address that a broker of another name has now.
+    let name = &call.broker.identity.name;
+    if request.fields.get("bname") != Some(name.as_str()) {
+        return Err(RequestError::Other(format!("only brokers of the name {name} get this list")));
+    }
     Ok(call.broker.list_escaped(&request.header()?, call.now))
 }
 

@@ -416,7 +416,10 @@ impl Send<'_> {
     /// a group that consumes in order go there at once.
     fn dead_letter_topic(&self, header: &SendHeader<'_>) -> Result<Option<Arc<Topic>>, Stop> {
         let Some(group) = header.topic.strip_prefix(RETRY_PREFIX) else { return Ok(None) };
-        if self.request.fields.get(ESCAPED).is_some() {
+        let door = &self.broker.door;
+        let brokers = door.brokers().map(|account| account.access_key());
+        let is_broker = || brokers.is_some() && door.user_of(self.request) == brokers;
+        if self.request.fields.get(ESCAPED).is_some() && (!door.is_shut() || is_broker()) {
             return Ok(None);
         }
         // The retry topics of pop add `+` and the topic to the group's name.

@@ -2,6 +2,7 @@
 //! one name, and the work of a slave whose master is dead.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::sleep;
 
+use super::healing::MEMBERS_FILE;
 use super::name_servers::NameServers;
 use crate::clock;
 
@@ -105,7 +107,9 @@ impl Calls {
     async fn rounds(&self, has_log: watch::Receiver<bool>, online: watch::Sender<bool>) {
         let settings = self.broker.current_settings();
         let keys = &settings.broker;
-        let mut members = Members::new(self.broker.clone());
+        let file = Path::new(&settings.store.store_path_root_dir).join(MEMBERS_FILE);
+        let known = std::fs::read_to_string(file).unwrap_or_default();
+        let mut members = Members::new(self.broker.clone(), known.lines());
         let mut has_log_since = None;
         loop {
             let (began, is_online) = (clock::now(), *online.borrow());

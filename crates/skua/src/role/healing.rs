@@ -27,7 +27,7 @@ use crate::security::{Tls, signing};
 
 /// The file in the store's root that lists the other brokers, because name servers forget a broker
 /// while it is away.
-const MEMBERS_FILE: &str = "members";
+pub(super) const MEMBERS_FILE: &str = "members";
 /// A broker that no name server has listed for so long no longer counts as a copy.
 const FORGET_AFTER: Duration = Duration::from_secs(24 * 3600);
 const MEMBERS_MAX: usize = 32;

@@ -46,7 +46,8 @@ pub(super) struct Backlog {
     revivals: Vec<Revival>,
     /// The next queue offset of each delay level.
     levels: Vec<(QueueId, i64)>,
-    /// The next slot of the wheel, and the next timer message that is not in the wheel.
+    /// The next slot of the wheel, and the next timer message that is not in the wheel; `None`
+    /// if timers are left to the master.
     timer_slot: i64,
     timer_next: Option<u64>,
     /// Timer messages by the time of their slot.
@@ -55,12 +56,13 @@ pub(super) struct Backlog {
     recalled: HashSet<(i64, String)>,
     /// The records of open transactions.
     halves: HashMap<Identity, PhysicalOffset>,
+    has_all_halves: bool,
     next_check: Millis,
     due: BTreeMap<String, Line>,
 }
 
 impl Backlog {
-    pub fn read(broker: &Broker, now: Millis) -> Result<Self, WorkError> {
+    pub fn read(broker: &Broker, now: Millis) -> Self {
         let levels = broker.delay.progress(&broker.store).into_iter();
         let mut backlog = Self {
             log_end: broker.store.appended(),
@@ -72,35 +74,43 @@ impl Backlog {
         for due in backlog.revivals.iter().flat_map(|all| all.due(Millis(i64::MAX), usize::MAX)) {
             backlog.popped.extend(due.offsets.iter().map(|&offset| due.key(offset)));
         }
-        transactions::for_each_open(broker, now, |half| {
+        let read = transactions::for_each_open(broker, now, |half| {
             let identity = half.identity();
             if broker.escaped.has(|| Key::committed(identity)) {
                 backlog.push_waiting(&half.record(), Key::ended(identity), Kind::Committed);
             } else if !broker.escaped.has(|| Key::ended(identity)) {
                 backlog.halves.insert(identity, place(&half.record()));
             }
-        })?;
-        Ok(backlog)
+        });
+        if let Err(error) = &read {
+            tracing::error!(%error, "open transactions wait for the master");
+        }
+        Self { has_all_halves: read.is_ok(), ..backlog }
     }
 
     /// Asks about open transactions in every interval. Only the master gives a transaction up.
-    pub fn ask_producers(&mut self, broker: &Broker, now: Millis) -> Result<(), WorkError> {
+    pub fn ask_producers(&mut self, broker: &Broker, now: Millis) {
         if now < self.next_check {
-            return Ok(());
+            return;
         }
         self.next_check = now.plus(broker.settings().broker.transaction_check_interval);
         for at in self.halves.values() {
-            if let Some(half) = record_at(broker, *at)?.and_then(HalfMessage::of) {
+            if let Some(half) = record_at(broker, *at).and_then(HalfMessage::of) {
                 transactions::ask_in_place(broker, &half, now);
             }
         }
-        Ok(())
     }
 
-    pub fn end(&mut self, broker: &Broker, half: &HalfMessage, decision: Decision) -> Ended {
+    /// Returns `None` if this slave cannot know whether the transaction is open.
+    pub fn end(
+        &mut self,
+        broker: &Broker,
+        half: &HalfMessage,
+        decision: Decision,
+    ) -> Option<Ended> {
         let identity = half.identity();
         if self.halves.remove(&identity).is_none() {
-            return Ended::Before;
+            return self.has_all_halves.then_some(Ended::Before);
         }
         if decision == Decision::Commit {
             broker.escaped.add(Key::committed(identity), self.log_end);
@@ -108,7 +118,7 @@ impl Backlog {
         } else {
             broker.escaped.add(Key::ended(identity), self.log_end);
         }
-        Ended::Now
+        Some(Ended::Now)
     }
 
     /// The next messages to send. The topic that has waited longest for its turn comes first.
@@ -117,7 +127,13 @@ impl Backlog {
         if self.due.values().map(|line| line.items.len()).sum::<usize>() < ENTRIES_MAX {
             let oldest = broker.store.dispatched_time().plus(-OVERDUE_MS).0;
             self.find_delayed(broker, oldest, now)?;
-            self.find_timers(broker, oldest, now)?;
+            // A record that cannot be read may be a delete request.
+            if self.timer_next.is_some()
+                && let Err(error) = self.find_timers(broker, oldest, now)
+            {
+                tracing::error!(%error, "further timer messages wait for the master");
+                self.timer_next = None;
+            }
             self.find_popped(broker, now);
         }
         let mut lines: Vec<_> = self.due.iter_mut().collect();
@@ -130,7 +146,7 @@ impl Backlog {
             {
                 line.next_turn = now;
                 if !broker.escaped.has(|| item.key)
-                    && let Ok(Some(bytes)) = record_at(broker, item.at)
+                    && let Some(bytes) = record_at(broker, item.at)
                 {
                     len += bytes.len();
                     taken.extend(Escape::new(broker, topic, item, &bytes));
@@ -186,7 +202,7 @@ impl Backlog {
             }
         }
         for at in due {
-            let Some(bytes) = record_at(broker, at)? else { continue };
+            let Some(bytes) = record_at(broker, at) else { continue };
             let record = Record::parse(&bytes)?;
             self.push_waiting(&record, Key::delivered(&record), Kind::Due);
         }
@@ -204,7 +220,7 @@ impl Backlog {
                 break;
             };
             self.timers.pop_first();
-            let Some(bytes) = record_at(broker, at)? else { continue };
+            let Some(bytes) = record_at(broker, at) else { continue };
             let record = Record::parse(&bytes)?;
             let names = record.properties().get_each([REAL_TOPIC, UNIQ_KEY]);
             let [topic, id] = names.map(Option::unwrap_or_default);
@@ -252,7 +268,8 @@ impl Backlog {
         at: PhysicalOffset,
         oldest: i64,
     ) -> Result<(), WorkError> {
-        let Some(bytes) = record_at(broker, at)? else { return Ok(()) };
+        let Some(found) = broker.store.record_at(at, None)? else { return Ok(()) };
+        let bytes = found.for_broker();
         let record = Record::parse(&bytes)?;
         let [slot, topic, deleted] =
             record.properties().get_each([TIMER_OUT_MS, REAL_TOPIC, TIMER_DEL_UNIQKEY]);
@@ -291,7 +308,9 @@ fn place(record: &Record<'_>) -> PhysicalOffset {
     PhysicalOffset(record.physical_offset().max(0) as u64)
 }
 
-/// Returns `None` if the record has expired.
-fn record_at(broker: &Broker, at: PhysicalOffset) -> Result<Option<Bytes>, WorkError> {
-    Ok(broker.store.record_at(at, None)?.map(UncheckedRecord::for_broker))
+/// Returns `None` if the record has expired or cannot be read. Its message is left to the master.
+fn record_at(broker: &Broker, at: PhysicalOffset) -> Option<Bytes> {
+    let found = broker.store.record_at(at, None);
+    let found = found.inspect_err(|error| tracing::warn!(%error, "a message waits for the master"));
+    found.ok()?.map(UncheckedRecord::for_broker)
 }

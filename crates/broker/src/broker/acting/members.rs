@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
+use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::{GetEscaped, GetEscapedResponse};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, ResponseCode};
@@ -35,8 +36,10 @@ pub struct Members {
 }
 
 impl Members {
-    pub fn new(broker: Arc<Broker>) -> Self {
-        Self { broker, others: BTreeMap::new(), waits_since: None }
+    /// `known` has the addresses of the other brokers before this start.
+    pub fn new<'a>(broker: Arc<Broker>, known: impl IntoIterator<Item = &'a str>) -> Self {
+        let others = known.into_iter().map(|addr| (addr.to_owned(), Cursor::default())).collect();
+        Self { broker, others, waits_since: None }
     }
 
     /// Runs a round that began at `began`. `listed` has the addresses by broker id that the name
@@ -49,11 +52,15 @@ impl Members {
             return false;
         }
         let own = &broker.identity.address;
-        if let Some(listed) = listed {
-            let others = listed.values().filter(|addr| *addr != own);
-            let cursor = |addr| self.others.get(addr).copied().unwrap_or_default();
-            self.others = others.map(|addr| (addr.clone(), cursor(addr))).collect();
+        for addr in listed.into_iter().flat_map(BTreeMap::values) {
+            self.others.entry(addr.clone()).or_default();
         }
+        // A returning master also asks slaves that are not listed, because they or the name servers
+        // may be starting, too.
+        let was_complete = broker.escaped.is_complete(began);
+        let returns = broker.role().id() == MASTER_ID && !was_complete;
+        let is_listed = |addr: &String| listed.is_none_or(|all| all.values().any(|of| of == addr));
+        self.others.retain(|addr, _| addr != own && (returns || is_listed(addr)));
         let copies = self.others.iter_mut().map(|(addr, cursor)| copy(broker, addr, cursor));
         let answers = join_all(copies).await;
         let has_all = (listed.is_some() || !answers.is_empty())
@@ -61,7 +68,6 @@ impl Members {
         let is_cut_off =
             listed.is_none() && !answers.is_empty() && answers.iter().all(Option::is_none);
         let timeout_ms = broker.acting.timeout_ms.unwrap_or_default();
-        let was_complete = broker.escaped.is_complete(began);
         if is_cut_off {
             self.waits_since = None;
         } else if has_all
@@ -89,7 +95,9 @@ async fn copy(broker: &Broker, addr: &str, cursor: &mut Cursor) -> Option<GetEsc
     for _ in 0..PAGES_MAX {
         let Cursor { version, next } = *cursor;
         let asked = GetEscaped { broker_id: broker.role().id(), version, next };
-        let answer = broker.outside().call(addr, Command::request(&asked), CALL_MS).await.ok()?;
+        let mut request = Command::request(&asked);
+        request.fields.push("bname", broker.identity.name.as_str());
+        let answer = broker.outside().call(addr, request, CALL_MS).await.ok()?;
         let header: GetEscapedResponse = match ResponseCode::from_i32(answer.code)? {
             ResponseCode::Success => answer.header().ok()?,
             // A broker of RocketMQ has no list.

@@ -29,7 +29,7 @@ struct World {
 fn round(test: &TestBroker, listed: &[(i64, &str)]) -> bool {
     let listed: BTreeMap<_, _> =
         listed.iter().map(|(id, addr)| (*id, (*addr).to_owned())).collect();
-    ready(Members::new(test.broker.clone()).round(Some(&listed), test.now))
+    ready(Members::new(test.broker.clone(), []).round(Some(&listed), test.now))
 }
 
 fn bodies(test: &TestBroker, topic: &str) -> String {
@@ -267,7 +267,7 @@ fn only_the_lowest_id_acts_and_a_master_waits_for_messages_on_their_way() {
 #[test]
 fn a_master_goes_on_without_a_silent_slave_but_not_if_it_is_cut_off() {
     let master = TestBroker::with(MODE);
-    let mut members = Members::new(master.broker.clone());
+    let mut members = Members::new(master.broker.clone(), []);
     let listed = BTreeMap::from([(1, "silent".to_owned())]);
     for (second, is_listed, delivers) in [
         (0, true, false),
@@ -294,4 +294,55 @@ fn the_list_forgets_messages_that_have_left_the_log() {
     test.broker.escaped.save(PhysicalOffset(100)).expect("saved");
     let test = test.cut_power();
     assert_eq!([100, 200].map(|end| test.broker.escaped.has(|| key(end))), [false, true]);
+}
+
+#[test]
+fn keys_are_those_of_earlier_versions() {
+    let test = TestBroker::new();
+    test.broker.escaped.add_lines(b"1 f1c25a4a71c8455c010ba1c77c5af2ed");
+    assert!(test.broker.escaped.has(|| Key::ended(crate::transaction::half_queue::Identity(1))));
+}
+
+#[test]
+fn a_returning_master_waits_for_a_slave_that_no_name_server_lists() {
+    let mut world = World::new("");
+    world.master.send("T", 0, LEVEL, "level");
+    world.replicate();
+    world.act_after(20_000);
+    let mut members = Members::new(world.master.broker.clone(), ["slave"]);
+    world.master.reach("slave", &world.other);
+    for is_there in [false, true] {
+        assert_eq!(ready(members.round(Some(&BTreeMap::new()), world.slave.now)), is_there);
+        world.run_master();
+        world.master.reach("slave", &world.slave);
+    }
+    assert_eq!([bodies(&world.other, "T"), bodies(&world.master, "T")], ["level", ""]);
+}
+
+#[test]
+fn a_slave_acts_while_it_is_connected_to_a_frozen_master() {
+    let World { mut slave, .. } = World::new("");
+    let view = crate::SlaveView { connected: true, heard: slave.now, ..Default::default() };
+    slave.broker.set_slave_view(view);
+    for acts in [false, true] {
+        slave.run_after(5000);
+        round(&slave, &[(1, OWN)]);
+        assert_eq!(slave.broker.is_acting(slave.now), acts);
+    }
+}
+
+#[test]
+fn only_brokers_may_say_that_a_retry_is_no_dead_letter() {
+    let account =
+        r#"innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"secret"}"#;
+    let test = TestBroker::with(&format!("authenticationEnabled=true\n{account}"));
+    let mut header = test.message("%RETRY%g", 0, "");
+    header.reconsume_times = Some(99);
+    for user in ["inner", "mallory"] {
+        let mut send = skua_protocol::Command::request(&header).with_body(user);
+        send.fields.push(ESCAPED, "true");
+        send.fields.push(skua_acl::ACCESS_KEY, user);
+        test.call(send);
+    }
+    assert_eq!([bodies(&test, "%RETRY%g"), bodies(&test, "%DLQ%g")], ["inner", "mallory"]);
 }

@@ -389,7 +389,10 @@ impl Slave {
             }
             if now >= viewed.plus(VIEW_MS) || now < viewed {
                 viewed = now;
-                (self.view.heard, self.view.told) = link.heard_and_told();
+                let (heard_at, told_at) = link.heard_and_told();
+                // The machine of a frozen master still accepts connections.
+                self.view.heard = if *heard { heard_at } else { self.view.heard };
+                self.view.told = told_at;
                 self.view.bytes_per_second = rate.last(now);
                 shared.broker.set_slave_view(self.view.clone());
             }
