@@ -4,11 +4,12 @@ bin=$(dirname "$(readlink -f "$0")")
 case ${NODE_ROLE:-${1-}} in
   nameserver) program=mqnamesrv ;;
   broker) program=mqbroker ;;
-  controller)
-    echo 'Skua has no controller. Its brokers can elect their master without one: see docs/run/failover.md' >&2
-    exit 1
-    ;;
+  controller) program=mqcontroller ;;
   *)
+    if [ "${1-}" = standalone ] && [ -n "${BROKER_NAME-}" ]; then
+      echo "BROKER_NAME is a variable of RocketMQ's operator: use the image skua-operator" >&2
+      exit 1
+    fi
     # A word that is no program, such as standalone or namesrv, is a command of Skua.
     command -v -- "${1-}" >/dev/null || exec "$bin/skua" "$@"
     exec "$@"

@@ -1,0 +1,5 @@
+# The image without a command.
+services:
+  alone:
+    image: localhost/skua
+    volumes: ["./data:/home/rocketmq/data"]
