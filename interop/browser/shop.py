@@ -156,7 +156,7 @@ def groups(shop, you):
     you.click("Newest", "radio")
     you.sees("will not receive 12,000 messages")
     you.examine("group-reset")
-    you.does("Skip 12,000 messages", "12,000 skipped")
+    you.does("Skip 12,000 messages", "payment-confirmed were reset: 12,000 skipped")
     with you.task("reset a group to 10:00"):
         you.menu("Groups")
         you.click("fraud-check", "link")

@@ -74,9 +74,10 @@ function Reset({ name, group }: { name: string; group: Shown }) {
             skips,
         });
         const [skipped, again] = totals(done.topics).map(exact);
+        const where = done.topics.map((row) => row.topic).join(", ");
         return t(
-            `The offsets of ${name} were reset: ${skipped} skipped, ${again} to receive again.`,
-            `已重置 ${name} 的位点：跳过 ${skipped} 条，重新投递 ${again} 条。`,
+            `The offsets of ${name} in ${where} were reset: ${skipped} skipped, ${again} to receive again.`,
+            `已重置 ${name} 在 ${where} 的位点：跳过 ${skipped} 条，重新投递 ${again} 条。`,
         );
     };
     const columns: Column<Moved>[] = [
