@@ -123,7 +123,7 @@ impl Host {
     }
 
     /// Wraps `command` so that it runs on this host.
-    pub(crate) fn command(&self, command: &Command) -> Command {
+    pub fn command(&self, command: &Command) -> Command {
         let mut inside = Command::new(command.get_program());
         copy(command, &mut inside);
         if let Some((library, ahead_ms)) = &self.clock {

@@ -112,6 +112,21 @@ impl<'a> Context<'a> {
         let _ = writeln!(self.err.borrow_mut(), "mqadmin: warning: {text}");
     }
 
+    /// Prints a warning for each option that the command has not used.
+    pub fn warn_of_unread(&self) {
+        for key in self.given.unread() {
+            self.warn(&format!("option -{key} had no effect on this command"));
+        }
+    }
+
+    /// Prints a warning if a change of `key` does not count at once in a server of Skua.
+    pub fn warn_of_update(&self, role: skua_config::Role, key: &str) {
+        let settings = skua_config::Settings::defaults(role, &skua_config::Environment::default());
+        if let Some(warning) = settings.warning_of_update(key) {
+            self.warn(&warning);
+        }
+    }
+
     /// An error if [`Context::complain`] was called.
     pub fn finish(&self) -> Result<(), Failure> {
         match self.failed.get() {

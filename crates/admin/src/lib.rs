@@ -23,7 +23,7 @@ mod static_topic;
 mod stored;
 pub mod switch;
 mod terminal;
-mod text;
+pub mod text;
 mod time;
 mod topics;
 pub mod verbs;

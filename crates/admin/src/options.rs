@@ -2,7 +2,8 @@
 //! are valid, because scripts use them: `-t X`, `-tX`, `-t=X`, `--topic X`, `--topic=X`, `-topic
 //! X`, `-lh`, `--` and unambiguous beginnings of long names.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// One option. `short` may have several letters (`-qn`) or be empty.
 #[derive(Clone, Copy, Debug)]
@@ -93,16 +94,29 @@ pub struct Syntax {
 #[derive(Clone, Debug, Default)]
 pub struct Given {
     values: BTreeMap<&'static str, Option<String>>,
+    /// The options that the command has asked for.
+    read: RefCell<BTreeSet<&'static str>>,
 }
 
 impl Given {
     pub fn has(&self, key: &str) -> bool {
-        self.values.contains_key(key)
+        self.read(key).is_some()
+    }
+
+    fn read(&self, key: &str) -> Option<&Option<String>> {
+        let (key, value) = self.values.get_key_value(key)?;
+        self.read.borrow_mut().insert(key);
+        Some(value)
+    }
+
+    /// The options that were given, but that nobody has asked for.
+    pub fn unread(&self) -> impl Iterator<Item = &'static str> {
+        self.values.keys().copied().filter(|key| !self.read.borrow().contains(key))
     }
 
     /// The value of option `key` without blanks around it.
     pub fn get(&self, key: &str) -> Option<&str> {
-        self.values.get(key)?.as_deref().map(str::trim)
+        self.read(key)?.as_deref().map(str::trim)
     }
 }
 

@@ -143,7 +143,13 @@ fn output_is_what_javas_tool_printed() {
         let args = args(name, &fake.addr);
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
         let ran = fake.run(&args);
-        assert_eq!((ran.status, ran.err.as_str()), (0, ""), "{name}");
+        let warning = match name {
+            "updateSubGroup-c" => {
+                "mqadmin: warning: -m is saved, but has no effect: RocketMQ ignores it too\n"
+            }
+            _ => "",
+        };
+        assert_eq!((ran.status, ran.err.as_str()), (0, warning), "{name}");
         let expected = fill(&stdout(name), &fake.addr);
         let out = if name.ends_with("-h") { javas_part(&ran.out) } else { &ran.out };
         assert_eq!(mask_times(out), mask_times(&expected), "{name}");

@@ -92,7 +92,7 @@ impl GroupTable {
         self.light.store(true, Ordering::Relaxed);
     }
 
-    fn is_light(&self, group: &str) -> bool {
+    pub fn is_light(&self, group: &str) -> bool {
         self.light.load(Ordering::Relaxed) && is_lmq(group)
     }
 

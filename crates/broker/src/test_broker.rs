@@ -206,6 +206,8 @@ impl TestBroker {
         let mut options = StoreOptions::new("/store");
         options.deleted_topics = found_deletions(&disk, "/store").unwrap_or_default();
         options.window_bytes = 1 << 17;
+        options.multi_dispatch.lmq = settings.store.enable_lmq;
+        options.multi_dispatch.dispatch = settings.store.enable_multi_dispatch;
         let is_member = settings.store.enable_dleger_commit_log;
         options.confirmed = is_member.then_some(0);
         options.shows_unflushed = settings.store.flush_disk_type == FlushDiskType::AsyncFlush

@@ -9,6 +9,9 @@ use crate::long_poll::{LongPoll, LongPolls, PARKED_MAX, Woken};
 use crate::oneshot::Sender;
 use crate::pop::polls::Polls;
 
+/// The queue under which notifications wait in `lite_pops`, so that they take no wake-up from a pop.
+pub const LITE_NOTIFICATIONS: i32 = 0;
+
 /// A pull, pop or notification that waits for a message.
 pub struct Waiter {
     pub filter: Filter,

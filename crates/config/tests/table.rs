@@ -169,3 +169,55 @@ fn the_page_of_keys_is_up_to_date() {
     let found = std::fs::read_to_string(path).unwrap_or_default();
     assert!(found == page, "docs/reference/configuration.md is stale: run this test with UPDATE=1");
 }
+
+#[test]
+fn every_key_changes_a_field_or_is_refused_or_is_warned_of() {
+    let env = Environment::default();
+    let fields = |of: &Settings| {
+        let of = of.clone();
+        (
+            of.broker,
+            of.server,
+            of.client,
+            of.store,
+            of.auth,
+            of.tls,
+            of.namesrv,
+            of.controller,
+            of.proxy,
+        )
+    };
+    let values = "true false 7 70 500 8388608 0.5 a:1 10.0.0.1:1 10.0.0.1 n0-a:1 1s {} debug POP LOCAL \
+                  PROM SYNC_FLUSH SYNC_MASTER DIVERGED enforcing require jRaft \
+                  org.apache.rocketmq.auth.authentication.A";
+    let group =
+        "controllerDLegerGroup=g\ncontrollerDLegerPeers=n0-b:2\ncontrollerDLegerSelfId=n0\n";
+    for role in [Role::Broker, Role::NameServer, Role::Proxy, Role::Controller] {
+        let base = if role == Role::Controller { group } else { "" };
+        let load = |line: &str| {
+            Settings::load(
+                role,
+                &Properties::parse(format!("{base}{line}").as_bytes(), "f"),
+                &[],
+                &env,
+            )
+        };
+        let usual = load("").expect("a configuration").0;
+        for row in rows() {
+            let same = || rows().filter(|other| other.name == row.name);
+            let is_new =
+                |value: &&str| same().all(|row| row.default(&env).as_deref() != Some(*value));
+            let Some(value) =
+                values.split(' ').filter(is_new).find(|value| row.check(value).is_ok())
+            else {
+                let is_fixed = matches!(row.effect, Effect::Refused | Effect::NotServed);
+                assert!(is_fixed || same().count() > 1, "add a value for {}", row.name);
+                continue;
+            };
+            let line = format!("{}={value}", row.name);
+            let Ok((loaded, warnings)) = load(&line) else { continue };
+            let is_named = warnings.iter().any(|warning| warning.to_string().contains(row.name));
+            assert!(is_named || fields(&loaded) != fields(&usual), "{role:?} ignores {line}");
+        }
+    }
+}

@@ -4,31 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use skua_protocol::sync::lock;
+use skua_protocol::times::Times;
 
 use crate::proto::Code;
-
-/// Upper bounds of the ranges in [`Times`], in milliseconds (Java: `RemotingMetricsManager`).
-pub const BOUNDS_MS: [i64; 9] = [1, 3, 5, 7, 10, 100, 1000, 2000, 3000];
-
-/// How long calls took.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Times {
-    /// The number of calls in each range of [`BOUNDS_MS`]. The last range has all that took longer.
-    pub ranges: [u64; BOUNDS_MS.len() + 1],
-    pub sum_ms: i64,
-}
 
 #[derive(Default)]
 pub struct Calls(Mutex<BTreeMap<(&'static str, i32), Times>>);
 
 impl Calls {
     pub(crate) fn count(&self, method: &'static str, code: i32, took_ms: i64) {
-        let took_ms = took_ms.max(0);
-        let range = BOUNDS_MS.iter().position(|bound| took_ms <= *bound);
-        let mut calls = lock(&self.0);
-        let times = calls.entry((method, code)).or_default();
-        times.ranges[range.unwrap_or(BOUNDS_MS.len())] += 1;
-        times.sum_ms += took_ms;
+        lock(&self.0).entry((method, code)).or_default().add(1, took_ms);
     }
 
     /// Each method with a code and the times of these calls.

@@ -32,6 +32,9 @@ type User = Option<Arc<str>>;
 pub const MESSAGE_TYPE: &str = "message.type";
 /// The group attribute that names the topic whose lite topics the group consumes.
 const LITE_BIND_TOPIC: &str = "lite.bind.topic";
+/// The group attribute that limits the lite topics of one client, and its default.
+const LITE_QUOTA: &str = "lite.sub.client.quota";
+const LITE_QUOTA_DEFAULT: i32 = 2000;
 
 /// Milliseconds until a message that failed comes again (Java: `CustomizedRetryPolicy`).
 const RETRY_MS: [i64; 18] = [
@@ -106,6 +109,8 @@ pub struct Group {
     pub backoff: Strategy,
     /// The topic whose lite topics it consumes.
     pub lite_of: Option<String>,
+    /// Most lite topics of one client. The client checks this.
+    pub lite_quota: i32,
 }
 
 impl Group {
@@ -133,6 +138,8 @@ impl Group {
             consume_timeout_ms: i64::from(config.consume_timeout_minute.max(1)) * 60_000,
             backoff,
             lite_of: config.attributes.get(LITE_BIND_TOPIC).cloned(),
+            lite_quota: (config.attributes.get(LITE_QUOTA))
+                .map_or(LITE_QUOTA_DEFAULT, |quota| quota.parse().unwrap_or(i32::MAX)),
         }
     }
 }
@@ -238,5 +245,18 @@ impl Facts {
         let group = Arc::new(group);
         self.kept().groups.keep(user, name, group.clone(), now);
         group
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_attribute_sets_the_quota_of_lite_topics() {
+        let mut config = SubscriptionGroupConfig::new("g");
+        assert_eq!(Group::of(&config).lite_quota, 2000);
+        config.attributes.insert("lite.sub.client.quota".into(), "7".into());
+        assert_eq!(Group::of(&config).lite_quota, 7);
     }
 }

@@ -36,7 +36,7 @@ mod transaction;
 
 pub use bodies::Incoming;
 pub use brokers::{Brokers, DENIED, FoundTopic, OneBroker, Queues, STORED_BY, To};
-pub use calls::{BOUNDS_MS, Calls, Times};
+pub use calls::Calls;
 pub use client::Signed;
 pub use entry::{Admitted, Ends};
 pub use front::{Front, Gate, Options, Shell};

@@ -22,7 +22,6 @@ use crate::refusal::{Refusal, ok};
 const PRODUCER_ATTEMPTS: i32 = 3;
 const RECEIVE_BATCH: i32 = 32;
 const LONG_POLL_MS: i64 = 20_000;
-const LITE_SUBSCRIPTIONS: i32 = 2000;
 /// Bytes of a client's settings: the names and filters of as many topics as a heartbeat may have.
 const SETTINGS_BYTES_MAX: usize = 1 << 20;
 
@@ -107,7 +106,7 @@ impl Front {
                     fifo: Some(group.fifo),
                     receive_batch_size: Some(RECEIVE_BATCH),
                     long_polling_timeout: Some(own.unwrap_or_else(|| duration(LONG_POLL_MS))),
-                    lite_subscription_quota: Some(LITE_SUBSCRIPTIONS),
+                    lite_subscription_quota: Some(group.lite_quota),
                     max_lite_topic_size: i32::try_from(limits.lite_topic_bytes_max).ok(),
                     ..std::mem::take(subscription)
                 };

@@ -178,6 +178,9 @@ impl Namesrv {
             Err(error) => return Err(RequestError::Write { path, error }),
         };
         self.write(path, properties::edit(&file, changed.changes()).as_bytes())?;
+        for warning in changes.iter().filter_map(|entry| changed.warning_of_update(&entry.key)) {
+            tracing::warn!("{warning}");
+        }
         self.settings.store(changed);
         self.state().routes.invalidate();
         Ok(())

@@ -24,6 +24,7 @@ pub mod right;
 pub mod service;
 pub mod share;
 pub mod sync;
+pub mod times;
 pub mod units;
 
 pub use command::Command;

@@ -30,7 +30,6 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
 use crate::blocking::Turn;
-use crate::limits::PROGRESS_BYTES;
 use crate::link::Link;
 use crate::other_protocol::OtherClient;
 use crate::proxy_protocol::{self, Preamble};
@@ -348,13 +347,6 @@ impl Connection {
         }
     }
 
-    fn count_drip(&mut self, now: Instant) {
-        if self.dripped >= PROGRESS_BYTES {
-            self.dripped = 0;
-            self.last_progress = now;
-        }
-    }
-
     /// Handles the first bytes: a PROXY preamble, a TLS handshake or a frame. Returns false if more
     /// bytes are needed.
     fn open(&mut self, now: Instant) -> Result<bool, End> {
@@ -425,6 +417,8 @@ impl Connection {
             codec: request.codec,
             one_way: request.is_one_way(),
             bytes,
+            read_at: self.last_progress,
+            has_waited: false,
         };
         self.served_in_round = true;
         self.tally.requests += 1;
@@ -460,7 +454,8 @@ impl Connection {
         }
     }
 
-    fn put_under_way(&mut self, ticket: Ticket, work: Work) {
+    fn put_under_way(&mut self, mut ticket: Ticket, work: Work) {
+        ticket.has_waited |= matches!(work, Work::Later(_));
         self.bytes_in_flight += ticket.bytes;
         self.under_way.push(UnderWay { ticket: Some(ticket), work });
     }
@@ -473,7 +468,9 @@ impl Connection {
             self.bytes_in_flight -= ticket.bytes;
             let (done, result) = oneshot::channel();
             let metrics = Arc::clone(&self.shared().metrics);
+            metrics.requests_queued_now.fetch_add(1, Relaxed);
             let job = Box::new(move |turn: Turn| {
+                metrics.requests_queued_now.fetch_sub(1, Relaxed);
                 let outcome = match turn {
                     Turn::Runs => catch_unwind(AssertUnwindSafe(job)),
                     Turn::Refused(overloaded) => {
@@ -493,6 +490,7 @@ impl Connection {
     }
 
     fn answer(&mut self, ticket: &Ticket, mut answer: Command) {
+        self.count_answer(ticket, answer.code);
         if ticket.one_way {
             return;
         }

@@ -29,7 +29,7 @@ pub use dial::{DialError, dial};
 pub use limits::{Limits, PROGRESS_BYTES};
 pub use link::canonical;
 pub use listener::{BindError, BindOptions, Listener, Proxies, Server, ServerOptions, StopReport};
-pub use metrics::Metrics;
+pub use metrics::{Exchange, Metrics};
 pub use other_protocol::{OtherClient, OtherProtocol};
 
 /// The header encoding of answers. Every client reads both encodings.

@@ -1,6 +1,20 @@
 //! Counters of the connections of one server or client.
 
+use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use skua_protocol::times::Times;
+
+/// Requests of one kind that ended in the same way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Exchange {
+    pub request_code: i32,
+    pub response_code: i32,
+    pub is_one_way: bool,
+    /// The handler answered later, for example because it waited for a message or a slave.
+    pub has_waited: bool,
+}
 
 /// Counters only grow. Gauges, named `…_now`, go up and down.
 #[derive(Debug, Default)]
@@ -15,6 +29,10 @@ pub struct Metrics {
     pub pauses: AtomicU64,
     pub requests: AtomicU64,
     pub requests_in_flight_now: AtomicU64,
+    /// Requests that wait for a thread of the blocking pool.
+    pub requests_queued_now: AtomicU64,
+    /// The times from reading requests to answering them. Unknown request codes are left out.
+    pub times: Mutex<BTreeMap<Exchange, Times>>,
     pub one_way_requests: AtomicU64,
     /// Answers to requests of the other side.
     pub answers: AtomicU64,

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use skua_protocol::command::{Command, HeaderCodec};
 use skua_protocol::service::{BoxFuture, Outcome};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// The data of a request that its answer needs.
 pub(crate) struct Ticket {
@@ -16,6 +17,8 @@ pub(crate) struct Ticket {
     pub codec: HeaderCodec,
     pub one_way: bool,
     pub bytes: usize,
+    pub read_at: Instant,
+    pub has_waited: bool,
 }
 
 pub(crate) enum Work {

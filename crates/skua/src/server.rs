@@ -1,5 +1,7 @@
 //! The server programs: each starts its role from the arguments, and stops it at the end.
 
+mod warnings;
+
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,6 +10,9 @@ use anyhow::Context;
 use skua_config::{Environment, Properties, Role, Settings, Warning};
 use skua_store::StoreOptions;
 
+use self::warnings::{
+    check_local_proxy, warn_of_openness, warn_of_options, warn_of_readers, warn_of_words,
+};
 use crate::cli::{Broker, Common, Console, NameServer, Proxy, RaftRestore, Standalone};
 use crate::environment::{self, Advertised};
 use crate::http::{self, Health, Http};
@@ -31,7 +36,7 @@ pub fn namesrv(args: NameServer) -> anyhow::Result<()> {
     let (env, _) = surroundings(None, &args.common.log)?;
     let config = args.common.config.clone();
     let settings = load(Role::NameServer, args.common.config.as_deref(), &[], &env)?;
-    warn_of_words(&args.common.words, &settings);
+    warn_of_options(&args.common, &settings);
     if args.common.print_all {
         skua_admin::say(&settings.listing(false).to_string());
         return Ok(());
@@ -64,7 +69,7 @@ pub fn namesrv(args: NameServer) -> anyhow::Result<()> {
 pub fn controller(args: Common) -> anyhow::Result<()> {
     let (env, _) = surroundings(None, &args.log)?;
     let settings = load(Role::Controller, args.config.as_deref(), &[], &env)?;
-    warn_of_words(&args.words, &settings);
+    warn_of_options(&args, &settings);
     if args.print_all {
         skua_admin::say(&settings.listing(false));
         return Ok(());
@@ -98,10 +103,13 @@ async fn start_controller(
 
 pub fn broker(args: Broker) -> anyhow::Result<()> {
     let Common { config, namesrv_addr, words, print_all, log } = args.common;
-    if args.proxy_config.is_some() {
+    if args.proxy_config.is_some() && !args.print_important {
         let broker_config = config.map(|path| path.to_string_lossy().into_owned());
         let (config, mode) = (args.proxy_config, Some("LOCAL".to_owned()));
-        return proxy(Proxy { config, namesrv_addr, mode, broker_config, print_all, log });
+        return proxy_with_words(
+            Proxy { config, namesrv_addr, mode, broker_config, print_all, log },
+            &words,
+        );
     }
     let (env, advertised) = surroundings(None, &log)?;
     let overrides: Vec<_> =
@@ -169,6 +177,10 @@ fn serve_broker(
 }
 
 pub fn proxy(args: Proxy) -> anyhow::Result<()> {
+    proxy_with_words(args, &[])
+}
+
+fn proxy_with_words(args: Proxy, words: &[String]) -> anyhow::Result<()> {
     let (env, advertised) = surroundings(None, &args.log)?;
     let given = [
         ("namesrvAddr", args.namesrv_addr.as_deref()),
@@ -190,8 +202,16 @@ pub fn proxy(args: Proxy) -> anyhow::Result<()> {
         }
         let config = settings.proxy.broker_config_path.as_ref().map(PathBuf::from);
         let broker = load(Role::Broker, config.as_deref(), &given, &env)?;
+        warn_of_words(words, &broker);
+        check_local_proxy(&settings, &broker)?;
         return serve_broker(broker, config, &advertised);
     }
+    if settings.proxy.broker_config_path.is_some() {
+        tracing::warn!("brokerConfigPath (-bc) has no effect without proxyMode=LOCAL");
+    }
+    tracing::info!(
+        "remotingListenPort (8080) is not built yet: clients of the remoting protocol must use the name servers"
+    );
     run(async {
         let signals = Signals::listen()?;
         signals::on_hangup(None)?;
@@ -416,61 +436,6 @@ fn reason(settings: &Settings, key: &str, ip: &str, advertised: &Advertised) -> 
     advertised.reason.clone()
 }
 
-/// Logs a warning for each word after the options, unless the configuration says the same. The words
-/// are not obeyed, because a command line must do what it did with RocketMQ.
-fn warn_of_words(words: &[String], settings: &Settings) {
-    for word in words {
-        let (key, value) = word.split_once('=').unwrap_or((word, ""));
-        if settings.pairs().get(key).is_none_or(|set| set != value) {
-            tracing::warn!(
-                "`{key}` on the command line has no effect, as in RocketMQ: write keys into a file, \
-                 and name the file with -c"
-            );
-        }
-    }
-}
-
-/// Logs a warning if anybody can use the server.
-fn warn_of_openness(settings: &Settings, file: &str) {
-    let host = &settings.server.bind_address;
-    let is_local = host == "localhost"
-        || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback());
-    let auth = &settings.auth;
-    let (is_checked, remedy) = match settings.role {
-        Role::Broker => (
-            auth.authentication_enabled || settings.broker.acl_enable,
-            "set authenticationEnabled=true and authorizationEnabled=true",
-        ),
-        // A name server without accounts in its file asks its brokers who may change something.
-        Role::NameServer | Role::Controller => (
-            auth.inner_client_authentication_credentials.is_some(),
-            "set innerClientAuthenticationCredentials as on your brokers",
-        ),
-        // The brokers check its clients.
-        Role::Proxy => return,
-    };
-    if is_local || is_checked {
-        return;
-    }
-    tracing::warn!(
-        "everybody who reaches {host}:{port} can use this server, because nobody is checked: {remedy}, or \
-         set bindAddress=127.0.0.1 in {file} (docs/run/security.md)",
-        port = settings.server.listen_port
-    );
-}
-
-/// Logs a warning if other users of this machine can read passwords.
-fn warn_of_readers(settings: &Settings, file: Option<&Path>) {
-    use std::os::unix::fs::MetadataExt as _;
-    let Some(path) = file.filter(|_| settings.has_secrets()) else { return };
-    if std::fs::metadata(path).is_ok_and(|file| file.mode() & 0o004 != 0) {
-        let path = path.display();
-        tracing::warn!(
-            "everybody on this machine can read the passwords in {path}: chmod o= {path}"
-        );
-    }
-}
-
 fn load(
     role: Role,
     file: Option<&Path>,
@@ -497,6 +462,14 @@ fn load(
     let overrides: Vec<_> = of_java.chain(overrides.iter().copied()).collect();
     let (settings, warnings) = Settings::load(role, &properties, &overrides, env)?;
     logging::configured(&settings.server.log_level);
+    for (key, value) in overrides {
+        if properties.iter().any(|entry| entry.key == key && entry.value != value) {
+            tracing::warn!(
+                "{}: {key} has no effect, because this command sets it to {value}",
+                properties.source
+            );
+        }
+    }
     let needless: Vec<_> = warnings.iter().filter_map(Warning::needless_key).collect();
     if !needless.is_empty() {
         tracing::info!("{}: not needed in Skua: {}", properties.source, needless.join(", "));

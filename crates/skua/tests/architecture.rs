@@ -1,5 +1,5 @@
 //! Imports run in one direction. A module and its children may know each other, but modules with
-//! the same parent must not import each other in a circle.
+//! the same parent must not import each other in a circle. Also, nothing is declared without being read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -106,4 +106,48 @@ fn the_files_that_the_architecture_page_names_exist() {
     for path in page.split('`').filter(|text| text.starts_with("crates/")) {
         assert!(Path::new(ROOT).join(path).exists(), "ARCHITECTURE.md names {path}");
     }
+}
+
+/// Appends the product's code below `path`, without tests and without the tables of keys and attributes.
+fn read_code(path: &Path, code: &mut String) {
+    let name = path.file_name().and_then(|name| name.to_str()).expect("a name");
+    let is_table = path.ends_with("config/src/table") || name == "attributes.rs";
+    if is_table || name.starts_with("test") || name.starts_with("sim") {
+        return;
+    }
+    if path.is_dir() {
+        for entry in fs::read_dir(path).expect("a folder") {
+            read_code(&entry.expect("an entry").path(), code);
+        }
+    } else if name.ends_with(".rs") {
+        code.extend(fs::read_to_string(path).expect("text").split("mod tests {").next());
+    }
+}
+
+/// The compiler does not report public fields that nobody reads.
+#[test]
+fn code_reads_every_attribute_and_every_key_that_claims_an_effect() {
+    let crates = Path::new(ROOT).join("crates");
+    let mut code = String::new();
+    read_code(&crates, &mut code);
+    let words: BTreeSet<_> = code.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
+    let mut names = Vec::new();
+    for table in fs::read_dir(crates.join("config/src/table")).expect("a folder") {
+        let text = fs::read_to_string(table.expect("an entry").path()).expect("text");
+        let rows = text
+            .lines()
+            .filter(|row| row.starts_with("    live ") || row.starts_with("    restart "));
+        names.extend(
+            rows.filter_map(|row| Some(row.split_once(" \"")?.0.rsplit_once(' ')?.1.to_owned())),
+        );
+    }
+    let keys = names.len();
+    let text =
+        fs::read_to_string(crates.join("broker/src/topic_table/attributes.rs")).expect("text");
+    let rows =
+        text.split(" Attribute {").map(str::trim).filter_map(|row| row.strip_prefix("name: "));
+    names.extend(rows.skip(1).filter_map(|row| Some(row.split_once(',')?.0.to_owned())));
+    assert!(keys > 100 && names.len() > keys + 10, "{names:?}");
+    names.retain(|name| !(words.contains(&**name) || name.starts_with('"') && code.contains(name)));
+    assert_eq!(names, [""; 0], "use these, or warn that they have no effect");
 }

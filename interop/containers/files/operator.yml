@@ -20,3 +20,13 @@ services:
     volumes: ["./slave:/root/store", "./broker.conf:/root/rocketmq/broker/conf/broker-common.conf:ro"]
     healthcheck:
       test: wget -qO- localhost:10914/metrics | grep '^skua_replication_connected.* 1'
+  elects-0:
+    image: apacherocketmq/rocketmq-controller
+    environment:
+      MY_POD_NAME: elects-0
+      controllerDLegerGroup: ControllerGroup-elects
+      controllerDLegerPeers: elects0-elects-0:9878
+      controllerStorePath: /root/store
+    volumes: ["./controller:/root/store"]
+    healthcheck:
+      test: mqadmin getControllerMetaData -a localhost:9878 | grep 'LeaderAddress.*elects-0'

@@ -91,11 +91,42 @@ fn words_and_properties_for_java_are_obeyed_or_named() {
 }
 
 #[test]
+fn keys_and_options_of_another_role_are_named() {
+    let scene = Scene::new();
+    let mut namesrv =
+        server(&scene, "namesrv", 9876, "authorizationEnabled=true\ncontrollerDLegerGroup=g");
+    let text = said(namesrv.args(["-p", "-n", "a:1"]), true);
+    has(
+        &text,
+        &[
+            "authorizationEnabled has no effect here",
+            "-n has no effect",
+            "needs enableControllerInNamesrv",
+        ],
+    );
+    let text =
+        said(server(&scene, "broker", 10_911, "namesrvAddr=b:2").args(["-p", "-n", "a:1"]), true);
+    has(&text, &["namesrvAddr has no effect, because this command sets it to a:1"]);
+
+    // No store can be made there, so the broker ends after its warnings.
+    let with_proxy = |keys: serde_json::Value| {
+        fs::write(scene.path().join("proxy.json"), keys.to_string()).expect("written");
+        let mut broker = server(&scene, "broker", free_port(), "storePathRootDir=/proc/nope");
+        said(broker.args(["--enable-proxy", "-pc", "proxy.json", "traceOn=false"]), false)
+    };
+    let text = with_proxy(json!({ "userPropertyMaxNum": 5 }));
+    has(&text, &["userPropertyMaxNum of the proxy has no effect", "`traceOn` on the command line"]);
+    let keys =
+        json!({ "authenticationEnabled": true, "innerClientAuthenticationCredentials": "{}" });
+    has(&with_proxy(keys), &["authenticationEnabled=true must be in the broker's file"]);
+}
+
+#[test]
 fn standalone_serves_on_its_bind_address_only_and_tools_know_time_zones() {
     let scene = Scene::new();
     let (names, port) = (free_port(), free_port());
     let mut command = server(&scene, "standalone", port, "bindAddress=127.0.0.2");
-    let _server = Process::start(
+    let running = Process::start(
         command.args(["--namesrv-port", &names.to_string()]),
         scene.path().join("log"),
     );
@@ -105,6 +136,14 @@ fn standalone_serves_on_its_bind_address_only_and_tools_know_time_zones() {
 
     let update = ["mqadmin", "updateTopic", "-b", &broker, "-t", "T", "-r", "1", "-w", "2"];
     has(&said(skua().args(update), true), &["warning: -r is less than -w"]);
+    for (key, warning) in [
+        ("flushIntervalCommitLog", "only after a restart"),
+        ("serverWorkerThreads", "not needed in Skua"),
+    ] {
+        let update = ["mqadmin", "updateBrokerConfig", "-b", &broker, "-k", key, "-v", "9"];
+        has(&said(skua().args(update), true), &[warning]);
+        wait_said(&running, warning);
+    }
     assert!(wire::send(&broker, "T"));
     let status = |name, value| {
         said(
@@ -115,6 +154,13 @@ fn standalone_serves_on_its_bind_address_only_and_tools_know_time_zones() {
     wait_until("the time of the message", LIMIT, || {
         (status("TZ", "UTC") != status("TZ", "CST-8")).then_some(())
     });
+    wire::make_topic(&broker, "%RETRY%A", 1);
+    let clone = "mqadmin cloneGroupOffset -s A -d B -t T -o true -n".split(' ');
+    let commit = json!({ "consumerGroup": "A", "topic": "T", "queueId": "0", "commitOffset": "1" });
+    said(skua().args(["mqadmin", "updateSubGroup", "-b", &broker, "-g", "A"]), true);
+    said(skua().args(["mqadmin", "updateSubGroup", "-b", &broker, "-g", "B"]), true);
+    wire::call(&broker, 15, commit, b"").expect("an answer");
+    has(&said(skua().args(clone).arg(&namesrv), true), &["option -o had no effect"]);
     assert_eq!(status("TZ", "Asia/Shanghai"), status("TZ", "CST-8"));
     assert_eq!(status("JAVA_OPT", "-Duser.timezone=GMT+08"), status("TZ", "CST-8"));
 }
@@ -184,7 +230,7 @@ fn a_broker_waits_for_its_own_name_and_follows_all_addresses_of_its_name_servers
         "broker-a",
         &format!("names.test:{port}"),
         tuning,
-        host,
+        host.clone(),
     );
     let (answer, _) =
         wait_until("an answer", LIMIT, || wire::call(&broker.addr, 28, json!({}), &[]));
@@ -195,6 +241,18 @@ fn a_broker_waits_for_its_own_name_and_follows_all_addresses_of_its_name_servers
     assert!(wire::send(&broker.addr, "T"));
     known("127.0.0.1 own.test\n127.0.0.3 names.test\n127.0.0.4 names.test\n");
     wait_listed(&namesrvs[2].0.addr, "own.test");
+
+    let keys = json!({ "namesrvAddr": format!("names.test:{port}"), "grpcServerPort": free_port(),
+        "fetchNameSrvAddrByDnsLookup": true, "fetchNamesrvAddrInterval": 100 });
+    let file = scene.path().join("proxy.json");
+    fs::write(&file, keys.to_string()).expect("written");
+    known("127.0.0.8 names.test\n127.0.0.9 names.test\n");
+    let mut command = skua();
+    command.args(["proxy", "-pc"]).arg(file);
+    let proxy = Process::start(&mut host.command(&command), scene.path().join("proxy.log"));
+    wait_said(&proxy, &format!("127.0.0.8:{port};127.0.0.9:{port}"));
+    known("127.0.0.1 own.test\n127.0.0.4 names.test\n127.0.0.9 names.test\n");
+    wait_said(&proxy, "brokers found");
 }
 
 #[test]
@@ -231,24 +289,20 @@ fn a_broker_gets_its_name_servers_from_an_address_server() {
 }
 
 #[test]
-fn the_image_runs_the_commands_of_rocketmqs_image() {
-    let alone = || {
-        let mut command = Command::new("unshare");
-        command.args(["--pid", "--fork", "--kill-child", "--mount-proc", "--net"]);
-        command
-    };
-    if !alone()
-        .args(["busybox", "true"])
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|end| end.success())
-    {
-        untested("the image: it needs busybox, and the right to make namespaces");
+fn compose_files_and_charts_start_with_only_the_name_of_the_image_changed() {
+    let mut probe = Command::new("unshare");
+    probe.args(["--pid", "--fork", "--mount-proc", "--net", "sh", "-c"]);
+    probe.arg("busybox true && ip link add type veth && ip link add type bridge");
+    if !probe.stderr(Stdio::null()).status().is_ok_and(|end| end.success()) {
+        untested("the images: they need busybox, iproute2, and the right to make namespaces");
         return;
     }
     let scene = Scene::new();
     let mut make = Command::new(in_repository("packaging/image"));
-    let image = said(make.arg(skua_interop::skua_binary()).arg(scene.path()), true);
-    let script = in_repository("interop/image.py");
-    said(alone().arg("python3").arg(script).arg(image.trim()).arg(scene.folder("root")), true);
+    said(make.arg(skua_interop::skua_binary()).arg(scene.path()), true);
+    let files = ["compose", "standalone", "chart", "operator"];
+    let files = files.map(|name| in_repository(&format!("interop/containers/files/{name}.yml")));
+    let mut run = Command::new(in_repository("interop/containers/run"));
+    run.arg(scene.path()).arg("--again").args(files);
+    said(run.arg(in_repository("packaging/k8s/skua.yaml")), true);
 }

@@ -17,6 +17,7 @@ mod differential;
 mod directory;
 mod dledger;
 mod doctor;
+mod ecosystem;
 mod examples;
 mod fairness;
 mod filters;

@@ -214,7 +214,10 @@ async fn update_config(context: &Context<'_>) -> Result<(), Failure> {
     let all = context.has("a");
     let addrs = if all { context.members().await? } else { context.masters().await? };
     let sentence = |addr: &str| format!("update broker config success, {addr}");
-    context.change(addrs, OnRefusal::GoOn, &UpdateBrokerConfig {}, body, sentence).await
+    context.change(addrs, OnRefusal::GoOn, &UpdateBrokerConfig {}, body, sentence).await?;
+    context.finish()?;
+    context.warn_of_update(skua_config::Role::Broker, context.required("k")?);
+    Ok(())
 }
 
 /// Sends a request without fields to the brokers of `-b` or `-c`, or to all brokers.

@@ -164,6 +164,9 @@ async fn update_group(context: &Context<'_>) -> Result<(), Failure> {
     let (addrs, header) = (context.masters().await?, UpdateAndCreateSubscriptionGroup {});
     let sentence = |addr: &str| format!("create subscription group to {addr} success.");
     context.change(addrs, OnRefusal::GoOn, &header, json::to_vec(&config), sentence).await?;
+    if context.has("m") {
+        context.warn("-m is saved, but has no effect: RocketMQ ignores it too");
+    }
     context.show(&config, format!("SubscriptionGroupConfig{}\n", text::java_map(fields(&config))))
 }
 

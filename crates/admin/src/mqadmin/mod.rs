@@ -105,7 +105,7 @@ pub fn run(args: &[String], surroundings: Surroundings<'_>) -> u8 {
         match done {
             // A request that was not sent has no answer to read.
             Err(Failure::Unreadable { .. }) if rehearsed => Ok(()),
-            done => done,
+            done => done.inspect(|()| context.warn_of_unread()),
         }
     });
     match result {

@@ -1,7 +1,7 @@
 //! Counts messages under the names of RocketMQ (Java: `BrokerStatsManager`).
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use skua_protocol::body::BrokerStats;
 use skua_protocol::names::SCHEDULE_TOPIC;
@@ -10,6 +10,7 @@ use skua_protocol::{Millis, QueueId, properties};
 
 use super::Broker;
 use crate::clock::NO_TICK;
+use crate::pop::record::Entry;
 use crate::stats::{
     Counters, GroupStats, Item, MESSAGE_BYTES, TICK_MS, TRANSACTION_SECONDS, Traffic,
 };
@@ -115,6 +116,25 @@ impl Broker {
         }
     }
 
+    /// Counts an entry of the revive topic as written or as read.
+    pub(super) fn count_pop_entry(
+        &self,
+        entry: &Entry,
+        counters: fn(&GroupStats) -> &[AtomicU64; 2],
+    ) {
+        let (topic, group, kind) = match entry {
+            Entry::CheckPoint(point) => (&point.topic, &point.group, 0),
+            Entry::Ack(ack) => (&ack.topic, &ack.group, 1),
+        };
+        // Acknowledgements can name groups that do not exist.
+        if let Some(topic) = self.tables.topics.get(topic)
+            && self.tables.groups.contains(group)
+            && !self.tables.groups.is_light(group)
+        {
+            counters(&topic.stats.group(group))[kind].fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     /// Counts the end of a transaction under the real topic of its half message.
     pub(super) fn count_transaction(&self, half: &Record<'_>, is_commit: bool, now: Millis) {
         let topic = half.properties().get(properties::REAL_TOPIC);
@@ -216,6 +236,10 @@ impl Broker {
         self.tables.topics.for_each(|topic| topic.stats.sample(expected, tick));
         for item in self.counters.items() {
             item.sample(expected, tick);
+        }
+        let minute = |tick: u64| tick as i64 * TICK_MS / 60_000;
+        if minute(tick) > minute(expected - 1) {
+            self.counters.put_latency.end_minute();
         }
         self.counters.note_day(now);
         let idle_ms = now.since(Millis(self.clock.last_counted.load(Ordering::Relaxed)));

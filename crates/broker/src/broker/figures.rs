@@ -1,15 +1,18 @@
 //! The numbers for metrics. They are collected on request.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use skua_protocol::body::ConsumeType;
 use skua_protocol::names::{self, RETRY_PREFIX};
 use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId, QueueOffset};
 
 use super::Broker;
-use crate::stats::{Distribution, MESSAGE_BYTES, TRANSACTION_SECONDS};
+use crate::client::Member;
+use crate::stats::{DELAY_SECONDS, Distribution, MESSAGE_BYTES, TRANSACTION_SECONDS};
 
 /// Most lags whose age is looked up, the largest first. Each look-up reads the log.
 const AGES_MAX: usize = 100;
@@ -21,9 +24,7 @@ pub struct Figures {
     pub groups: usize,
     /// `brokerPermission`: 2 for writing, 4 for reading.
     pub permission: i32,
-    pub producer_connections: usize,
-    /// By consumer group.
-    pub consumer_connections: BTreeMap<String, usize>,
+    pub connections: BTreeMap<ClientKind, usize>,
     pub parked_pulls: usize,
     pub parked_pulls_max: usize,
     pub lags: Vec<Lag>,
@@ -35,10 +36,21 @@ pub struct Figures {
     /// The time in which 99 of 100 sends were served.
     pub send_latency_ms: f64,
     pub transactions: Vec<TopicTransactions>,
+    /// By topic: seconds from the send of each timer message to its delivery time.
+    pub delays: Vec<(String, Distribution)>,
     /// By the id of the revive queue.
     pub revivals: Vec<ReviveQueue>,
     /// The age of the oldest message of the log, in milliseconds.
     pub reserved_ms: Option<i64>,
+}
+
+/// Clients whose connections are counted together.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClientKind {
+    /// The group and its mode: `pull`, `push` or `pop`. `None` for producers.
+    pub consumes: Option<(Arc<str>, &'static str)>,
+    pub language: &'static str,
+    pub version: i32,
 }
 
 /// The transactions of a topic: those that are open, and those that ended since the start.
@@ -85,6 +97,9 @@ pub struct HandedOut {
     pub dead_letters: u64,
     /// Popped messages that went to the retry topic.
     pub revived: u64,
+    /// Check points and acknowledgements, in this order, that were written to the revive topic.
+    pub pop_entries_written: [u64; 2],
+    pub pop_entries_read: [u64; 2],
 }
 
 /// How far a group is behind in a topic.
@@ -127,16 +142,12 @@ impl Broker {
                 Some(now.since(stored).max(0))
             });
         }
-        let producers = self.producers.all();
         let (sent, handed_out) = self.traffic();
         Figures {
             topics: self.tables.topics.all().len(),
             groups: self.tables.groups.snapshot().subscription_group_table.len(),
             permission: self.settings().broker.broker_permission,
-            producer_connections: producers.iter().map(|(_, group)| group.members().len()).sum(),
-            consumer_connections: (self.consumers.all().iter())
-                .map(|group| (group.name.to_string(), group.members.len()))
-                .collect(),
+            connections: self.connections(),
             parked_pulls: self.waiting.pulls.parked(),
             parked_pulls_max: self.waiting.pulls.parked_max(),
             lags,
@@ -145,9 +156,33 @@ impl Broker {
             sends_failed: self.counters.put_failed.load(Ordering::Relaxed),
             send_latency_ms: self.counters.put_latency.within(0.99),
             transactions: self.transaction_figures(),
+            delays: (self.tables.topics.all().iter())
+                .map(|of| (of.config.topic_name.clone(), of.stats.delays.read(&DELAY_SECONDS)))
+                .filter(|(_, delays)| delays.count() > 0)
+                .collect(),
             revivals: self.revive_figures(now),
             reserved_ms: self.first_store_time().map(|first| now.since(first).max(0)),
         }
+    }
+
+    fn connections(&self) -> BTreeMap<ClientKind, usize> {
+        let mut counts = BTreeMap::new();
+        let mut count = |consumes, member: &Member| {
+            let (language, version) = (member.language.name(), member.version);
+            *counts.entry(ClientKind { consumes, language, version }).or_default() += 1;
+        };
+        for (_, group) in self.producers.all() {
+            group.members().iter().for_each(|member| count(None, member));
+        }
+        for group in self.consumers.all() {
+            let mode = match group.consume_type {
+                ConsumeType::Actively => "pull",
+                ConsumeType::Passively => "push",
+                ConsumeType::Pop => "pop",
+            };
+            group.members.iter().for_each(|member| count(Some((group.name.clone(), mode)), member));
+        }
+        counts
     }
 
     fn first_store_time(&self) -> Option<Millis> {
@@ -193,6 +228,7 @@ impl Broker {
     /// The messages that each topic got, and the messages that groups got from it.
     fn traffic(&self) -> (Vec<Sent>, Vec<HandedOut>) {
         let (mut sent, mut handed_out) = (Vec::new(), Vec::new());
+        let read = |pair: &[AtomicU64; 2]| pair.each_ref().map(|of| of.load(Ordering::Relaxed));
         for topic in self.tables.topics.all() {
             let name = &topic.config.topic_name;
             let of = &topic.stats;
@@ -217,6 +253,8 @@ impl Broker {
                     bytes: of.get_size.value(),
                     dead_letters: of.dead_letters.load(Ordering::Relaxed),
                     revived: of.revived.load(Ordering::Relaxed),
+                    pop_entries_written: read(&of.pop_entries_written),
+                    pop_entries_read: read(&of.pop_entries_read),
                     group: group.into(),
                 });
             }

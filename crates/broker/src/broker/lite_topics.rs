@@ -15,6 +15,7 @@ use crate::topic_table::attributes::{
     LITE_EVENTS_MAX, LITE_RESET_EXCLUSIVE, LITE_RESET_UNSUBSCRIBE, LITE_SUB_EXCLUSIVE,
     LITE_SUB_MODEL,
 };
+use crate::waiting::LITE_NOTIFICATIONS;
 
 const QUEUE_ID: QueueId = QueueId(0);
 
@@ -98,7 +99,8 @@ impl Broker {
     fn do_lite(&self, effect: Effect, now: Millis) {
         match effect {
             Effect::Wake { client, group } => {
-                self.waiting.lite_pops.more(&client, &group, ANY_QUEUE)
+                self.waiting.lite_pops.more(&client, &group, ANY_QUEUE);
+                self.waiting.lite_pops.more(&client, &group, LITE_NOTIFICATIONS);
             }
             Effect::Reset { group, queue, offset, by } => {
                 if let Err(error) =

@@ -73,6 +73,9 @@ impl Broker {
             true => self.store.append_batch_only(&records, now)?,
             false => self.store.append_batch(&records, now)?,
         };
+        for entry in entries {
+            self.count_pop_entry(entry, |stats| &stats.pop_entries_written);
+        }
         Ok(())
     }
 
@@ -248,6 +251,9 @@ impl Broker {
                         rest = &rest[record.size()..];
                         let stored = self.entry_of(&record);
                         each(&stored);
+                        if let Some(Stored { entry, .. }) = &stored {
+                            self.count_pop_entry(entry, |stats| &stats.pop_entries_read);
+                        }
                         revival.note(record.queue_offset(), stored);
                     }
                 }
@@ -386,7 +392,7 @@ impl Broker {
             start_offset: due.start_offset,
             topic: due.topic.to_string(),
         });
-        let outgoing = Outgoing::new(&[done], now);
+        let outgoing = Outgoing::new(std::slice::from_ref(&done), now);
         let revive_queue = QueueId(queue as u32);
         let mut records = vec![again];
         records.extend(outgoing.records(
@@ -399,6 +405,7 @@ impl Broker {
             Ok(receipts) => {
                 self.pop.revived_end.store(self.store.appended().0, Ordering::Relaxed);
                 self.count_revived(&due.topic, &due.group);
+                self.count_pop_entry(&done, |stats| &stats.pop_entries_written);
                 let bytes = receipts.first().map_or(0, |receipt| u64::from(receipt.size));
                 if let Some(topic) = self.tables.topics.get(&retry_topic) {
                     self.count_put(&topic, Traffic { queue: 0, messages: 1, bytes }, now);
@@ -438,11 +445,7 @@ impl Broker {
             revival.oldest_to_rewrite(kept.max(ENTRIES_KEPT))
         };
         let Some(oldest) = oldest else { return };
-        let outgoing = Outgoing::new(&[oldest], now);
-        let topic = &self.pop.revive_topic;
-        let records: Vec<_> =
-            outgoing.records(topic, QueueId(queue as u32), self.identity.store_host, now).collect();
-        if let Err(error) = self.store.append_batch(&records, now) {
+        if let Err(error) = self.append_pop_entries(queue, &[oldest], false, now) {
             tracing::warn!(%error, "an old entry of the revive topic cannot be written again");
         }
     }

@@ -25,6 +25,9 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
         false => Editor::Operator,
     };
     broker.update_settings(&changes, by, now)?;
+    for warning in changes.iter().filter_map(|entry| settings.warning_of_update(&entry.key)) {
+        tracing::warn!("{warning}");
+    }
     if changes.get("brokerPermission").is_some() {
         broker.tables.topics.bump_version(now);
         broker.tables.topics.mark_all_unregistered();

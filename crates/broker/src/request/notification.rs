@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use bytestring::ByteString;
 use skua_protocol::body::PERM_READ;
+use skua_protocol::header::DecodeFieldsError;
 use skua_protocol::record::Record;
 use skua_protocol::request::{
     Notification, NotificationResponse, PeekMessage, PollingInfo, PollingInfoResponse,
@@ -16,16 +17,18 @@ use skua_protocol::{Command, Millis, ResponseCode};
 use skua_store::{MoreFilters, ReadLimits, ReadStatus};
 
 use super::bounds::{max_of, min_of};
-use super::call::{Answer, Call, Served};
+use super::call::{Answer, Call, Served, check_kept};
 use super::pop::{check_topic_and_group, has_messages, park_in, retry_topics};
 use super::retries::RetryUser;
 use crate::broker::Broker;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::filter::Filter;
+use crate::lite::clients::BrokerView;
 use crate::long_poll::Woken;
 use crate::pop::record::is_retried_for;
 use crate::topic_table::Topic;
+use crate::waiting::LITE_NOTIFICATIONS;
 
 /// A waiting notification is answered this long before its client gives up.
 const ANSWER_BEFORE_MS: i64 = 50;
@@ -40,6 +43,10 @@ fn check_broker(broker: &Broker) -> Result<(), RequestError> {
 pub fn notification(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
     let header: Notification = request.header()?;
+    if header.is_lite_consumer == Some(true) {
+        let client = header.client_id.as_deref().ok_or(DecodeFieldsError::Missing("clientId"))?;
+        check_kept("clientId", client)?;
+    }
     let (broker, peer) = (broker.clone(), peer.clone());
     // The request may create a group, which writes to the disk.
     Ok(Outcome::Blocking(Box::new(move || start(&broker, &peer, header, now))))
@@ -80,17 +87,38 @@ impl Waiting {
         (topic, consumer_group, (*queue_id).max(-1))
     }
 
+    /// The client, if the request asks about its lite topics.
+    fn lite_client(&self) -> Option<&str> {
+        self.header.client_id.as_deref().filter(|_| self.header.is_lite_consumer == Some(true))
+    }
+
+    fn has_lite_messages(&self, client: &str) -> bool {
+        let (broker, group) = (&*self.broker, &*self.header.consumer_group);
+        if broker.settings().broker.enable_lite_event_mode {
+            return broker.lite.read(|clients| clients.has_event(client, group));
+        }
+        let queues = broker.lite.read(|clients| clients.queues(client, group)).unwrap_or_default();
+        queues.iter().any(|queue| broker.committed(group, queue).max(0) < broker.max_offset(queue))
+    }
+
     fn has_messages(&self) -> bool {
+        if let Some(client) = self.lite_client() {
+            return self.has_lite_messages(client);
+        }
         let attempt_id: &Option<ByteString> = &self.header.attempt_id;
         let ordered = (self.header.order == Some(true)).then_some(attempt_id);
         has_messages(&self.broker, self.place(), ordered)
     }
 
     fn park(self) -> Outcome {
-        let polls = &self.broker.waiting.notifications;
+        let (waiting, group) = (&self.broker.waiting, &*self.header.consumer_group);
+        let (polls, place) = match self.lite_client() {
+            Some(client) => (&waiting.lite_pops, (client, group, LITE_NOTIFICATIONS)),
+            None => (&waiting.notifications, self.place()),
+        };
         let wanted = (self.deadline, Filter::All);
         let has_more = || self.has_messages();
-        let parked = park_in(&self.broker, polls, &self.peer, self.place(), wanted, has_more);
+        let parked = park_in(&self.broker, polls, &self.peer, place, wanted, has_more);
         let Some((_, woken)) = parked else { return Outcome::Reply(answer(false, true)) };
         Outcome::Later(Box::pin(async move {
             let why = woken.await;
@@ -209,5 +237,51 @@ impl Peeked<'_> {
         }
         self.messages += read.count as usize;
         self.body.extend_from_slice(&read.body);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skua_protocol::request::{
+        LiteSubscriptionCtl, UpdateAndCreateSubscriptionGroup, UpdateAndCreateTopicList,
+    };
+
+    use super::*;
+    use crate::test_broker::{TestBroker, poll, ready};
+
+    #[test]
+    fn a_lite_consumer_is_notified_only_of_its_own_lite_topics() {
+        for by_events in [true, false] {
+            let test = TestBroker::with(&format!(
+                "enableLmq=true\nenableMultiDispatch=true\nenableLiteEventMode={by_events}"
+            ));
+            let topics =
+                r#"{"topicConfigList":[{"topicName":"P","attributes":{"+message.type":"LITE"}}]}"#;
+            assert_eq!(test.with_body(&UpdateAndCreateTopicList {}, topics).code, 0);
+            let group = r#"{"groupName":"G","attributes":{"+lite.bind.topic":"P"}}"#;
+            assert_eq!(test.with_body(&UpdateAndCreateSubscriptionGroup {}, group).code, 0);
+            let wanted = r#"{"subscriptionSet":[{"action":"PARTIAL_ADD","clientId":"c",
+                "group":"G","topic":"P","liteTopicSet":["own"]}]}"#;
+            assert_eq!(test.with_body(&LiteSubscriptionCtl {}, wanted).code, 0);
+            let mut header = Notification {
+                consumer_group: "G".into(),
+                topic: "P".into(),
+                poll_time: 10_000,
+                is_lite_consumer: Some(true),
+                ..Notification::default()
+            };
+            assert!(test.request(&header).remark.expect("a refusal").contains("clientId"));
+            header.client_id = Some("c".into());
+            let mut waiting =
+                test.start(&test.peer, Command::request(&header)).expect_err("no message");
+            for name in ["other", "own"] {
+                assert!(poll(&mut waiting).is_pending());
+                test.send("P", 0, &format!("__LITE_TOPIC\u{1}{name}\u{2}"), "x");
+                test.dispatch();
+            }
+            for answer in [ready(waiting), test.request(&header)] {
+                assert!(answer.header::<NotificationResponse>().expect("its header").has_msg);
+            }
+        }
     }
 }

@@ -23,6 +23,8 @@ pub fn info(call: &Call<'_>, _: Command) -> Answer {
     let rates = |rates: [f64; 3]| rates.map(|rate| format!("{rate:.2}")).join(" ");
 
     put("brokerVersionDesc", VERSION_TEXT.to_owned());
+    // RocketMQ 5.5.0 no longer has this figure, but rocketmq-exporter fails without it.
+    put("brokerVersion", skua_protocol::command::VERSION.to_string());
     // Java: true if delayed messages and transactions are served, which only masters do.
     put("brokerActive", (broker.role() == Role::Master).to_string());
     put("bootTimestamp", broker.clock.started.0.to_string());

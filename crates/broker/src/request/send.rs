@@ -31,7 +31,7 @@ use crate::client::sender;
 use crate::error::{RequestError, topic_text};
 use crate::lite;
 use crate::role::Role;
-use crate::stats::Traffic;
+use crate::stats::{DELAY_SECONDS, Traffic};
 use crate::topic_table::{
     AutoCreate, DLQ_QUEUES, SYS_FLAG_UNIT, SYS_FLAG_UNIT_SUB, Topic, dlq_topic_config, queue_id,
     retry_topic_config,
@@ -326,6 +326,7 @@ impl Send<'_> {
         }
         let answered_queue = target.queue;
         let transaction = header.sys_flag & FLAG_TRANSACTION_MASK;
+        let mut timer_slot = None;
         let mut recall_handle = None;
         let half = message.half && !is_old_retry(header, &message);
         let mut sys_flag = header.sys_flag;
@@ -360,8 +361,8 @@ impl Send<'_> {
                 for (name, value) in &waits.added {
                     message.append(name, value);
                 }
-                recall_handle = waits
-                    .timer_slot
+                timer_slot = waits.timer_slot;
+                recall_handle = timer_slot
                     .and_then(|slot| recall::handle(self.broker, target.topic, slot, unique_id));
                 (target.topic, target.queue) = (waits.topic, waits.queue);
             }
@@ -385,6 +386,12 @@ impl Send<'_> {
         }
         let put = Traffic { queue: target.queue, messages: 1, bytes: u64::from(receipt.size) };
         self.count(topic, target.topic, put);
+        if let Some(slot) = timer_slot {
+            topic
+                .stats
+                .delays
+                .add(&DELAY_SECONDS, Millis(slot).since(self.now).max(0) as u64 / 1000);
+        }
         if dead.is_some()
             && let Some(group) = target.topic.strip_prefix(names::DLQ_PREFIX)
         {

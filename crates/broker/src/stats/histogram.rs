@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 type Bounds = [u64; 6];
 
 pub const MESSAGE_BYTES: Bounds = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
+pub const DELAY_SECONDS: Bounds = [60, 600, 3600, 12 * 3600, 24 * 3600, 72 * 3600];
 pub const TRANSACTION_SECONDS: Bounds = [5, 60, 600, 3600, 12 * 3600, 24 * 3600];
 
 /// The bounds are not stored, because every topic has histograms.

@@ -1,6 +1,9 @@
 //! The latency of requests in RocketMQ's steps (Java: `StoreStatsService`).
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use skua_protocol::sync::lock;
 
 /// The upper ends of the steps in milliseconds, with Java's names.
 const STEPS: [(u64, &str); 13] = [
@@ -22,6 +25,7 @@ const STEPS: [(u64, &str); 13] = [
 #[derive(Default)]
 pub struct Latencies {
     counts: [AtomicU64; STEPS.len()],
+    last_minute: Mutex<Option<[u64; STEPS.len()]>>,
     max_ms: AtomicU64,
 }
 
@@ -32,13 +36,25 @@ impl Latencies {
         self.max_ms.fetch_max(ms, Ordering::Relaxed);
     }
 
+    /// Begins new counts, as Java does each minute. RocketMQ's exporter fails on counts above 2³¹.
+    pub fn end_minute(&self) {
+        let counts = self.counts.each_ref().map(|count| count.swap(0, Ordering::Relaxed));
+        *lock(&self.last_minute) = Some(counts);
+    }
+
+    /// The counts of the last whole minute, or those since the start.
+    fn shown(&self) -> [u64; STEPS.len()] {
+        let running = || self.counts.each_ref().map(|count| count.load(Ordering::Relaxed));
+        lock(&self.last_minute).unwrap_or_else(running)
+    }
+
     pub fn max_ms(&self) -> u64 {
         self.max_ms.load(Ordering::Relaxed)
     }
 
     /// `[<=0ms]:5 [0~10ms]:0 …`
     pub fn distribution(&self) -> String {
-        let counts = self.counts.iter().map(|count| count.load(Ordering::Relaxed));
+        let counts = self.shown();
         let steps = STEPS.iter().zip(counts).map(|((_, name), count)| format!("{name}:{count}"));
         steps.collect::<Vec<_>>().join(" ")
     }
@@ -46,7 +62,7 @@ impl Latencies {
     /// The milliseconds in which this share of the requests was served, as precise as the steps
     /// are.
     pub fn within(&self, share: f64) -> f64 {
-        let counts = self.counts.each_ref().map(|count| count.load(Ordering::Relaxed));
+        let counts = self.shown();
         let wanted = (counts.iter().sum::<u64>() as f64 * share).ceil();
         let mut done = 0;
         for ((end, _), count) in STEPS.iter().zip(counts) {
@@ -75,5 +91,10 @@ mod tests {
         assert!(text.ends_with(" [10s~]:1"), "{text}");
         assert_eq!((latencies.within(0.5), latencies.within(0.99)), (10.0, 12_000.0));
         assert_eq!(latencies.max_ms(), 12_000);
+        latencies.end_minute();
+        latencies.add(0);
+        assert_eq!(latencies.distribution(), text);
+        latencies.end_minute();
+        assert!(latencies.distribution().starts_with("[<=0ms]:1 [0~10ms]:0 "));
     }
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use skua_protocol::Millis;
 
-pub use histogram::{Distribution, MESSAGE_BYTES, TRANSACTION_SECONDS};
+pub use histogram::{DELAY_SECONDS, Distribution, MESSAGE_BYTES, TRANSACTION_SECONDS};
 pub use item::{Item, TICK_MS};
 pub use latency::Latencies;
 pub use topic::{GroupStats, TopicStats};

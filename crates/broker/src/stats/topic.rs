@@ -18,6 +18,8 @@ pub struct TopicStats {
     /// Seconds from the send of each committed message to its commit.
     pub commits: Histogram,
     pub rollbacks: AtomicU64,
+    /// Seconds from the send of each timer message to its delivery time.
+    pub delays: Histogram,
     pub timer_deliveries: AtomicU64,
     queues: RwLock<BTreeMap<i32, Arc<QueuePuts>>>,
     groups: RwLock<HashMap<Box<str>, Arc<GroupStats>>>,
@@ -42,6 +44,9 @@ pub struct GroupStats {
     pub dead_letters: AtomicU64,
     /// Popped messages that went to the retry topic.
     pub revived: AtomicU64,
+    /// Check points and acknowledgements, in this order, that were written to the revive topic.
+    pub pop_entries_written: [AtomicU64; 2],
+    pub pop_entries_read: [AtomicU64; 2],
     queues: RwLock<BTreeMap<i32, Arc<QueueGets>>>,
 }
 

@@ -51,6 +51,16 @@ impl Settings {
             Role::Broker => settings.derive_broker(&file.source, &mut warnings)?,
             // As in Java, changes are written to the file that was read.
             Role::NameServer if !file.source.is_empty() => {
+                if let Some(given) =
+                    settings.given("configStorePath").filter(|given| *given != file.source)
+                {
+                    warnings.push(Warning::Overruled {
+                        key: "configStorePath",
+                        given: given.to_owned(),
+                        taken: file.source.clone(),
+                        reason: "changes are written to the file of -c, as in RocketMQ",
+                    });
+                }
                 settings.namesrv.config_store_path = file.source.clone();
             }
             Role::NameServer | Role::Controller => {}
@@ -76,7 +86,8 @@ impl Settings {
         Ok((settings, warnings))
     }
 
-    fn defaults(role: Role, env: &Environment) -> Self {
+    /// The configuration of `role` before any key is read.
+    pub fn defaults(role: Role, env: &Environment) -> Self {
         let mut broker = BrokerConfig::new(env);
         let mut server = ServerConfig::new(env);
         let mut store = StoreConfig::new(env);
@@ -149,7 +160,7 @@ impl Settings {
             self.given.insert(name.to_owned(), value);
             return Ok(());
         }
-        if self.role == Role::Proxy && is_of_brokers(name) {
+        if is_of_brokers(self.role, name) && !self.is_default(name, &value) {
             warnings.push(Warning::Elsewhere { place, key, class: "broker configuration" });
             return Ok(());
         }
@@ -165,6 +176,15 @@ impl Settings {
             && !self.is_default(name, &value)
         {
             warnings.push(Warning::NoEffect { place: place.clone(), key: key.clone(), reason });
+        }
+        let is_of_controllers = self.rows(name).all(|row| row.class == "ControllerConfig");
+        let has_controller = self.role == Role::Controller
+            || file.iter().any(|of| {
+                of.key == "enableControllerInNamesrv" && !self.is_default(&of.key, &of.value)
+            });
+        if is_of_controllers && !has_controller && !self.is_default(name, &value) {
+            let class = "controller, which needs enableControllerInNamesrv=true";
+            warnings.push(Warning::Elsewhere { place: place.clone(), key: key.clone(), class });
         }
         if let Some(rest) = self.run_on(&value) {
             warnings.push(Warning::RunOn { place: place.clone(), key, rest: rest.to_owned() });
@@ -348,10 +368,14 @@ impl Settings {
     }
 }
 
-/// Returns true if the key is about users and rights. A proxy leaves these keys to the brokers.
-fn is_of_brokers(key: &str) -> bool {
-    const OF_PROXIES_TOO: [&str; 3] =
-        ["authenticationEnabled", "authorizationEnabled", "innerClientAuthenticationCredentials"];
+/// Returns true if the key is about users and rights, and `role` leaves it to the brokers.
+fn is_of_brokers(role: Role, key: &str) -> bool {
+    let is_own = match key {
+        "authenticationEnabled" | "innerClientAuthenticationCredentials" => true,
+        "authorizationEnabled" => role == Role::Proxy,
+        "initAuthenticationUser" => role != Role::Proxy,
+        _ => false,
+    };
     let mut rows = AuthConfig::KEYS.iter().filter(|row| row.effect == Effect::Restart);
-    !OF_PROXIES_TOO.contains(&key) && rows.any(|row| row.name == key)
+    role != Role::Broker && !is_own && rows.any(|row| row.name == key)
 }

@@ -184,6 +184,17 @@ impl Settings {
         Ok(effect)
     }
 
+    /// A warning for somebody who changes `key` by request; `None` if the change counts at once.
+    pub fn warning_of_update(&self, key: &str) -> Option<String> {
+        let key = self.right_spelling(key).unwrap_or(key);
+        match self.keys().find(|row| row.name == key)?.effect {
+            Effect::Restart => Some(format!("Skua uses the new {key} only after a restart")),
+            Effect::Inert(reason) => Some(format!("Skua ignores {key}: {reason}")),
+            Effect::Unset => Some(format!("{key} cannot be set, as in RocketMQ")),
+            Effect::Live | Effect::Refused | Effect::NotServed => None,
+        }
+    }
+
     /// Checks that `by` may change the key. For a key of several classes, the strictest class counts.
     fn check_editor(&self, key: &str, by: Editor) -> Result<(), ConfigError> {
         let is_allowed = |row: &Key| match row.by_request {

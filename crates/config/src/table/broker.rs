@@ -155,11 +155,11 @@ config_table! {
     /// Limits traffic by the load of the network.
     inert open "enableNetWorkFlowControl": bool = false;
     /// Wakes waiting pops when an ordered pop releases its queue.
-    inert open "enableNotifyAfterPopOrderLockRelease": bool = true;
+    needless open "enableNotifyAfterPopOrderLockRelease": bool = true;
     /// Wakes waiting pops before lag is calculated.
     inert open "enableNotifyBeforePopCalculateLag": bool = true;
     /// Stores acknowledgements of popped messages in batches.
-    inert open "enablePopBatchAck": bool = false;
+    needless open "enablePopBatchAck": bool = false;
     /// Merges check points and acknowledgements of pop in memory.
     needless open "enablePopBufferMerge": bool = false;
     /// Logs pops.
@@ -369,7 +369,7 @@ config_table! {
     /// Unacknowledged messages at which a popping group gets no more.
     live open pop_inflight_message_threshold "popInflightMessageThreshold": i64 = 10_000;
     /// Skipped messages after which a waiting pop always continues.
-    inert open "popLongPollingForceNotifyInterval": i64 = 800;
+    needless open "popLongPollingForceNotifyInterval": i64 = 800;
     /// Since RocketMQ 5.5.1: milliseconds of a tick of the timer for ordered pops.
     needless open "popOrderLockTimerTickMs": i64 = 100;
     /// Since RocketMQ 5.5.1: slots of the timer for ordered pops.

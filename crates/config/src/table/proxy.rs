@@ -53,6 +53,10 @@ config_table! {
     inert file "enableRemotingLocalProxyGrpc": bool = true;
     /// Refuses messages whose type is not the message.type of their topic.
     restart file check_message_types "enableTopicMessageTypeCheck": bool = true;
+    /// Uses every address of each host name in namesrvAddr as a name server. Only in Skua.
+    restart file by_dns_lookup "fetchNameSrvAddrByDnsLookup": bool = false;
+    /// Milliseconds between two searches for name servers, by DNS or at the address server. Only in Skua.
+    restart file fetch_namesrv_addr_interval "fetchNamesrvAddrInterval": i64 = 10_000, in 100..=86_400_000;
     /// Netty threads that accept connections.
     needless file "grpcBossLoopNum": i32 = 1;
     /// The most messages in one answer. Skua always uses this default.
@@ -185,10 +189,10 @@ config_table! {
     inert file "minInvisibleTimeMillsForRecv": i64 = 10_000;
     /// Name servers, as `host:port;host:port`. The default is the variable NAMESRV_ADDR.
     restart file namesrv_addr "namesrvAddr": String = env.namesrv_addr.clone(), checked addresses, shown "null";
-    /// Address server that knows the name servers. Skua asks none: set namesrvAddr.
-    inert file "namesrvDomain": String = String::new();
+    /// HTTP address server that knows the name servers, as host or host:port, if namesrvAddr is empty.
+    restart file namesrv_domain "namesrvDomain": String = String::new();
     /// Group of name servers at the address server.
-    inert file "namesrvDomainSubgroup": String = String::new();
+    restart file namesrv_domain_subgroup "namesrvDomainSubgroup": String = String::new();
     /// Milliseconds between two logs of stacks.
     needless file "printJstackInMillis": i64 = 60_000;
     /// Milliseconds between two logs of thread pools.

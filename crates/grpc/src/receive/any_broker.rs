@@ -86,6 +86,7 @@ impl Front {
                 attempt_id: None,
                 exp_type: header.exp_type.clone(),
                 exp: header.exp.clone(),
+                ..Notification::default()
             });
             let questions = brokers.iter().map(|broker| {
                 let question = question.clone();

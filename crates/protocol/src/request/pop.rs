@@ -94,6 +94,9 @@ headers! {
         attempt_id: Option<ByteString>,
         exp_type: Option<ByteString>,
         exp: Option<ByteString>,
+        /// Since RocketMQ 5.5.1: asks about the lite topics of `client_id`.
+        is_lite_consumer: Option<bool>,
+        client_id: Option<ByteString>,
     }
 
     /// Java: `NotificationResponseHeader`.

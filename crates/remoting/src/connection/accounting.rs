@@ -2,8 +2,13 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use skua_protocol::RequestCode;
+use skua_protocol::sync::lock;
+use tokio::time::Instant;
+
 use super::Connection;
-use crate::Metrics;
+use crate::under_way::Ticket;
+use crate::{Exchange, Metrics, PROGRESS_BYTES};
 
 /// Counts of one wake-up, added to the shared metrics at its end.
 #[derive(Default)]
@@ -15,9 +20,48 @@ pub(super) struct Tally {
     pub bytes_out: u64,
     /// The value that this connection last added to the gauge.
     pub in_flight_shown: u64,
+    series: Option<Series>,
+}
+
+/// Equal requests that were read together and answered one after the other. They are timed once, so
+/// that a single request costs neither a look at the clock nor a lock.
+struct Series {
+    exchange: Exchange,
+    read_at: Instant,
+    requests: u32,
 }
 
 impl Connection {
+    pub(super) fn count_answer(&mut self, ticket: &Ticket, response_code: i32) {
+        let Ticket { code: request_code, one_way: is_one_way, has_waited, read_at, .. } = *ticket;
+        let exchange = Exchange { request_code, response_code, is_one_way, has_waited };
+        match &mut self.tally.series {
+            Some(last) if last.exchange == exchange && last.read_at == read_at => {
+                last.requests += 1
+            }
+            last => {
+                let ended = last.replace(Series { exchange, read_at, requests: 1 });
+                self.count_series(ended);
+            }
+        }
+    }
+
+    fn count_series(&self, series: Option<Series>) {
+        let Some(Series { exchange, read_at, requests }) = series else { return };
+        // Only known codes are counted, so that a client cannot make the table grow.
+        if self.shared().is_server && RequestCode::from_i32(exchange.request_code).is_some() {
+            let took_ms = read_at.elapsed().as_millis() as i64;
+            lock(&self.metrics().times).entry(exchange).or_default().add(requests, took_ms);
+        }
+    }
+
+    pub(super) fn count_drip(&mut self, now: Instant) {
+        if self.dripped >= PROGRESS_BYTES {
+            self.dripped = 0;
+            self.last_progress = now;
+        }
+    }
+
     pub(super) fn requests_in_flight(&self) -> usize {
         self.under_way.len() + self.blocking_waiting.len()
     }
@@ -44,6 +88,7 @@ impl Connection {
     /// Adds the counts of this wake-up to the shared metrics.
     pub(super) fn account(&mut self) {
         let tally = std::mem::take(&mut self.tally);
+        self.count_series(tally.series);
         self.show_buffered((self.write.held() + self.read.held()) as u64);
         let in_flight = self.requests_in_flight() as u64;
         let metrics = self.metrics();

@@ -9,6 +9,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 pub use skua_broker::Distribution;
+use skua_protocol::times::{BOUNDS_MS, Times};
 
 use super::metric::{self, Metric};
 
@@ -72,6 +73,13 @@ impl Family {
         distribution: Distribution,
     ) {
         self.push(labels, Value::Distribution(distribution));
+    }
+
+    /// Adds a value of a histogram of milliseconds.
+    pub fn add_times<const N: usize>(&mut self, labels: [(&'static str, &str); N], times: &Times) {
+        let bounds = BOUNDS_MS.iter().map(|bound| *bound as f64).chain([f64::INFINITY]);
+        let ranges = bounds.zip(times.ranges).collect();
+        self.add_distribution(labels, Distribution { ranges, sum: times.sum_ms as f64 });
     }
 
     fn push<const N: usize>(&mut self, labels: [(&'static str, &str); N], value: Value) {

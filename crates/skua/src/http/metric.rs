@@ -53,7 +53,10 @@ macro_rules! metrics {
 metrics! {
     DENIED_REQUESTS = counter "skua_denied_requests", "Requests refused by access control, by check";
     PROXY_UP = gauge "rocketmq_proxy_up", "1 while the port for gRPC clients is open";
-    RPC_LATENCY = histogram "rocketmq_rpc_latency" in milliseconds, "Milliseconds until gRPC calls were answered, by method and code of the answer";
+    RPC_LATENCY = histogram "rocketmq_rpc_latency" in milliseconds, "Milliseconds until requests were answered, by request and code of the answer";
+    PROCESSOR_WATERMARK = gauge "rocketmq_processor_watermark", "Requests that wait for a thread, because they need the disk";
+    TOPIC_CREATE_TIME = histogram "rocketmq_topic_create_execution_time" in milliseconds, "Milliseconds to create or change topics";
+    GROUP_CREATE_TIME = histogram "rocketmq_consumer_group_create_execution_time" in milliseconds, "Milliseconds to create or change subscription groups";
     GRPC_CLIENTS = gauge "skua_grpc_clients", "gRPC clients by whether they have a telemetry stream";
     GRPC_CONNECTIONS = gauge "skua_grpc_connections", "Connections of gRPC clients";
     GRPC_CALLS_IN_FLIGHT = gauge "skua_grpc_calls_in_flight", "gRPC calls that have not ended, with telemetry streams and waiting receives";
@@ -73,11 +76,18 @@ metrics! {
     FINISH_MESSAGE_LATENCY = histogram "rocketmq_finish_message_latency" in milliseconds, "Time from send to commit. As in RocketMQ, the values are seconds";
     TIMING_MESSAGES = gauge "rocketmq_timing_messages", "Messages that wait for their delivery time";
     TIMER_ENQUEUE_LAG = gauge "rocketmq_timer_enqueue_lag", "Messages with a delivery time that the timer has not read yet";
+    TIMER_ENQUEUE_LATENCY = gauge "rocketmq_timer_enqueue_latency" in milliseconds, "Milliseconds since the oldest message that the timer has not read was stored";
+    TIMER_ENQUEUE = counter "rocketmq_timer_enqueue", "Messages that were sent with a delivery time";
+    DELAY_MESSAGE_LATENCY = histogram "rocketmq_delay_message_latency" in seconds, "Seconds from the send of a message to its delivery time";
+    TIMER_MESSAGE_SNAPSHOT = gauge "rocketmq_timer_message_snapshot", "Messages that are due within timer_bound_s seconds, but not within the next smaller bound";
+    TIMER_DEQUEUE_LAG = gauge "rocketmq_timer_dequeue_lag", "Messages that are due, but not delivered yet";
     TIMER_DEQUEUE_LATENCY = gauge "rocketmq_timer_dequeue_latency" in milliseconds, "Milliseconds by which the timer is late";
     TIMER_DEQUEUE = counter "rocketmq_timer_dequeue", "Messages that the timer has delivered";
     POP_CHECKPOINT_BUFFER_SIZE = gauge "rocketmq_pop_checkpoint_buffer_size", "Check points of pops that wait for acknowledgements";
     POP_REVIVE_LAG = gauge "rocketmq_pop_revive_lag" in milliseconds, "Unread entries of a revive queue. As in RocketMQ, the value is not a time";
     POP_REVIVE_LATENCY = gauge "rocketmq_pop_revive_latency" in milliseconds, "Milliseconds by which popped messages come back late";
+    POP_REVIVE_IN = counter "rocketmq_pop_revive_in_message", "Check points and acknowledgements written to the revive topic";
+    POP_REVIVE_OUT = counter "rocketmq_pop_revive_out_message", "Check points and acknowledgements read from the revive topic";
     POP_REVIVE_RETRY_MESSAGES = counter "rocketmq_pop_revive_retry_messages", "Popped messages that were not acknowledged in time";
     STORAGE_MESSAGE_RESERVE_TIME = gauge "rocketmq_storage_message_reserve_time" in milliseconds, "Milliseconds since the oldest message was stored";
     BROKER_PERMISSION = gauge "rocketmq_broker_permission", "brokerPermission: 2 write, 4 read";
@@ -146,7 +156,7 @@ metrics! {
     MESSAGES_OUT = counter "rocketmq_messages_out", "Messages handed to a group";
     THROUGHPUT_OUT = counter "rocketmq_throughput_out", "Bytes of messages handed to a group";
     SENDS_FAILED = counter "skua_sends_failed", "Sends that the store refused";
-    SEND_LATENCY = gauge "skua_send_latency_p99_milliseconds", "Milliseconds in which 99 % of the sends were served";
+    SEND_LATENCY = gauge "skua_send_latency_p99_milliseconds", "Milliseconds in which 99 % of the sends of the last minute were served";
     METRICS_LEFT_OUT = gauge "skua_metrics_left_out", "Label sets that this page leaves out because the metric has too many";
 }
 

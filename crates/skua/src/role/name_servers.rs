@@ -1,12 +1,12 @@
-//! The name servers of a broker: a fixed list, all addresses of DNS names, or the list of an HTTP
-//! address server.
+//! The name servers of a broker or proxy: a fixed list, all addresses of DNS names, or the list of an
+//! HTTP address server.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::join_all;
-use skua_config::{BrokerConfig, addresses};
+use skua_config::{BrokerConfig, ProxyConfig, addresses};
 use tokio::net::lookup_host;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -50,6 +50,31 @@ impl NameServers {
         Ok(Self { list, is_configured })
     }
 
+    /// Searches like a broker, with the keys of a proxy.
+    pub async fn of_proxy(config: &ProxyConfig) -> anyhow::Result<Self> {
+        let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        let by_address_server = !config.namesrv_domain.is_empty();
+        ensure!(
+            by_address_server || addresses::split(&config.namesrv_addr).next().is_some(),
+            "a proxy needs the addresses of name servers: -n HOST:9876, namesrvAddr or namesrvDomain \
+             in rmq-proxy.json, or the variable NAMESRV_ADDR"
+        );
+        let config = BrokerConfig {
+            namesrv_addr: config.namesrv_addr.clone(),
+            by_dns_lookup: config.by_dns_lookup,
+            fetch_namesrv_addr_interval: config.fetch_namesrv_addr_interval,
+            by_address_server,
+            address_server_domain: given(&config.namesrv_domain),
+            address_server_sub_group: given(&config.namesrv_domain_subgroup),
+            ..BrokerConfig::default()
+        };
+        Self::start(&config).await
+    }
+
+    pub fn none() -> Self {
+        Self { list: watch::channel(Vec::new()).1, is_configured: false }
+    }
+
     pub fn now(&self) -> Vec<String> {
         self.list.borrow().clone()
     }
@@ -81,9 +106,7 @@ impl Source {
     fn of(config: &BrokerConfig, listed: &[String]) -> anyhow::Result<Option<Self>> {
         if !listed.is_empty() {
             if config.by_address_server {
-                tracing::warn!(
-                    "fetchNamesrvAddrByAddressServer has no effect, because namesrvAddr is set"
-                );
+                tracing::warn!("the address server is not asked, because namesrvAddr is set");
             }
             let names = listed.iter().map(|name| (name.clone(), vec![name.clone()]));
             return Ok(config.by_dns_lookup.then(|| Self::Dns(names.collect())));
@@ -98,7 +121,7 @@ impl Source {
         let addr = if domain.contains(':') { domain.to_owned() } else { format!("{domain}:8080") };
         ensure!(
             addresses::is_valid(&addr),
-            "rmqAddressServerDomain={domain} is neither a host nor host:port"
+            "the address server {domain} is neither a host nor host:port"
         );
         let group = config.address_server_sub_group.as_deref().unwrap_or("nsaddr");
         Ok(Some(Self::AddressServer { addr, path: format!("/rocketmq/{group}") }))

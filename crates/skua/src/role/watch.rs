@@ -2,11 +2,15 @@
 //! RocketMQ 5's exporter if it has the metric (Java: `BrokerMetricsConstant`,
 //! `DefaultStoreMetricsConstant`). Skua's own metrics begin with `skua_`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use skua_acl::Door;
 use skua_broker::{Broker, Figures};
+use skua_protocol::sync::lock;
+use skua_protocol::times::Times;
+use skua_protocol::{Millis, QueueId, QueueOffset, RequestCode, ResponseCode, names};
 use skua_raft::{Role, Status};
 use skua_remoting::Metrics;
 use skua_store::Store;
@@ -17,6 +21,10 @@ use super::registration::RegisteredAt;
 use crate::clock;
 use crate::http::metric::{self, Metric};
 use crate::http::{Family, Watched};
+
+const REMOTING: (&str, &str) = ("protocol_type", "remoting");
+/// The ranges of the timer's snapshot end so many seconds from now (Java: `TimerMetrics`).
+const TIMER_BOUNDS: [i64; 8] = [5, 60, 300, 900, 3600, 4 * 3600, 8 * 3600, 24 * 3600];
 
 /// The metrics of each server, with the name of its port.
 pub type Ports = Vec<(&'static str, Arc<Metrics>)>;
@@ -59,6 +67,8 @@ impl Watched for WatchedBroker {
     fn figures(&self) -> Vec<Family> {
         let figures = self.broker.figures(clock::now());
         let mut families = self.of_tables(&figures);
+        families.extend(self.of_clients(&figures));
+        families.extend(self.of_requests());
         families.extend(self.of_transactions(&figures));
         families.extend(self.of_retries(&figures));
         families.extend(self.of_times(&figures));
@@ -100,24 +110,19 @@ impl WatchedBroker {
     fn of_tables(&self, figures: &Figures) -> Vec<Family> {
         let node = self.node();
         let [cluster, node_type, node_id] = node;
-        let mut consumers = Family::of(metric::CONSUMER_CONNECTIONS);
-        for (group, connections) in &figures.consumer_connections {
-            consumers.add([cluster, node_type, node_id, ("consumer_group", group)], *connections);
-        }
         let mut lag = Family::of(metric::CONSUMER_LAG_MESSAGES);
         let mut age = Family::of(metric::CONSUMER_LAG_LATENCY);
         let mut ready = Family::of(metric::CONSUMER_READY_MESSAGES);
         let mut in_flight = Family::of(metric::CONSUMER_INFLIGHT_MESSAGES);
         let mut ready_age = Family::of(metric::CONSUMER_QUEUEING_LATENCY);
         for of in &figures.lags {
-            let is_retry = if of.is_retry { "true" } else { "false" };
             let labels = [
                 cluster,
                 node_type,
                 node_id,
                 ("consumer_group", of.group.as_str()),
                 ("topic", of.topic.as_str()),
-                ("is_retry", is_retry),
+                ("is_retry", flag(of.is_retry)),
                 // The groups of the system are left out.
                 ("is_system", "false"),
             ];
@@ -140,7 +145,6 @@ impl WatchedBroker {
             Family::of(metric::THROUGHPUT_OUT),
         ];
         let [messages_in, bytes_in, messages_out, bytes_out] = &mut traffic;
-        let flag = |is: bool| if is { "true" } else { "false" };
         let mut sizes = Family::of(metric::MESSAGE_SIZE);
         for of in &figures.sent {
             let labels = [
@@ -174,8 +178,6 @@ impl WatchedBroker {
             Family::of(metric::BROKER_PERMISSION).with(node, i64::from(figures.permission)),
             Family::of(metric::TOPIC_NUMBER).with(node, figures.topics),
             Family::of(metric::CONSUMER_GROUP_NUMBER).with(node, figures.groups),
-            Family::of(metric::PRODUCER_CONNECTIONS).with(node, figures.producer_connections),
-            consumers,
             lag,
             age,
             ready,
@@ -186,6 +188,90 @@ impl WatchedBroker {
             Family::of(metric::PARKED_PULLS_MAX).with(node, figures.parked_pulls_max),
         ];
         families.into_iter().chain(traffic).collect()
+    }
+
+    fn of_clients(&self, figures: &Figures) -> [Family; 2] {
+        let [cluster, node_type, node_id] = self.node();
+        let mut producers = Family::of(metric::PRODUCER_CONNECTIONS);
+        let mut consumers = Family::of(metric::CONSUMER_CONNECTIONS);
+        // Several numbers can have the same name of a version.
+        let mut counts = BTreeMap::<_, usize>::new();
+        for (kind, count) in &figures.connections {
+            let version = skua_admin::text::version_name(kind.version).to_lowercase();
+            *counts.entry((&kind.consumes, kind.language.to_lowercase(), version)).or_default() +=
+                count;
+        }
+        for ((consumes, language, version), count) in counts {
+            let (language, version) = (("language", &*language), ("version", &*version));
+            let Some((group, mode)) = consumes else {
+                producers.add([cluster, node_type, node_id, language, version, REMOTING], count);
+                continue;
+            };
+            let system = ("is_system", flag(names::is_system_group(group)));
+            let (group, mode) = (("consumer_group", &**group), ("consume_mode", *mode));
+            consumers.add(
+                [cluster, node_type, node_id, group, language, version, mode, REMOTING, system],
+                count,
+            );
+        }
+        [producers, consumers]
+    }
+
+    /// The times of requests on all ports of the remoting protocol.
+    fn of_requests(&self) -> [Family; 4] {
+        use RequestCode as Code;
+        let [cluster, node_type, node_id] = self.node();
+        let mut all = BTreeMap::<_, Times>::new();
+        let (mut topics, mut groups) = ([Times::default(); 2], [Times::default(); 2]);
+        for (of, times) in self.ports.iter().flat_map(|(_, port)| lock(&port.times).clone()) {
+            let Some(code) = Code::from_i32(of.request_code) else { continue };
+            let failed = usize::from(of.response_code != ResponseCode::Success as i32);
+            let mut is_long_poll = false;
+            match code {
+                Code::UpdateAndCreateTopic | Code::UpdateAndCreateTopicList => {
+                    topics[failed].merge(&times)
+                }
+                Code::UpdateAndCreateSubscriptionGroup
+                | Code::UpdateAndCreateSubscriptionGroupList => groups[failed].merge(&times),
+                Code::PullMessage
+                | Code::LitePullMessage
+                | Code::PopMessage
+                | Code::PopLiteMessage
+                | Code::Notification => is_long_poll = of.has_waited,
+                _ => {}
+            }
+            let response =
+                ResponseCode::from_i32(of.response_code).map_or("unknown", ResponseCode::name);
+            all.entry((code.name(), response, is_long_poll, of.is_one_way))
+                .or_default()
+                .merge(&times);
+        }
+        let mut latency = Family::of(metric::RPC_LATENCY);
+        for ((request, response, is_long_poll, is_one_way), times) in all {
+            let (request, response) = (request.to_lowercase(), response.to_lowercase());
+            let labels = [
+                cluster,
+                node_type,
+                node_id,
+                REMOTING,
+                ("request_code", &request),
+                ("response_code", &response),
+                ("is_long_polling", flag(is_long_poll)),
+                ("result", if is_one_way { "oneway" } else { "success" }),
+            ];
+            latency.add_times(labels, &times);
+        }
+        let mut of_topics = Family::of(metric::TOPIC_CREATE_TIME);
+        let mut of_groups = Family::of(metric::GROUP_CREATE_TIME);
+        for (failed, status) in ["success", "failure"].into_iter().enumerate() {
+            let (status, system) = (("invocation_status", status), ("is_system", "false"));
+            of_topics.add_times([cluster, node_type, node_id, status, system], &topics[failed]);
+            of_groups.add_times([cluster, node_type, node_id, status], &groups[failed]);
+        }
+        let queued = self.ports.iter().map(|(_, port)| port.requests_queued_now.load(Relaxed));
+        let queued = Family::of(metric::PROCESSOR_WATERMARK)
+            .with([cluster, node_type, node_id, ("processor", "disk")], queued.sum::<u64>());
+        [latency, of_topics, of_groups, queued]
     }
 
     fn of_transactions(&self, figures: &Figures) -> [Family; 4] {
@@ -207,18 +293,28 @@ impl WatchedBroker {
     }
 
     /// Dead letters, and popped messages that come back.
-    fn of_retries(&self, figures: &Figures) -> [Family; 5] {
+    fn of_retries(&self, figures: &Figures) -> [Family; 7] {
         let [cluster, node_type, node_id] = self.node();
         let mut dead = Family::of(metric::SEND_TO_DLQ_MESSAGES);
         let mut revived = Family::of(metric::POP_REVIVE_RETRY_MESSAGES);
+        let mut written = Family::of(metric::POP_REVIVE_IN);
+        let mut read = Family::of(metric::POP_REVIVE_OUT);
+        let stored = ("put_status", "PUT_OK");
         for of in &figures.handed_out {
             let (group, topic) = (("consumer_group", &*of.group), ("topic", &*of.topic));
             let labels = |last| [cluster, node_type, node_id, group, topic, last];
             // Zero is on the page, too, so that an alert sees the first dead letter as an increase.
-            let is_system = if of.is_system { "true" } else { "false" };
-            dead.add(labels(("is_system", is_system)), of.dead_letters);
+            dead.add(labels(("is_system", flag(of.is_system))), of.dead_letters);
             if of.revived > 0 {
-                revived.add(labels(("put_status", "PUT_OK")), of.revived);
+                revived.add(labels(stored), of.revived);
+            }
+            for (at, kind) in ["CK", "ACK"].into_iter().enumerate() {
+                let (puts, gets) = (of.pop_entries_written[at], of.pop_entries_read[at]);
+                if puts + gets > 0 {
+                    let kind = ("revive_message_type", kind);
+                    written.add([cluster, node_type, node_id, group, topic, kind, stored], puts);
+                    read.add(labels(kind), gets);
+                }
             }
         }
         let mut unread = Family::of(metric::POP_REVIVE_LAG);
@@ -231,7 +327,7 @@ impl WatchedBroker {
         }
         let pending: usize = figures.revivals.iter().map(|of| of.pending).sum();
         let pending = Family::of(metric::POP_CHECKPOINT_BUFFER_SIZE).with(self.node(), pending);
-        [dead, revived, unread, late, pending]
+        [dead, revived, written, read, unread, late, pending]
     }
 
     /// The timer, and the age of the log.
@@ -248,16 +344,46 @@ impl WatchedBroker {
                 of.from_timer,
             );
         }
-        let mut families = vec![waiting, delivered];
-        if let Ok(Some(timer)) = self.store.timer_state(clock::now()) {
-            families
-                .push(Family::of(metric::TIMER_ENQUEUE_LAG).with(labels, timer.behind_messages));
-            families.push(Family::of(metric::TIMER_DEQUEUE_LATENCY).with(labels, timer.behind_ms));
+        let mut sent = Family::of(metric::TIMER_ENQUEUE);
+        let mut delays = Family::of(metric::DELAY_MESSAGE_LATENCY);
+        for (topic, of) in &figures.delays {
+            let labels = [cluster, node_type, node_id, kind, medium, ("topic", topic)];
+            sent.add(labels, of.count());
+            delays.add_distribution(labels, of.clone());
         }
+        let mut families = vec![waiting, delivered, sent, delays];
+        families.extend(self.of_timer(clock::now()).into_iter().flatten());
         if let Some(age_ms) = figures.reserved_ms {
             families.push(Family::of(metric::STORAGE_MESSAGE_RESERVE_TIME).with(labels, age_ms));
         }
         families
+    }
+
+    /// `None` if there is no timer, or if its files cannot be read.
+    fn of_timer(&self, now: Millis) -> Option<[Family; 5]> {
+        let labels @ [cluster, node_type, node_id, kind, medium] = self.storage();
+        let store = &self.store;
+        let timer = store.timer_state(now).ok()??;
+        let end = store.max_offset(names::TIMER_TOPIC, QueueId(0)).map_or(0, |end| end.0);
+        let unread = QueueOffset(end.saturating_sub(timer.behind_messages));
+        let stored = store.store_time(names::TIMER_TOPIC, QueueId(0), unread);
+        let unread_ms = stored.map_or(0, |stored| now.since(stored).max(0));
+        let due = store.timer_waiting_between(Millis(0), now).ok()?;
+        let mut snapshot = Family::of(metric::TIMER_MESSAGE_SNAPSHOT);
+        let mut from = now;
+        for seconds in TIMER_BOUNDS {
+            let (until, bound) = (now.plus(seconds * 1000), seconds.to_string());
+            let labels = [cluster, node_type, node_id, kind, medium, ("timer_bound_s", &bound)];
+            snapshot.add(labels, store.timer_waiting_between(from, until).ok()?);
+            from = until;
+        }
+        Some([
+            Family::of(metric::TIMER_ENQUEUE_LAG).with(labels, timer.behind_messages),
+            Family::of(metric::TIMER_ENQUEUE_LATENCY).with(labels, unread_ms),
+            Family::of(metric::TIMER_DEQUEUE_LAG).with(labels, due),
+            Family::of(metric::TIMER_DEQUEUE_LATENCY).with(labels, timer.behind_ms),
+            snapshot,
+        ])
     }
 
     fn of_group(&self, status: &Status) -> Vec<Family> {
@@ -356,6 +482,10 @@ impl Watched for WatchedNameServer {
     fn figures(&self) -> Vec<Family> {
         of_ports(&self.ports)
     }
+}
+
+fn flag(is: bool) -> &'static str {
+    if is { "true" } else { "false" }
 }
 
 pub fn of_ports(ports: &Ports) -> Vec<Family> {

@@ -376,6 +376,19 @@ impl Timer {
         Ok(lock(&self.shared).wheel.get(self.options.tick(time))?.count)
     }
 
+    pub(crate) fn waiting_between(&self, from: Millis, until: Millis) -> DiskResult<i64> {
+        let mut ticks = {
+            let shared = lock(&self.shared);
+            let end = shared.read.saturating_add(shared.wheel.turn());
+            self.options.tick(from.0).max(shared.read)..self.options.tick(until.0).min(end)
+        };
+        let mut count = 0;
+        while !ticks.is_empty() {
+            count += lock(&self.shared).wheel.count_some(&mut ticks)?;
+        }
+        Ok(count)
+    }
+
     pub(crate) fn metrics(&self) -> skua_protocol::body::TimerMetrics {
         lock(&self.shared).metrics.table()
     }

@@ -91,6 +91,11 @@ impl Store {
         self.timer.as_ref().map_or(Ok(0), |timer| timer.waiting_at(time))
     }
 
+    /// Returns the number of waiting messages that are due between two times. May wait for the disk.
+    pub fn timer_waiting_between(&self, from: Millis, until: Millis) -> DiskResult<i64> {
+        self.timer.as_ref().map_or(Ok(0), |timer| timer.waiting_between(from, until))
+    }
+
     /// Returns the timer's state for slaves; `None` if there is no timer. May wait for the disk.
     pub fn timer_checkpoint(&self, now: Millis) -> DiskResult<Option<TimerCheckpoint>> {
         self.timer.as_ref().map(|timer| timer.checkpoint(self, now)).transpose()

@@ -164,6 +164,24 @@ impl Wheel {
         self.first_bit(start..self.slots).or_else(|| self.first_bit(0..start)).map(distance)
     }
 
+    /// Counts the messages in the first slots of `ticks` with one read, and removes these slots from
+    /// `ticks`.
+    pub fn count_some(&self, ticks: &mut Range<i64>) -> DiskResult<i64> {
+        let first = self.next_unread(ticks.start).map_or(ticks.end, |tick| tick.min(ticks.end));
+        let start = self.index(first);
+        let len = ((ticks.end - first) as u64).min(self.slots - start) as usize;
+        let mut bytes = vec![0; CHUNK.min(len * SLOT_LEN)];
+        self.file.read_at(&mut bytes, start * SLOT_LEN as u64)?;
+        let (slots, _) = bytes.as_chunks::<SLOT_LEN>();
+        ticks.start = first + slots.len() as i64;
+        let counts = (first..).zip(slots).map(|(tick, saved)| {
+            let changed = self.changed.get(&self.index(tick)).copied();
+            let slot = changed.unwrap_or_else(|| WheelSlot::decode(saved));
+            if slot.tick == tick { i64::from(slot.count.max(0)) } else { 0 }
+        });
+        Ok(counts.sum())
+    }
+
     fn first_bit(&self, range: Range<u64>) -> Option<u64> {
         let mut word = range.start as usize / 64;
         let mut bits = *self.unread.get(word)? & (u64::MAX << (range.start % 64));

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use skua_grpc::{BOUNDS_MS, Front, Times};
+use skua_grpc::Front;
 
 use super::held::Connections;
+use crate::http::Family;
 use crate::http::metric::{self, Metric};
-use crate::http::{Distribution, Family};
 
 /// The labels that RocketMQ's proxy gives to all its metrics.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ impl WatchedPort {
             let [protocol, method, code] =
                 [("protocol_type", "grpc"), ("request_code", method), ("response_code", code)];
             let labels = [cluster, node_type, node_id, mode, protocol, method, code];
-            latency.add_distribution(labels, distribution(&times));
+            latency.add_times(labels, &times);
         }
         let [clients, connected] = self.front.clients();
         let of_clients = |connected| [cluster, node_type, node_id, mode, ("connected", connected)];
@@ -57,9 +57,4 @@ impl WatchedPort {
             gauge(metric::GRPC_BUFFERED_BYTES, bytes),
         ]
     }
-}
-
-fn distribution(times: &Times) -> Distribution {
-    let bounds = BOUNDS_MS.iter().map(|bound| *bound as f64).chain([f64::INFINITY]);
-    Distribution { ranges: bounds.zip(times.ranges).collect(), sum: times.sum_ms as f64 }
 }

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::directory::Directory;
 use crate::clock;
+use crate::role::name_servers::NameServers;
 
 /// How long a broker is looked for that cannot be reached. Clients wait for 3 s unless told otherwise.
 const LOOK: Duration = Duration::from_millis(2_500);
@@ -74,7 +75,7 @@ struct Shared {
 impl Cluster {
     /// `account` is the brokers' account, if the brokers have access control.
     pub fn new(
-        name_servers: Vec<String>,
+        name_servers: NameServers,
         cluster: String,
         account: Option<Credentials>,
         options: ClientOptions,

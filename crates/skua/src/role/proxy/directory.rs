@@ -13,6 +13,8 @@ use skua_protocol::{Command, ResponseCode, json};
 use skua_remoting::Client;
 use tokio::time::{Instant, sleep_until};
 
+use crate::role::name_servers::NameServers;
+
 /// Time for one name server's answer.
 const CALL_MS: u64 = 1_000;
 /// Shortest time between two questions for the brokers of the cluster.
@@ -22,7 +24,7 @@ const AVOIDED: Duration = Duration::from_secs(5);
 
 pub struct Directory {
     client: Client,
-    name_servers: Vec<String>,
+    name_servers: NameServers,
     cluster: String,
     known: Mutex<Known>,
     /// The broker of this process, if it forwards to its own master.
@@ -44,7 +46,7 @@ struct Known {
 }
 
 impl Directory {
-    pub fn new(client: Client, name_servers: Vec<String>, cluster: String) -> Self {
+    pub fn new(client: Client, name_servers: NameServers, cluster: String) -> Self {
         Self {
             client,
             name_servers,
@@ -108,7 +110,11 @@ impl Directory {
             sleep_until(at + AGAIN).await;
         }
         let started = Instant::now();
-        let answers = join_all(self.name_servers.iter().map(|addr| self.clusters(addr))).await;
+        let addrs = self.name_servers.now();
+        let mut answers = join_all(addrs.iter().map(|addr| self.clusters(addr))).await;
+        if addrs.is_empty() && self.name_servers.is_configured() {
+            answers.push(Err("the address server has named none yet".into()));
+        }
         self.take(answers);
         *asked = Some(started);
     }
@@ -176,7 +182,7 @@ impl Directory {
         let header = GetRouteInfoByTopic { topic: topic.into(), ..GetRouteInfoByTopic::default() };
         let mut has_answer = false;
         let mut errors = Vec::new();
-        for addr in &self.name_servers {
+        for addr in &self.name_servers.now() {
             match self.client.call(addr, Command::request(&header), CALL_MS).await {
                 Ok(answer) if answer.code == ResponseCode::Success as i32 => {
                     match json::from_slice(&answer.body) {
@@ -220,7 +226,7 @@ mod tests {
     #[tokio::test]
     async fn all_name_servers_count_and_old_answers_stay_while_none_answers() {
         let client = Client::new(ClientOptions::default());
-        let directory = Directory::new(client, Vec::new(), "C".into());
+        let directory = Directory::new(client, NameServers::none(), "C".into());
         directory.take(vec![Err("refused".into())]);
         assert!(directory.trouble().is_some_and(|why| why.contains("refused")));
         directory.take(vec![Ok(info("Other", "x", &[(0, "1")]))]);

@@ -11,11 +11,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use skua_broker::inner_credentials;
 use skua_config::{ProxyConfig, Settings};
 use skua_grpc::{Front, Gate, MessageLimits, Options};
-use skua_remoting::{BindOptions, ClientOptions, Listener};
+use skua_remoting::{ClientOptions, Listener};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -23,6 +23,8 @@ use self::cluster::Cluster;
 use self::gate::AtBrokers;
 use super::grpc::metrics::{Node, WatchedPort};
 use super::grpc::{Grpc, Runtime, endpoints};
+use super::name_servers::NameServers;
+use super::server_options;
 use crate::http::{Family, Watched};
 use crate::security::{Tls, signing};
 
@@ -40,14 +42,7 @@ impl Proxy {
     /// Listens at once. Clients get an error that names the reason while there is no broker.
     pub async fn start(settings: &Settings, tls: &Tls) -> anyhow::Result<Self> {
         let config = &settings.proxy;
-        let name_servers = config.namesrv_addr.split(';').map(str::trim);
-        let name_servers: Vec<_> =
-            name_servers.filter(|addr| !addr.is_empty()).map(str::to_owned).collect();
-        ensure!(
-            !name_servers.is_empty(),
-            "a proxy needs the addresses of name servers: -n HOST:9876, namesrvAddr in \
-             rmq-proxy.json, or the variable NAMESRV_ADDR"
-        );
+        let name_servers = NameServers::of_proxy(config).await?;
         let account = inner_credentials(&settings.auth)?;
         let to_brokers = ClientOptions {
             hook: signing(account.clone()),
@@ -59,7 +54,8 @@ impl Proxy {
         let cluster = Cluster::new(name_servers, name, account, to_brokers);
         let gate = is_guarded.then(|| Arc::new(AtBrokers::new(cluster.clone())) as Arc<dyn Gate>);
         let host = &settings.server.bind_address;
-        let listener = Listener::bind(host, config.grpc_server_port, &BindOptions::default())
+        let (bind, _) = server_options(&settings.server, tls);
+        let listener = Listener::bind(host, config.grpc_server_port, &bind)
             .context("grpcServerPort, the port for clients")?;
         let brokers = Arc::new(cluster.clone());
         let front = Front::new(brokers, Arc::new(Runtime::new()), gate, options(config)?);

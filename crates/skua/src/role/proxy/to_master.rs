@@ -17,6 +17,7 @@ use tokio::task::JoinHandle;
 use super::cluster::Cluster;
 use super::follow;
 use crate::role::grpc::round;
+use crate::role::name_servers::NameServers;
 use crate::security::Tls;
 
 pub struct ToMaster {
@@ -30,7 +31,7 @@ impl ToMaster {
     pub fn new(broker: Arc<Broker>, settings: &Settings, tls: &Tls) -> anyhow::Result<Arc<Self>> {
         let account = inner_credentials(&settings.auth)?;
         let options = ClientOptions { tls: tls.client.clone(), ..ClientOptions::default() };
-        let cluster = Cluster::new(Vec::new(), String::new(), account, options);
+        let cluster = Cluster::new(NameServers::none(), String::new(), account, options);
         cluster.directory().use_master_of(&broker);
         let following = tokio::spawn(follow(cluster.clone()));
         Ok(Arc::new(Self { broker, name: settings.broker.broker_name.clone(), cluster, following }))

@@ -1,0 +1,103 @@
+//! Warnings at the start of a server: options without effect, and missing protection.
+
+use std::path::Path;
+
+use skua_config::{Effect, Key, Role, Settings};
+
+use crate::cli::Common;
+
+/// Logs a warning for each option that name servers and controllers accept, but do not use.
+pub fn warn_of_options(args: &Common, settings: &Settings) {
+    warn_of_words(&args.words, settings);
+    if args.namesrv_addr.is_some() {
+        tracing::warn!("-n has no effect here, as in RocketMQ: only brokers and proxies need it");
+    }
+}
+
+/// Logs a warning for each word after the options, unless the configuration says the same. The words
+/// are not obeyed, because a command line must do what it did with RocketMQ.
+pub fn warn_of_words(words: &[String], settings: &Settings) {
+    for word in words {
+        let (key, value) = word.split_once('=').unwrap_or((word, ""));
+        if settings.pairs().get(key).is_none_or(|set| set != value) {
+            tracing::warn!(
+                "`{key}` on the command line has no effect, as in RocketMQ: write keys into a file, \
+                 and name the file with -c"
+            );
+        }
+    }
+}
+
+/// Logs a warning if anybody can use the server.
+pub fn warn_of_openness(settings: &Settings, file: &str) {
+    let host = &settings.server.bind_address;
+    let is_local = host == "localhost"
+        || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback());
+    let auth = &settings.auth;
+    let (is_checked, remedy) = match settings.role {
+        Role::Broker => (
+            auth.authentication_enabled || settings.broker.acl_enable,
+            "set authenticationEnabled=true and authorizationEnabled=true",
+        ),
+        // A name server without accounts in its file asks its brokers who may change something.
+        Role::NameServer | Role::Controller => (
+            auth.inner_client_authentication_credentials.is_some(),
+            "set innerClientAuthenticationCredentials as on your brokers",
+        ),
+        // The brokers check its clients.
+        Role::Proxy => return,
+    };
+    if is_local || is_checked {
+        return;
+    }
+    tracing::warn!(
+        "everybody who reaches {host}:{port} can use this server, because nobody is checked: {remedy}, or \
+         set bindAddress=127.0.0.1 in {file} (docs/run/security.md)",
+        port = settings.server.listen_port
+    );
+}
+
+/// Logs a warning if other users of this machine can read passwords.
+pub fn warn_of_readers(settings: &Settings, file: Option<&Path>) {
+    use std::os::unix::fs::MetadataExt as _;
+    let Some(path) = file.filter(|_| settings.has_secrets()) else { return };
+    if std::fs::metadata(path).is_ok_and(|file| file.mode() & 0o004 != 0) {
+        let path = path.display();
+        tracing::warn!(
+            "everybody on this machine can read the passwords in {path}: chmod o= {path}"
+        );
+    }
+}
+
+/// In the mode LOCAL, the broker serves gRPC clients by its own keys. Warns of the proxy's other keys,
+/// and fails if clients would not be checked as the proxy's file demands.
+pub fn check_local_proxy(proxy: &Settings, broker: &Settings) -> anyhow::Result<()> {
+    const READ: [&str; 4] = ["proxyMode", "brokerConfigPath", "grpcServerPort", "namesrvAddr"];
+    for (key, is_wanted, is_on) in [
+        (
+            "authenticationEnabled",
+            proxy.auth.authentication_enabled,
+            broker.auth.authentication_enabled,
+        ),
+        (
+            "authorizationEnabled",
+            proxy.auth.authorization_enabled,
+            broker.auth.authorization_enabled,
+        ),
+    ] {
+        anyhow::ensure!(
+            !is_wanted || is_on || broker.broker.acl_enable,
+            "{key}=true must be in the broker's file, too, because the broker checks the clients"
+        );
+    }
+    let works = |row: &&Key| matches!(row.effect, Effect::Live | Effect::Restart);
+    for row in proxy.keys().filter(works).filter(|row| !READ.contains(&row.name)) {
+        let (key, given) = (row.name, proxy.given(row.name));
+        if given.is_some_and(|value| value != row.default_text()) && given != broker.given(key) {
+            tracing::warn!(
+                "{key} of the proxy has no effect in the mode LOCAL: the broker's file counts"
+            );
+        }
+    }
+    Ok(())
+}
