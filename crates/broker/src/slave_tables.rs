@@ -525,6 +525,7 @@ impl CopiedProgress {
                 }
             }
         }
+        broker.note_tables_current(now);
         Ok(self.has_ended)
     }
 }

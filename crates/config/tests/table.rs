@@ -7,7 +7,7 @@ use skua_config::{Effect, Environment, Key, Properties, Role, Settings, docs};
 
 /// Keys of the table that are in no class of RocketMQ: two that its start script reads, five from
 /// its examples, and Skua's own keys.
-const IN_NO_CLASS: [&str; 25] = [
+const IN_NO_CLASS: [&str; 27] = [
     "abortFile",
     "advertisedPort",
     "boundSignaturesOnly",
@@ -22,6 +22,7 @@ const IN_NO_CLASS: [&str; 25] = [
     "maxMessagesPerSecondOfGroup",
     "maxMessagesPerSecondOfTopic",
     "maxRequestsPerSecondOfConnection",
+    "maxWaitForReplicasMillis",
     "maxWaitingPullsOfGroup",
     "ownAddresses",
     "protectUnconsumedData",
@@ -145,6 +146,7 @@ fn listings_have_the_keys_that_javas_have() {
             "maxMessagesPerSecondOfGroup",
             "maxMessagesPerSecondOfTopic",
             "maxRequestsPerSecondOfConnection",
+            "maxWaitForReplicasMillis",
             "maxWaitingPullsOfGroup",
             "protectUnconsumedData",
             "scanAvailableNameSrv",

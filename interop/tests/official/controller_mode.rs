@@ -78,6 +78,13 @@ fn skua_brokers_obey_javas_controller_and_mqadmin() {
     let elect = format!("electMaster -a {controller} -c DefaultCluster -bn broker-a -b {id}");
     admin.run(&elect.split(' ').collect::<Vec<_>>());
     assert_eq!(cluster.wait_in_sync(2), slave);
+    // A copy of the master's store registers with the same id. Java's controller allows that.
+    let twin = json!({
+        "clusterName": "DefaultCluster", "brokerName": "broker-a", "brokerId": id.to_string(),
+        "brokerAddress": "127.0.0.1:1",
+    });
+    assert_eq!(code(wire::call(controller, 1003, twin, &[])), 0);
+    wait_until("another master", LIMIT, || cluster.state().filter(|(master, _)| *master != slave));
 }
 
 #[test]
@@ -112,8 +119,12 @@ fn java_and_skua_brokers_share_a_name_and_a_directory() {
 /// master does it again.
 #[test]
 fn the_work_of_a_master_that_is_cut_off_is_neither_seen_nor_skipped() {
-    let settings =
-        ["messageDelayLevel=4s", "transactionTimeOut=1000", "transactionCheckInterval=1000"];
+    let settings = [
+        "maxWaitForReplicasMillis=0",
+        "messageDelayLevel=4s",
+        "transactionTimeOut=1000",
+        "transactionCheckInterval=1000",
+    ];
     let mut cluster = ControlledCluster::start((Skua, 1), &[Skua; 2], &settings);
     let old = cluster.brokers[0].addr.clone();
     let mut popper = Popper::new(&old, "popped");
@@ -185,8 +196,19 @@ fn a_replica_that_has_lost_records_does_not_wipe_the_others() {
         fs::remove_file(store.join("checkpoint")).expect("a checkpoint");
         let lost = if loses_all { fs::remove_file(log) } else { fs::write(log, older) };
         lost.expect("the first file");
+        fs::write(store.join("lastBoot"), "an earlier boot").expect("a store");
+        // The master comes back first. It still waits for the slave after an orderly restart.
+        let broker = &mut cluster.brokers[master];
+        let waits = |broker: &Broker| broker.process.output().matches("waits up to 600000").count();
+        for restarts in [true, false] {
+            let before = waits(broker);
+            broker.launch_again();
+            wait_until("a master that waits", LIMIT, || (waits(broker) > before).then_some(()));
+            if restarts {
+                broker.stop();
+            }
+        }
         cluster.brokers[slave].start_again(Skua);
-        cluster.brokers[master].start_again(Skua);
         assert_eq!(cluster.wait_in_sync(2), slave);
         cluster.brokers.iter().for_each(|broker| wait_visible(broker, "codes", 2 * round));
     }
@@ -245,6 +267,41 @@ fn without_waiting_for_slaves_a_returning_master_sets_its_last_messages_aside() 
     cluster.wait_in_sync(2);
     wait_visible(&cluster.brokers[0], "codes", 1);
     cluster.brokers[0].process.assert_alive();
+}
+
+#[test]
+fn offsets_reach_a_new_replica_and_an_old_master_does_not_raise_them() {
+    let mut cluster = ControlledCluster::start((Skua, 1), &[Skua], &[]);
+    let popper = Popper::new(&cluster.brokers[0].addr, "read");
+    (0..3).for_each(|_| popper.send("message"));
+    assert_eq!(code(wire::call(&popper.broker, 200, json!({}), br#"{"groupName":"g"}"#)), 0);
+    let call = |broker: &Broker, code, offset: &str| {
+        let fields = json!({ "consumerGroup": "g", "topic": "read", "queueId": "0", "commitOffset": offset });
+        wire::call(&broker.addr, code, fields, &[]).expect("an answer").0["extFields"]["offset"]
+            .take()
+    };
+    call(&cluster.brokers[0], 15, "3");
+    cluster.add(Skua, &[]);
+    cluster.wait_in_sync(2);
+    cluster.brokers[0].process.freeze();
+    cluster.relays[0].iter().for_each(Relay::cut);
+    assert_eq!(cluster.wait_in_sync(1), 1);
+    assert_eq!(call(&cluster.brokers[1], 14, ""), "3");
+    call(&cluster.brokers[1], 15, "1");
+    cluster.relays[0].iter().for_each(Relay::pass);
+    cluster.brokers[0].process.thaw();
+    cluster.wait_in_sync(2);
+    cluster.brokers[1].stop();
+    assert_eq!(call(&cluster.brokers[0], 14, ""), "1");
+
+    // The log has a later epoch than the controller, as after a restore of the controller.
+    let broker = &mut cluster.brokers[0];
+    broker.stop();
+    broker.set(&["maxWaitForReplicasMillis=0"]);
+    fs::write(broker.store().join("epochFileCheckpoint"), "1\n0\n12-0\n").expect("a store");
+    broker.launch_again();
+    wait_until("a send", LIMIT, || wire::send(&broker.addr, "read").then_some(()));
+    assert!(file(broker, "epochFileCheckpoint").contains("\n12-0\n"));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The broker's part of controller mode: when a master refuses sends, and what an answer waits for.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use futures_util::future::{Either, select};
 use skua_config::{BrokerRole, FlushDiskType, Settings};
@@ -20,6 +20,9 @@ pub const IS_SKUA: &str = "skua";
 /// A field of the answer to request 1007 from a broker with `asyncLearner`.
 pub const IS_LEARNER: &str = "asyncLearner";
 
+/// How long a copy of the master's tables counts as current. This covers an election.
+const CURRENT_MS: i64 = 30_000;
+
 #[derive(Default)]
 pub(crate) struct ControlledState {
     /// The size of the sync-state set.
@@ -27,6 +30,8 @@ pub(crate) struct ControlledState {
     lacks_lease: AtomicBool,
     /// The topics of all records before this offset were in the table once.
     topics_known_until: AtomicU64,
+    /// When this broker last had the master's tables.
+    tables_at: AtomicI64,
 }
 
 impl ControlledState {
@@ -47,6 +52,17 @@ impl Broker {
     /// True if this master refuses sends, because no controller answers.
     pub fn lacks_lease(&self) -> bool {
         self.controlled.lacks_lease.load(Ordering::Relaxed) && self.is_master()
+    }
+
+    /// Notes that this broker has the master's tables.
+    pub fn note_tables_current(&self, now: Millis) {
+        self.controlled.tables_at.store(now.0, Ordering::Relaxed);
+    }
+
+    /// False if this slave must not join the sync-state set yet, because it would lack consumer offsets
+    /// and other tables as master.
+    pub fn has_current_tables(&self, now: Millis) -> bool {
+        now.since(Millis(self.controlled.tables_at.load(Ordering::Relaxed))) < CURRENT_MS
     }
 
     /// Makes `getBrokerConfig` show the present role, as Java does. The file stays as it is.

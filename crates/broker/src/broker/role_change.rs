@@ -188,7 +188,11 @@ impl Broker {
             self.role.note_loss();
         }
         self.store.set_timer_delivers(false);
-        self.tables.offsets.become_slave();
+        match self.store.is_controlled() {
+            // An operator may have set offsets back at the new master meanwhile.
+            true => self.tables.offsets.keep_local_commits(),
+            false => self.tables.offsets.become_slave(),
+        }
         self.role.set(Role::Slave(id));
         self.yield_tables();
         drop(self.register_all());

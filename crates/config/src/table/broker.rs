@@ -134,6 +134,8 @@ config_table! {
     restart guarded @important enable_controller_mode "enableControllerMode": bool = false;
     /// Not a key of RocketMQ: a master in controller mode refuses sends if no controller has answered for controllerHeartBeatTimeoutMills.
     live open enable_master_lease "enableMasterLease": bool = true;
+    /// Not a key of RocketMQ: milliseconds that an elected broker waits for the other replicas, if its log is empty or may have lost its end in a power failure.
+    live open max_wait_for_replicas_ms "maxWaitForReplicasMillis": i64 = 600_000, in 0..=i64::MAX;
     /// Creates RocketMQ's own subscription groups when their first consumer connects.
     live open enable_create_sys_group "enableCreateSysGroup": bool = true;
     /// Counts traffic per topic and group in detail.

@@ -38,6 +38,7 @@ fn every_administrative_request_has_a_subject() {
         Code::NotifyMinBrokerIdChange,
         Code::GetEscaped,
         Code::ExchangeBrokerHaInfo,
+        Code::NotifyBrokerRoleChanged,
         Code::SwitchTimerEngine,
         Code::ResumeCheckHalfMessage,
         Code::TriggerLiteDispatch,

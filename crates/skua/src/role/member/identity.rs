@@ -82,7 +82,7 @@ impl Identity {
                 let path = self.path.display();
                 Err(error.context(format!(
                     "the controller does not know broker id {id}; to get a new id, remove {path}. If \
-                     the controllers are new, also remove the epoch file, and begin with the last master"
+                     the controllers are new, begin with the last master"
                 )))
             }
             answer => answer.map(|_| id),

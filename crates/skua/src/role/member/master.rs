@@ -1,12 +1,12 @@
 //! The start of a master's epoch, and the tasks that run during it.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use futures_util::future::join_all;
 use skua_broker::IS_LEARNER;
-use skua_config::FlushDiskType;
 use skua_ha::{EpochStart, Epochs, SyncRules, SyncSet};
 use skua_protocol::body::{EpochCache, ReplicaIdentity};
 use skua_protocol::request::{ExchangeBrokerHaInfo, GetBrokerEpochCache};
@@ -25,30 +25,32 @@ const TICK: Duration = Duration::from_millis(50);
 const INVITE: Duration = Duration::from_secs(1);
 /// How long sends wait for slaves after an election, although `minInSyncReplicas` is not reached.
 const SLAVES_COME_MS: i64 = 2_000;
-/// How long an elected broker waits for silent replicas after a crash, and if its log is empty.
-const WAIT_AFTER_CRASH: Duration = Duration::from_secs(5);
-const WAIT_IF_EMPTY: Duration = Duration::from_secs(30);
+/// How long a broker waits for silent replicas if it has no sign of a loss.
+const SHORT_WAIT_MS: u64 = 5_000;
 
 /// Finds the replica with the most records, if it has more than this broker. The controller does not
 /// know that a member has lost its disk or the end of its log, and may elect it. Fails while a
 /// replica that is worth waiting for does not answer.
 pub(super) async fn longer_log(
     shared: &Shared,
-    epoch: i32,
-    elected_at: Instant,
+    (epoch, elected_at): (i32, Instant),
+    may_have_lost_power: bool,
 ) -> anyhow::Result<Option<i64>> {
-    let Parts { store, log, settings, .. } = &shared.parts;
+    let Parts { broker, store, log, .. } = &shared.parts;
     if log.is_complete() {
         return Ok(None);
     }
     let end = store.appended().0;
-    let syncs = settings.store.flush_disk_type == FlushDiskType::SyncFlush;
-    let wait = match end {
-        0 if epoch > 1 => WAIT_IF_EMPTY,
-        _ if store.recovered().was_killed && !syncs => WAIT_AFTER_CRASH,
-        _ => Duration::ZERO,
+    let most_ms = broker.current_settings().broker.max_wait_for_replicas_ms.unsigned_abs();
+    let wait_ms = match epoch {
+        ..=1 => 0,
+        _ if may_have_lost_power || end == 0 => most_ms,
+        _ => most_ms.min(SHORT_WAIT_MS),
     };
-    let others = shared.others(epoch).await?;
+    let mut others = shared.others(epoch).await?;
+    // A replica that has lost its store has an old id, too. Only its newest id counts.
+    others.sort_by_key(|other| (other.broker_address.clone(), Reverse(other.broker_id)));
+    others.dedup_by(|one, other| one.broker_address == other.broker_address);
     let logs = join_all(others.iter().map(|other| log_of(shared, other))).await;
     let own = log.epochs().rank(end);
     let has_more = |other: &&OtherLog| {
@@ -57,8 +59,10 @@ pub(super) async fn longer_log(
     let best = logs.iter().flatten().filter(has_more).max_by_key(|other| other.rank);
     let best = best.map(|other| other.id);
     match logs.into_iter().find_map(Result::err) {
-        Some(error) if elected_at.elapsed() < wait => {
-            Err(error.context("this broker is elected, but a replica may have more records"))
+        Some(error) if elected_at.elapsed() < Duration::from_millis(wait_ms) => {
+            Err(error.context(format!(
+                "this broker is elected, but waits up to {wait_ms} ms (maxWaitForReplicasMillis) for a \
+                 replica that may have more records")))
         }
         _ => Ok(best),
     }
@@ -73,7 +77,6 @@ struct OtherLog {
 async fn log_of(shared: &Shared, other: &ReplicaIdentity) -> anyhow::Result<OtherLog> {
     let (addr, ask) = (&other.broker_address, Command::request(&GetBrokerEpochCache {}));
     let answer = shared.client.call(addr, ask, CALL_MS).await?;
-    // An address can belong to an old id, too. Only the living id can be elected.
     ensure!(other.alive == Some(true), "the controller does not hear {addr}");
     ensure!(answer.code == 0, "{addr} answers request 1007 with {}", answer.code);
     let cache: EpochCache = json::from_slice(&answer.body)?;

@@ -7,6 +7,7 @@
 mod controllers;
 mod identity;
 mod master;
+mod power_loss;
 mod requests;
 mod roles;
 
@@ -26,6 +27,7 @@ use super::replication::EpochLog;
 use super::switch::forward_late_requests;
 use controllers::Controllers;
 use identity::Identity;
+use power_loss::PowerLoss;
 use roles::Roles;
 
 /// The shortest pause between two questions to the controller.
@@ -74,6 +76,7 @@ impl Member {
 
     pub fn start(parts: Parts, address: String) -> anyhow::Result<Self> {
         let identity = Identity::open(&parts.settings, address)?;
+        let power_loss = PowerLoss::at_start(&parts.settings, parts.store.recovered().was_killed)?;
         let client = Client::new(parts.client_options.clone());
         let controllers = Controllers::new(&parts.settings, client.clone());
         let mut tasks = JoinSet::new();
@@ -81,7 +84,7 @@ impl Member {
             tasks.spawn(controllers.clone().follow_dns());
         }
         let shared = Arc::new(Shared { parts, identity, controllers, client });
-        let roles = Arc::new(Mutex::new(Roles::new(shared.clone())));
+        let roles = Arc::new(Mutex::new(Roles::new(shared.clone(), power_loss)));
         tasks.spawn(run(shared.clone(), roles.clone()));
         Ok(Self { shared, roles, _tasks: tasks })
     }

@@ -16,6 +16,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 
 use super::controllers::{CALL_MS, Heartbeats, has_no_effect, refusal};
+use super::power_loss::PowerLoss;
 use super::requests::{Election, View};
 use super::{PAUSE_MIN, Parts, Shared, master};
 use crate::clock;
@@ -35,12 +36,23 @@ pub(super) struct Roles {
     heartbeats: Option<Heartbeats>,
     /// The tasks of a master. Empty in all other roles.
     master_tasks: JoinSet<()>,
+    power_loss: PowerLoss,
+    /// True once this broker has handed its role over, because it stops.
+    is_leaving: bool,
 }
 
 impl Roles {
-    pub fn new(shared: Arc<Shared>) -> Self {
+    pub fn new(shared: Arc<Shared>, power_loss: PowerLoss) -> Self {
         let epoch = (-1, Instant::now());
-        Self { shared, id: None, epoch, heartbeats: None, master_tasks: JoinSet::new() }
+        Self {
+            shared,
+            id: None,
+            epoch,
+            heartbeats: None,
+            master_tasks: JoinSet::new(),
+            power_loss,
+            is_leaving: false,
+        }
     }
 
     /// Asks the controller once, and does what follows from the answer. Returns false if the next
@@ -51,6 +63,9 @@ impl Roles {
             Some(id) => id,
             None => *self.id.insert(shared.identity.register(&shared.controllers).await?),
         };
+        if shared.parts.log.is_complete() {
+            self.power_loss.rule_out()?;
+        }
         let proposed = self.propose(id).await;
         let view = shared.view().await;
         let is_forgotten = match &view {
@@ -59,7 +74,7 @@ impl Roles {
         };
         if is_forgotten {
             self.resign(id).await;
-            *self = Self::new(shared);
+            *self = Self::new(shared, self.power_loss.clone());
             bail!("the controller has lost its data, so this broker registers again");
         }
         let view = view?;
@@ -71,6 +86,12 @@ impl Roles {
             self.epoch = (named, Instant::now());
         }
         let is_elected = view.master.as_ref().is_some_and(|(master, _)| *master == id);
+        if let Some((_, address)) = view.master.as_ref().filter(|_| is_elected)
+            && *address != shared.identity.address
+        {
+            self.resign(id).await;
+            bail!("{address} has broker id {id}, too; remove brokerIdentity from a copied store");
+        }
         if shared.parts.store.failure().is_some() && self.heartbeats.is_some() {
             self.resign(id).await;
         }
@@ -144,7 +165,13 @@ impl Roles {
             }
             return Ok(!needs_election);
         }
-        if let Some(better) = master::longer_log(&shared, view.epoch, self.epoch.1).await? {
+        if let Some(last) = shared.parts.log.epochs().last().filter(|last| *last >= view.epoch) {
+            // Each resignation raises the controller's epoch.
+            self.resign(id).await;
+            bail!("the log has epoch {last} already, so this broker asks for a later one");
+        }
+        let is_in_doubt = self.power_loss.is_possible;
+        if let Some(better) = master::longer_log(&shared, self.epoch, is_in_doubt).await? {
             tracing::warn!(
                 better,
                 "this broker leaves the role of master to one with more records"
@@ -188,8 +215,11 @@ impl Roles {
         ensure!(answer.code == 0, "the master {address} refuses request 906: {remark}");
         // The address is missing until the other broker has become master.
         if let Some(ha) = answer.header::<ExchangeBrokerHaInfoResponse>()?.master_ha_address {
-            log.follow(view.epoch, answer.fields.get(IS_SKUA).is_none());
-            let found = MasterAddresses { ha: Some(ha.into()), address: Some(address) };
+            let is_java = answer.fields.get(IS_SKUA).is_none();
+            log.follow(view.epoch, is_java);
+            // A Java master waits for ever for a slave that stops while it joins the set.
+            let ha = (!(is_java && self.is_leaving)).then(|| ha.into());
+            let found = MasterAddresses { ha, address: Some(address) };
             if *outbound.master.borrow() != found {
                 outbound.master.send_replace(found);
                 broker.master_has_moved();
@@ -211,6 +241,8 @@ impl Roles {
         let has_slaves = log.with_set(|set, _| set.members().len() > 1) == Some(true);
         let Some(id) = self.id.filter(|_| has_slaves) else { return Ok(()) };
         self.elect_successor().await?;
+        self.is_leaving = true;
+        broker.note_tables_current(clock::now());
         // Clients still have the route to this broker, even if none has sent just now.
         broker.note_forwarded(clock::now());
         self.end_role(id).await;

@@ -116,7 +116,7 @@ pub fn preferred(settings: &Settings) -> anyhow::Result<Vec<PeerId>> {
 }
 
 /// The machine's boot id, which changes at each start of the machine.
-fn boot_id() -> [u8; 16] {
+pub fn boot_id() -> [u8; 16] {
     let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
     let mut boot = [0; 16];

@@ -12,27 +12,33 @@ use super::truncation::{self, Cut};
 use super::{EpochLog, Shared};
 
 pub(super) async fn cut(shared: &Arc<Shared>, log: &Arc<EpochLog>, at: u64) -> Cut {
+    let is_visible = at < shared.store.confirmed().0;
+    // After a start, the broker does not know how far its log was confirmed.
+    if (is_visible || !log.is_complete()) && !may_cut_confirmed(shared, at) {
+        let why = "this may be the only copy of acknowledged messages; slaveRefill=DIVERGED moves \
+                   them to a folder";
+        return Cut::Refused(Some(why.to_owned()));
+    }
     let changing = log.changing.clone().lock_owned().await;
     let (shared, log) = (shared.clone(), log.clone());
     // A task of its own finishes the cut even if the broker's role changes meanwhile.
     let cutting = tokio::spawn(async move {
-        let cut = match at >= shared.store.confirmed().0 {
-            true => cut_unconfirmed(&shared, log, at).await?,
-            false => cut_confirmed(&shared, at).await?,
-        };
-        if matches!(cut, Cut::Asked) {
-            // The broker must not become master before its restart.
-            std::mem::forget(changing);
-            shared.restart.notify_one();
+        if !is_visible {
+            return cut_invisible(&shared, log, at).await;
         }
-        Ok::<_, End>(cut)
+        let why = format!("the master's epochs part from this log at {at}");
+        truncation::cut_at(&shared, at, why).await?;
+        // The broker must not become master before its restart.
+        std::mem::forget(changing);
+        shared.restart.notify_one();
+        Ok(Cut::Asked)
     });
     let cut = cutting.await.unwrap_or_else(|error| Err(io::Error::other(error).into()));
     cut.unwrap_or_else(|cause| Cut::Failed(cause.to_string()))
 }
 
 /// Removes records that no queue or table knows, so the broker needs no restart.
-async fn cut_unconfirmed(shared: &Shared, log: Arc<EpochLog>, at: u64) -> Result<Cut, End> {
+async fn cut_invisible(shared: &Shared, log: Arc<EpochLog>, at: u64) -> Result<Cut, End> {
     let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
     truncation::blocking(shared, move |store| {
         let end = store.appended().0;
@@ -43,27 +49,19 @@ async fn cut_unconfirmed(shared: &Shared, log: Arc<EpochLog>, at: u64) -> Result
             from = at,
             to = end,
             kept = %kept.display(),
-            "unconfirmed records that the new master does not have were moved to a folder"
+            "records that the new master does not have were moved to a folder"
         );
         Ok(Cut::Later)
     })
     .await
 }
 
-/// Removes records that consumers may have seen, if `slaveRefill` allows it. A master that has lost
-/// its log must not make its slaves lose theirs.
-async fn cut_confirmed(shared: &Arc<Shared>, at: u64) -> Result<Cut, End> {
-    let is_allowed = match shared.settings.store.slave_refill {
+/// True if `slaveRefill` allows the removal of confirmed records. A master that has lost its log must
+/// not make its slaves lose theirs.
+fn may_cut_confirmed(shared: &Shared, at: u64) -> bool {
+    match shared.settings.store.slave_refill {
         SlaveRefill::Never => false,
         SlaveRefill::Behind => at > shared.store.min_physical_offset().0,
         SlaveRefill::Diverged => true,
-    };
-    if !is_allowed {
-        let why = "these records were confirmed, and this may be their only copy; \
-                   slaveRefill=DIVERGED moves them to a folder";
-        return Ok(Cut::Refused(Some(why.to_owned())));
     }
-    truncation::cut_at(shared, at, format!("the master's epochs part from this log at {at}"))
-        .await?;
-    Ok(Cut::Asked)
 }

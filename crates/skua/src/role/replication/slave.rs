@@ -68,6 +68,8 @@ pub(super) enum End {
     NoCut(LinkError, String),
     #[error("the master's address has changed")]
     Moved,
+    #[error("this slave has the tables now, and connects again to join the sync-state set")]
+    MayJoin,
 }
 
 pub(super) async fn follow(
@@ -86,6 +88,9 @@ pub(super) async fn follow(
             continue;
         };
         let (mut end, lasted) = slave.connection(&addr, &mut addresses).await;
+        if matches!(end, End::MayJoin) {
+            continue;
+        }
         if matches!(end, End::Link(LinkError::LateHello)) {
             slave.knock_ms = (slave.knock_ms * 2).min(KNOCK_MAX_MS);
         }
@@ -306,8 +311,12 @@ impl Slave {
         let (stream, to) = connect(&shared, addr).await?;
         let own = Span { min: store.min_physical_offset().0, end: store.appended().0 };
         let mut link = SlaveLink::new(self.rules(to), own, clock::now());
+        let mut lacks_tables = false;
         if let Some(log) = &shared.epoch_log {
-            link = link.with_epochs(log.slave_rules(&shared.settings));
+            let mut rules = log.slave_rules(&shared.settings);
+            lacks_tables = !rules.is_learner && !shared.broker.has_current_tables(clock::now());
+            rules.is_learner |= lacks_tables;
+            link = link.with_epochs(rules);
         }
         self.news.send_modify(|news| {
             *news = MasterNews { connection: news.connection + 1, ..MasterNews::default() };
@@ -347,6 +356,9 @@ impl Slave {
                 flushing = Some(store.flushed(appended));
             }
             let now = clock::now();
+            if lacks_tables && shared.broker.has_current_tables(now) {
+                return Err(End::MayJoin);
+            }
             let until = loop {
                 match link.act(held.0, now) {
                     SlaveAct::Write(bytes) => pending.extend_from_slice(&bytes),
