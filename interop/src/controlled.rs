@@ -136,7 +136,8 @@ impl ControlledCluster {
             wire::make_topic(&broker.addr, TOPIC, 2);
         }
         let mut driver = Driver::start(&self.scene, Client::Java5, &self.namesrv.addr);
-        driver.run("producer p group=producers timeout=3000 retries=0 poll=200");
+        let producer = "producer p group=producers timeout=3000 retries=0 poll=200";
+        driver.run(producer);
         driver.run(&format!("consumer c group=readers topic={TOPIC} kind=concurrent poll=200"));
         for broker in &self.brokers {
             wait_until("the topic at every broker", LIMIT, || {
@@ -152,12 +153,18 @@ impl ControlledCluster {
             driver.run(&flood("a"));
             wait_sent(&driver);
             let failed_before = driver.event_count("lost");
-            if *fault == Fault::Cut && !is_skua {
-                // A Java master that is cut off acknowledges messages that are lost later.
+            let avoids_old = matches!(fault, Fault::Cut | Fault::Freeze) && !is_skua;
+            if avoids_old {
+                // A Java master that was replaced still takes and shows messages that are lost later.
                 driver.run("halt p");
             }
             self.fail_over(master, *fault);
             driver.run("halt p");
+            if avoids_old {
+                self.wait_in_sync(all - 1);
+                driver.run("stop p");
+                driver.run(producer);
+            }
             driver.run(&flood("b"));
             wait_sent(&driver);
             let broker = &mut self.brokers[master];

@@ -154,6 +154,7 @@ fn the_work_of_a_master_that_is_cut_off_is_neither_seen_nor_skipped() {
     assert_eq!(visible(&cluster.brokers[0], "codes"), Some(1));
     assert_eq!(stored(&cluster.brokers[0], "unconfirmed"), 1);
 
+    wait_until("the end of the epoch", LIMIT, || cluster.state().is_none().then_some(()));
     cluster.brokers[1].launch_again();
     wait_until("an election", LIMIT, || cluster.state().filter(|(master, _)| *master == 1));
     assert_eq!(cluster.wait_in_sync(1), 1);
@@ -162,6 +163,7 @@ fn the_work_of_a_master_that_is_cut_off_is_neither_seen_nor_skipped() {
     assert_eq!(stored(&cluster.brokers[0], "unconfirmed"), 0);
     let (_, topics) = wire::call(&cluster.brokers[1].addr, 21, json!({}), &[]).expect("an answer");
     assert!(String::from_utf8_lossy(&topics).contains("\"codes\""));
+    assert!(file(&cluster.brokers[1], "config/subscriptionGroup.json").contains(&popper.group));
     // The old master leads again, with everything that it remembers.
     cluster.brokers[1].stop();
     popper.broker.clone_from(&cluster.brokers[cluster.wait_in_sync(1)].addr);

@@ -79,8 +79,14 @@ impl Broker {
     /// Creates the topics that the last master made after this broker had copied its table. Call
     /// this before [`lead`](Self::lead).
     pub fn adopt_newest_topics(&self, now: Millis) -> Result<(), AdoptError> {
-        let known = self.controlled.topics_known_until.load(Ordering::Relaxed);
-        self.adopt_topics(known.max(self.store.recovered().from), now).map(drop)
+        let store = &self.store;
+        let from = match self.controlled.topics_known_until.load(Ordering::Relaxed) {
+            // The last run may have ended before it copied the table.
+            0 => store.recovered().from - store.recovered().from % store.commit_log_file_size(),
+            known => known,
+        };
+        self.adopt_topics(from.max(store.min_physical_offset().0), now.min(store.dispatched_time()))
+            .map(drop)
     }
 
     /// Refuses a message if the lease has ended, or if the sync-state set is too small.

@@ -1,7 +1,7 @@
 //! Replication, as the broker sees it: how safe a stored message is, which tables slaves copy, and
 //! the state of a slave's link.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -27,6 +27,7 @@ use crate::delay::TakeError;
 use crate::deleted_topics::EmptyError;
 use crate::error::RequestError;
 use crate::files::SaveError;
+use crate::pop::record::{Entry, Stored};
 use crate::role::Role;
 use crate::tables::TABLES_AT;
 
@@ -409,15 +410,27 @@ impl Broker {
         let end = self.store.dispatched().0;
         self.take_deletions(self.deleted_topics.reached(PhysicalOffset(end)))?;
         let mut queues = BTreeMap::<String, i32>::new();
+        let (mut groups, deleted) = (BTreeSet::new(), self.deleted_topics.all());
         self.store.walk(PhysicalOffset(from), &mut |record| {
             let topic = record.topic();
-            let is_new = now.since(record.store_timestamp()) < ADOPTED_MS;
+            let is_new = now.since(record.store_timestamp()) < ADOPTED_MS
+                && deleted.get(topic).is_none_or(|end| record.physical_offset() as u64 >= *end);
+            if is_new
+                && topic == self.pop.revive_topic
+                && let Some(Stored { entry: Entry::CheckPoint(pop), .. }) = Entry::read(record)
+            {
+                groups.insert(pop.group);
+            }
             if is_new && !self.tables.topics.contains(topic) && !self.system_topics.contains(topic)
             {
                 let used = queues.entry(topic.to_owned()).or_default();
                 *used = (*used).max(record.queue_id().saturating_add(1));
             }
         })?;
+        // Popped messages of an unknown group would not be delivered again.
+        for group in groups {
+            self.tables.groups.find(&group, self.auto_create_groups(), now)?;
+        }
         for (topic, used) in queues {
             if self.is_master() {
                 break;

@@ -158,7 +158,10 @@ impl Broker {
             self.correct_offsets(now)?;
             // Consumers may have seen messages of the old master that were not copied.
             self.tables.offsets.forget_pulls();
-            self.tables.old_offsets.begin(self.store.appended(), now);
+            let is_first = self.store.is_controlled() && epoch == 1;
+            if !is_first || self.store.recovered().was_killed {
+                self.tables.old_offsets.begin(self.store.appended(), now);
+            }
         }
         self.start_accepting(now);
         if self.tables.old_offsets.has_changes() {
