@@ -132,8 +132,6 @@ config_table! {
     inert open "enableConnectionMetrics": bool = true;
     /// Lets a controller decide who is master.
     restart guarded @important enable_controller_mode "enableControllerMode": bool = false;
-    /// Not a key of RocketMQ: a master in controller mode refuses sends if no controller has answered for controllerHeartBeatTimeoutMills.
-    live open enable_master_lease "enableMasterLease": bool = true;
     /// Creates RocketMQ's own subscription groups when their first consumer connects.
     live open enable_create_sys_group "enableCreateSysGroup": bool = true;
     /// Counts traffic per topic and group in detail.
@@ -148,6 +146,8 @@ config_table! {
     inert open "enableLitePopLog": bool = false;
     /// Counts traffic of light message queues.
     inert open "enableLmqStats": bool = false;
+    /// Not a key of RocketMQ: a master in controller mode refuses sends if no controller has answered for controllerHeartBeatTimeoutMills.
+    live open enable_master_lease "enableMasterLease": bool = true;
     /// Exports metrics of the store.
     inert open "enableMessageStoreMetrics": bool = true;
     /// Allows topics for messages of mixed types.
