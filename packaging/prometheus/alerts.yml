@@ -18,6 +18,14 @@ groups:
         annotations:
           summary: "{{ $labels.node_id }} refuses messages until you restart it"
           description: "Its disk had an error. The log names the file and the cause."
+      - alert: SkuaLogDamaged
+        expr: "skua_storage_damaged > 0"
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.node_id }} cannot heal its commit log"
+          description: "Start the other brokers of this name, and check the disk."
       - alert: SkuaDiskFull
         expr: "skua_disk_full == 1"
         for: 0m

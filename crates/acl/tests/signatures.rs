@@ -131,6 +131,7 @@ fn the_brokers_account_may_do_what_brokers_do() {
             Err(Refusal::NotOfBrokers { user, .. }) => assert_eq!(user, "inner"),
             // The test cannot read the names in this body.
             Err(Refusal::Unreadable(_)) => {}
+            Err(Refusal::NotBound(_)) if code == RequestCode::ReadLog => {}
             Err(other) => panic!("{}: {other}", code.name()),
         }
     }
@@ -187,4 +188,16 @@ fn only_brokers_say_for_whom_they_send() {
     let mut by_other = claimed;
     Credentials::new("inner", "guessed").sign_for(&mut by_other, here(), NOW);
     assert_eq!(arrive(&by_other, here()), None);
+}
+
+#[test]
+fn only_brokers_and_administrators_read_the_log_and_only_with_a_bound_signature() {
+    let door = door(rules());
+    let reads = |who| say(&door, &signed_for(RequestCode::ReadLog, &who, here()), NOW).is_ok();
+    assert!(reads(inner()) && reads(admin()));
+    assert!(!reads(Credentials::new("ann", "ann-pw")));
+    let mut stolen = request(RequestCode::GetMinOffset);
+    inner().sign(&mut stolen);
+    stolen.code = RequestCode::ReadLog as i32;
+    assert_eq!(say(&door, &stolen, NOW), Err(Refusal::NotBound("inner".into())));
 }

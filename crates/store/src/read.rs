@@ -270,7 +270,7 @@ impl Store {
                 let after = entry.queue_offset.0.saturating_add(u64::from(entry.messages));
                 selected.next = after.min(max).max(selected.next + 1);
                 selected.last_looked_at = Some(physical_offset);
-                let mut may_be_taken = true;
+                let (mut may_be_taken, mut is_damaged) = (true, false);
                 if entry.has_extension()
                     && let Some(unit) = self.queues.unit(queue, entry.tags_code, wait)?
                 {
@@ -283,10 +283,11 @@ impl Store {
                         let path = self.log.path(physical_offset);
                         return Err(DiskError::new("read", &path, io::ErrorKind::WouldBlock));
                     }
-                    entry.tags_code = self.tags_code_of_record(entry).unwrap_or(0);
+                    let tags_code = self.tags_code_of_record(entry);
+                    (entry.tags_code, is_damaged) = (tags_code.unwrap_or(0), tags_code.is_none());
                 }
                 if may_be_taken
-                    && (keep.entry)(entry)
+                    && ((keep.entry)(entry) || is_damaged)
                     && self.keeps_record(keep, entry, &mut look)?
                 {
                     selected.bytes = bytes;

@@ -96,9 +96,15 @@ impl Queues {
             let state = queue.state();
             (queue.min()..queue.max() - state.unwritten as u64).contains(&index)
         };
-        // A read restores the file if the entry cannot be read.
-        let Some(Ok(slot)) = is_in_file.then(|| self.slot(&queue, index)) else { return Ok(()) };
-        let is_wrong = if slot.physical_offset == right.physical_offset {
+        let read = || {
+            self.slot(&queue, index).or_else(|_| {
+                self.restore_files(&queue, index..index + 1)?;
+                self.slot(&queue, index)
+            })
+        };
+        // The entry may have expired meanwhile.
+        let Some(Ok(slot)) = is_in_file.then(read) else { return Ok(()) };
+        let is_wrong = if (slot.physical_offset, slot.size) == (right.physical_offset, right.size) {
             // Delivery times depend on the delay levels, which may have changed.
             slot != right && !slot.at(index).has_extension() && record.topic() != SCHEDULE_TOPIC
         } else {

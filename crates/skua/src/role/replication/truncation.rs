@@ -192,3 +192,19 @@ fn delete_oldest(root: &Path, newest: &Path) -> io::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_oldest_folders_of_truncations_are_deleted() {
+        let root = tempfile::tempdir().expect("a folder");
+        let folder = |nth: usize| root.path().join(format!("aside-{nth:013}"));
+        (0..20).for_each(|nth| fs::create_dir(folder(nth)).expect("made"));
+        (1..20).for_each(|nth| fs::write(folder(nth).join(RANGE_FILE), "").expect("written"));
+        // The clock went back, so the newest folder has an old name.
+        delete_oldest(root.path(), &folder(1)).expect("deleted");
+        assert!((0..20).filter(|nth| !folder(*nth).exists()).eq([2, 3, 4]));
+    }
+}
