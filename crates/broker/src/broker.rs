@@ -283,6 +283,11 @@ impl Broker {
         self.settings.store(Arc::new(settings));
     }
 
+    /// The address in the records that this broker stores.
+    pub fn store_host(&self) -> std::net::SocketAddr {
+        self.identity.store_host
+    }
+
     /// The address for slaves: `brokerIP2:haListenPort`.
     pub fn ha_address(&self) -> String {
         self.identity.ha_server_addr.clone()

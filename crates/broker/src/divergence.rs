@@ -22,7 +22,7 @@ pub enum SearchStep {
     /// Truncate the slave's log to `at`. It ends at `end` now.
     Cut { at: u64, end: u64 },
     /// Keep the log. An operator must decide which log is right.
-    Refused(&'static str),
+    Refused(String),
     /// The master has the whole log now.
     Nothing,
 }
@@ -35,7 +35,7 @@ impl TruncationSearch {
         let places = starts(store, own.min, own.end.min(master.end))?;
         Ok(match DivergenceSearch::new(own, places) {
             Some(divergence) => SearchStep::Ask(Self { divergence, end: own.end }),
-            None => SearchStep::Refused(NOTHING_COMMON),
+            None => SearchStep::Refused(NOTHING_COMMON.into()),
         })
     }
 
@@ -49,8 +49,11 @@ impl TruncationSearch {
         match answer {
             ProbeResult::Found(Divergence::Nowhere) => SearchStep::Nothing,
             ProbeResult::Found(Divergence::At(at)) => SearchStep::Cut { at, end: self.end },
+            ProbeResult::Damaged(at) => SearchStep::Refused(format!(
+                "both logs have the message at offset {at}, and one copy is damaged"
+            )),
             ProbeResult::DiffersBefore if self.divergence.further_back() => SearchStep::Ask(self),
-            ProbeResult::DiffersBefore => SearchStep::Refused(NOTHING_COMMON),
+            ProbeResult::DiffersBefore => SearchStep::Refused(NOTHING_COMMON.into()),
         }
     }
 }

@@ -107,6 +107,8 @@ pub enum ProbeResult {
     Found(Divergence),
     /// The logs differ at the claimed end or before it.
     DiffersBefore,
+    /// Both logs have the same message at this offset, with different bytes. One of them is damaged.
+    Damaged(u64),
 }
 
 /// The next step of a [`Probe`].
@@ -165,7 +167,15 @@ impl Probe {
     pub fn own(&mut self, own: &[u8]) {
         let Some(piece) = self.piece.take() else { return };
         let divergence = self.search.compare(&piece, own);
+        let is_same_message = |at: u64| {
+            // The born time, the born host and the store time of a record.
+            let start = (at - piece.offset) as usize;
+            let times = start + 40..start + 64;
+            let is_message = matches!(next(&own[start.min(own.len())..]), Ok(Peek::Message { .. }));
+            is_message && own.get(times.clone()) == piece.bytes.get(times)
+        };
         self.result = divergence.map(|divergence| match divergence {
+            Divergence::At(at) if is_same_message(at) => ProbeResult::Damaged(at),
             // A Java master does not compare the logs before it sends.
             Divergence::At(_) if !self.link.is_skua() && !self.search.has_common() => {
                 ProbeResult::DiffersBefore

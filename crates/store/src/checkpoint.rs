@@ -68,7 +68,12 @@ impl Checkpoint {
     /// truncated the log.
     pub(crate) fn remove_stale_sums(&self, disk: &dyn Disk, root: &Path) -> DiskResult<()> {
         let dir = root.join(crate::CHECKSUMS_FOLDER);
-        if self.own.is_some() || disk.list(&dir)?.is_empty() {
+        // A missing or damaged checkpoint is no sign of Java.
+        if self.own.is_some() || self.physic_timestamp == 0 || disk.list(&dir)?.is_empty() {
+            return Ok(());
+        }
+        let bytes = disk.read_whole(&CheckpointFile::new(root).path)?.unwrap_or_default();
+        if bytes.len() < LEN || Self::broken_marks(&bytes).is_some() {
             return Ok(());
         }
         disk.remove_dir(&dir)?;

@@ -67,10 +67,10 @@ impl Scrub {
         }
         let mut intact = log.intact(at, PIECE_MAX, self.end)?;
         if intact.is_none() {
-            let next = damage::next_offset(log, at)?.map_or(self.end, |next| next.min(self.end));
-            log.refetch(at, next - at)?;
+            let next = damage::next_offset(log, at)?.map(|next| next.min(self.end));
+            log.refetch(at, next.map_or(1, |next| next - at))?;
             intact = log.intact(at, PIECE_MAX, self.end)?;
-            self.at = next;
+            self.at = next.unwrap_or(self.end);
         }
         let Some(bytes) = intact else {
             if self.records.len() < RECORDS_MAX && self.records.insert(at) {
@@ -110,7 +110,7 @@ impl Store {
         let is_first = self.log.summed() == 0;
         self.sum_new_bytes()?;
         if is_first && self.log.summed() > 0 {
-            // A start trusts the checksums only if Skua has written the checkpoint.
+            // A start trusts the checksums only if the checkpoint is not Java's.
             self.flush_all()?;
         }
         for _ in 0..HEALS_MAX {
@@ -179,13 +179,9 @@ pub fn heal_log(options: &StoreOptions, disk: Arc<dyn Disk>) -> Result<LogHealth
     let files_end = log.files().last().map_or(0, |last| last + log.file_size());
     log.show_until(files_end);
     let durable = checkpoint.own.map_or(0, |marks| marks.flushed).max(log.summed());
-    let mut scrub = Scrub { at: log.min(), end: durable.min(files_end), ..Scrub::default() };
-    while scrub.at < scrub.end {
-        scrub.step(&log, &mut |_| Ok(()))?;
-    }
+    let mut scrub = Scrub { at: log.min(), end: files_end, ..Scrub::default() };
     // After the durable part, invalid bytes are the end of the log unless a record follows.
-    scrub.end = files_end;
-    while damage::next_offset(&log, scrub.at)?.is_some() {
+    while scrub.at < durable.min(files_end) || damage::next_offset(&log, scrub.at)?.is_some() {
         scrub.step(&log, &mut |_| Ok(()))?;
     }
     let mut from = 0;

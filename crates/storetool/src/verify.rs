@@ -1,11 +1,13 @@
 //! `skua store verify`: checks all files of a store against each other.
 
 use std::io::Write;
+use std::path::Path;
 use std::sync::Arc;
 
 use serde_json::json;
+use skua_protocol::PhysicalOffset;
 use skua_store::inspect::{Finding, Severity};
-use skua_store::{RealDisk, heal_log};
+use skua_store::{Disk, Fetched, OtherCopies, RealDisk, heal_log};
 
 use crate::{Failure, Locate, Outcome, StoreLocation, open};
 
@@ -17,16 +19,22 @@ pub struct Args {
     #[arg(long)]
     json: bool,
     /// First replace damaged bytes of the commit log with those of the broker at this address
-    /// (host:listenPort). No broker may be running on this store.
+    /// (host:listenPort), or from this folder with its commit log files.
+    /// No broker may be running on this store.
     #[arg(long, value_name = "PEER")]
     repair_from: Option<String>,
 }
 
 pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outcome, Failure> {
-    if args.repair_from.is_some() {
+    if let Some(peer) = &args.repair_from {
         open(&args.location, locate)?;
-        let location = StoreLocation { peer: args.repair_from.clone(), ..args.location.clone() };
-        let options = locate(&location).map_err(Failure::Usage)?;
+        let is_folder = Path::new(peer).is_dir();
+        let address = (!is_folder).then(|| peer.clone());
+        let location = StoreLocation { peer: address, ..args.location.clone() };
+        let mut options = locate(&location).map_err(Failure::Usage)?;
+        if is_folder {
+            options.other_copies = Some(Arc::new(LogFolder(peer.clone())));
+        }
         let bytes = heal_log(&options, Arc::new(RealDisk))?.healed_bytes;
         match args.json {
             true => writeln!(out, "{}", json!({ "healedBytes": bytes }))?,
@@ -78,5 +86,26 @@ fn print(out: &mut dyn Write, finding: &Finding, as_json: bool) -> std::io::Resu
         writeln!(out, "{finding}")
     } else {
         writeln!(out, "{severity}: {} at byte {position}: {what}", path.display())
+    }
+}
+
+/// Commit log files of a stopped broker or of a backup.
+#[derive(Debug)]
+struct LogFolder(String);
+
+impl OtherCopies for LogFolder {
+    fn members(&self) -> Vec<String> {
+        vec![self.0.clone()]
+    }
+
+    fn read(&self, folder: &str, at: PhysicalOffset, len: usize) -> Fetched {
+        let folder = Path::new(folder);
+        let found = RealDisk.list(folder).unwrap_or_default().into_iter().find_map(|file| {
+            let position = at.0.checked_sub(file.name.parse().ok()?).filter(|at| *at < file.len)?;
+            let mut bytes = vec![0; (file.len - position).min(len as u64) as usize];
+            RealDisk.open_read(&folder.join(file.name)).ok()?.read_at(&mut bytes, position).ok()?;
+            Some(Fetched::Bytes(bytes.into()))
+        });
+        found.unwrap_or(Fetched::Missing)
     }
 }

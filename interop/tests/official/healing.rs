@@ -6,20 +6,23 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::json;
-use skua_interop::{Broker, Kind, Namesrv, Scene, Tuning, skua, wait_until, wire};
+use skua_interop::{
+    Broker, ControlledCluster, Kind, Namesrv, Scene, Tuning, skua, wait_until, wire,
+};
 
 use crate::replication_strangers::{SLAVE, member, wait_code, wait_followed, written_twice};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Sends 3.5 MB.
-pub fn fill(master: &str) {
+fn fill(master: &str) {
     (0..70).for_each(|_| assert_eq!(wire::send_body(master, &[b'b'; 50_000]), 0));
 }
 
 /// The records that a consumer gets now, from the first one on. It must skip none.
-pub fn consume(addr: &str) -> Vec<u8> {
+fn consume(addr: &str) -> Vec<u8> {
     let (mut all, mut next) = (Vec::new(), 0);
+    let mut connection = wire::Connection::open(addr, LIMIT).expect("a connection");
     loop {
         let fields = json!({
             "consumerGroup": "readers", "topic": "codes", "queueId": "0",
@@ -27,7 +30,7 @@ pub fn consume(addr: &str) -> Vec<u8> {
             "commitOffset": "0", "suspendTimeoutMillis": "0", "subscription": "*",
             "subVersion": "0", "expressionType": "TAG",
         });
-        let (header, record) = wire::call(addr, 11, fields, &[]).expect("an answer");
+        let (header, record) = connection.call(11, fields, &[]).expect("an answer");
         next += usize::from(!record.is_empty());
         assert_eq!(header["extFields"]["nextBeginOffset"], next.to_string(), "{header}");
         if record.is_empty() {
@@ -46,12 +49,12 @@ fn open(store: &Path, nth: u64) -> fs::File {
 }
 
 /// Changes the flag of the first record, which no checksum of RocketMQ covers.
-pub fn damage_header(store: &Path) {
+fn damage_header(store: &Path) {
     open(store, 0).write_all_at(b"!", 17).expect("written");
 }
 
 /// Damages each of the first three log files in another way.
-pub fn damage_files(store: &Path) {
+fn damage_files(store: &Path) {
     damage_header(store);
     open(store, 0).write_all_at(&[0; 70_000], 200_000).expect("written");
     fs::remove_file(log_file(store, 1)).expect("deleted");
@@ -59,7 +62,7 @@ pub fn damage_files(store: &Path) {
 }
 
 /// Waits until the first three log files have their checksums, and another broker is known.
-pub fn wait_summed(store: &Path) {
+fn wait_summed(store: &Path) {
     wait_until("the checksums", LIMIT, || {
         let fourth = store.join(format!("checksums/{:020}-{:020}", 3 << 20, 4 << 20));
         let files = [fourth, store.join("checksums/queues"), store.join("members")];
@@ -129,7 +132,46 @@ fn master_and_slave_heal_each_other() {
     assert!(code == 2 && text.contains("does not send its log"), "{text}");
     let (code, text) = tool(&["store", "verify", &store, "--repair-from", &master.addr]);
     assert!(code == 0 && text.contains("all intact"), "{text}");
+    damage_files(&slave.store());
+    let folder = master.commit_log().display().to_string();
+    assert_eq!(tool(&["store", "verify", &store, "--repair-from", &folder]).0, 0);
     assert!(slave.log() == log && master.log() == log);
+
+    // Without checksums the master cannot notice this. Its slave must keep the intact copy.
+    master.stop();
+    fs::remove_dir_all(master.store().join("checksums")).expect("deleted");
+    let last = log.last_key_value().expect("a file").1.len() as u64;
+    open(&master.store(), 3).write_all_at(b"!", last - 2).expect("a property");
+    master.start_again(Kind::Skua);
+    slave.start_again(Kind::Skua);
+    wait_until("the refusal", LIMIT, || {
+        slave.process.output().contains("one copy is damaged").then_some(())
+    });
+    assert!(slave.log() == log);
+}
+
+#[test]
+fn replicas_in_controller_mode_heal_each_other() {
+    let mut cluster = ControlledCluster::start((Kind::Skua, 1), &[Kind::Skua; 2], &[]);
+    let first = cluster.wait_in_sync(2);
+    let broker = &mut cluster.brokers[first];
+    wait_code(broker, 0);
+    fill(&broker.addr);
+    let right = consume(&broker.addr);
+    wait_summed(&broker.store());
+    damage_header(&broker.store());
+    wait_until("all messages", LIMIT, || (consume(&broker.addr) == right).then_some(()));
+
+    broker.process.kill();
+    damage_files(&broker.store());
+    fs::write(broker.store().join("epochFileCheckpoint"), "damaged").expect("written");
+    wait_until("another master", LIMIT, || cluster.state().filter(|(new, _)| *new != first));
+    cluster.brokers[first].launch_again();
+    let master = cluster.wait_in_sync(2);
+    wait_code(&cluster.brokers[master], 0);
+    cluster.wait_same_logs();
+    assert!(metric(&cluster.brokers[first], "skua_storage_healed_bytes") > 1e6);
+    assert!(consume(&cluster.brokers[master].addr).starts_with(&right));
 }
 
 #[test]

@@ -112,6 +112,7 @@ impl BrokerRole {
         let ends_at = refill::truncation_at_start(&root, is_slave)?;
         store_options.ends_at = ends_at;
         let store = copies.open_store(store_options).await;
+        let store = if group.is_some() { store.map_err(replace_if_broken) } else { store };
         let store = Arc::new(store.with_context(|| {
             format!("cannot open the store (storePathRootDir={})", root.display())
         })?);

@@ -86,8 +86,9 @@ impl Copies {
         tls: &Tls,
     ) -> Arc<Self> {
         let file = Path::new(&settings.store.store_path_root_dir).join(MEMBERS_FILE);
-        let known = fs::read_to_string(&file).unwrap_or_default();
-        let known = known.lines().filter(|line| line.contains(':') && *line != address);
+        // A damaged line still stands for a member, so readers wait instead of skipping.
+        let known = String::from_utf8_lossy(&fs::read(&file).unwrap_or_default()).into_owned();
+        let known = known.lines().filter(|line| !line.is_empty() && *line != address);
         let (hook, tls) = (signing(tls.brokers.account.clone()), tls.client.clone());
         let (settings, namesrvs, address) = (settings.clone(), namesrvs.clone(), address.into());
         let own = Some(OwnBroker { settings, namesrvs, address, file });
@@ -199,7 +200,8 @@ impl Copies {
                     sleep(ROUND).await
                 }
                 Err(error) if error.waits_for_copy() => bail!(
-                    "{error}. Start the other brokers, {self:?}. If they are gone for good, delete {}",
+                    "{error}. Start the other brokers, {self:?}. If they cannot start either, see \
+                     `skua store verify --help`. If they are gone for good, delete {}",
                     options.root.join(MEMBERS_FILE).display()
                 ),
                 opened => return Ok(opened?),

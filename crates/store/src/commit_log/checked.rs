@@ -194,7 +194,7 @@ impl CommitLog {
             return Ok(None);
         };
         let end = (at + PIECE_MAX as u64).min(base + self.file_size);
-        let read = self.read_blocks(base, at..end, Wait::ForDisk)?;
+        let read = self.read_blocks(base, at..self.summed().clamp(at, end), Wait::ForDisk)?;
         let is_damaged = |block: &u64| read.damaged.iter().any(|(at, _)| at == block);
         lock(&self.damaged).retain(|block, _| !(at..end).contains(block) || is_damaged(block));
         Ok(Some((self.heal_blocks(base, read)?, end)))
@@ -229,7 +229,9 @@ impl CommitLog {
     /// Must be called before the bytes of `range` are changed or removed. While the store is open,
     /// the caller holds `rewriting`.
     pub(crate) fn forget_sums(&self, range: Range<u64>) -> DiskResult<()> {
-        lock(&self.damaged).retain(|at, _| !range.contains(at));
+        let base = self.file_of(range.start).unwrap_or(range.start);
+        let blocks = range.start - (range.start - base) % SUM_BLOCK..range.end;
+        lock(&self.damaged).retain(|at, _| !blocks.contains(at));
         self.sums.forget(range)
     }
 
@@ -245,7 +247,7 @@ impl CommitLog {
         self.disk.sync_dir(self.folders.of(base))
     }
 
-    /// Creates missing files again at the start, and corrects wrong lengths. The checksums show
+    /// Creates missing files again at the start, and extends short ones. The checksums show
     /// which files there were. Their content is then healed like other damage.
     pub(super) fn restore_files(&self) -> DiskResult<()> {
         if self.other_copies.is_none() || self.summed() == 0 {
@@ -255,8 +257,8 @@ impl CommitLog {
         for (path, listed) in self.folders.list(&*self.disk, super::base_of)? {
             let Some(base) = super::base_of(&listed.name) else { continue };
             found.push(base);
-            if listed.len != self.file_size && (listed.len > 0 || base < self.summed()) {
-                tracing::warn!(file = %path.display(), bytes = listed.len, "a commit log file has a wrong length");
+            if listed.len < self.file_size && (listed.len > 0 || base < self.summed()) {
+                tracing::warn!(file = %path.display(), bytes = listed.len, "a commit log file is too short");
                 self.disk.open(&path)?.set_len(self.file_size)?;
                 self.suspect(base, listed.len);
             }
@@ -267,8 +269,18 @@ impl CommitLog {
             }
             // An operator may have deleted the oldest files to gain space.
             let is_oldest = found.first().is_none_or(|first| base < *first);
-            if is_oldest && !self.can_restore(base)? {
-                break;
+            match if is_oldest { self.can_restore(base)? } else { Healed::Yes } {
+                Healed::Yes => {}
+                // The newest file never expires, so the whole log is missing by accident.
+                Healed::NotYet if found.is_empty() => return Err(self.no_copy_now(base)),
+                Healed::NotYet | Healed::Lost => {
+                    let before = base + self.file_size;
+                    tracing::error!(
+                        before,
+                        "the oldest commit log files are missing and count as expired"
+                    );
+                    break;
+                }
             }
             tracing::warn!(file = %self.path(base).display(), "a commit log file is missing");
             self.create_again(base)?;
@@ -277,17 +289,21 @@ impl CommitLog {
         Ok(())
     }
 
-    /// True if the disk has much space, and another broker has the file at `base` now.
-    fn can_restore(&self, base: u64) -> DiskResult<bool> {
+    /// Says if the disk has much space, and another broker has the file at `base`.
+    fn can_restore(&self, base: u64) -> DiskResult<Healed> {
         const USED_PERCENT_MAX: u8 = 75;
-        let Some(sum) = self.sum_at(base, base)? else { return Ok(false) };
-        let has_it = |member: &String| match self.fetch(member, base..base + sum.len as u64) {
-            Fetched::Bytes(bytes) => sum.matches(&bytes),
-            Fetched::Missing | Fetched::NotNow => false,
-        };
         let space = self.disk.space(self.dir());
         let is_full = space.is_ok_and(|space| space.available_until(USED_PERCENT_MAX) == 0);
-        Ok(!is_full && self.members().iter().any(has_it))
+        let mut otherwise = Healed::Lost;
+        let Some(sum) = self.sum_at(base, base)?.filter(|_| !is_full) else { return Ok(otherwise) };
+        for member in self.members() {
+            match self.fetch(&member, base..base + sum.len as u64) {
+                Fetched::Bytes(bytes) if sum.matches(&bytes) => return Ok(Healed::Yes),
+                Fetched::Bytes(_) | Fetched::Missing => {}
+                Fetched::NotNow => otherwise = Healed::NotYet,
+            }
+        }
+        Ok(otherwise)
     }
 
     /// Has the file at `base` healed from byte `from` on, even if nobody reads it.

@@ -48,11 +48,11 @@ impl Queues {
     fn last_valid_end(&self, queue: &Queue, range: Range<u64>) -> DiskResult<u64> {
         let near = range.start.max(range.end.saturating_sub(NEAR_END));
         for index in (near..range.end).rev() {
-            if self.matches_record(queue, index)? {
+            if self.may_stay(queue, index)? {
                 return Ok(index + 1);
             }
         }
-        bisect(range.start..near, |index| self.matches_record(queue, index))
+        bisect(range.start..near, |index| self.may_stay(queue, index))
     }
 
     /// Finds where the queue begins and ends. If later entries are damaged, returns the offset in
@@ -69,7 +69,7 @@ impl Queues {
             let slot = self.slot(queue, index)?;
             Ok(slot.is_written() && (slot.is_blank() || slot.physical_offset < trusted))
         })?;
-        if end > first && !self.matches_record(queue, end - 1)? {
+        if end > first && !self.may_stay(queue, end - 1)? {
             end = self.last_valid_end(queue, first..end)?;
             tracing::warn!(topic = %queue.topic, queue = queue.id.0, end,
                 "consume queue had entries of records that are not in the log; they are cut");
@@ -126,7 +126,7 @@ impl Queues {
             for index in last.saturating_sub(1).max(end)..=last {
                 let slot = self.slot(queue, index)?;
                 let is_known = (self.log.min()..trusted).contains(&slot.physical_offset);
-                if !slot.is_blank() && is_known && self.matches_record(queue, index)? {
+                if !slot.is_blank() && is_known && self.may_stay(queue, index)? {
                     return Ok(true);
                 }
             }
@@ -178,6 +178,15 @@ impl Queues {
         Ok((files, has_bad))
     }
 
+    /// Like [`matches_record`](Self::matches_record), but an entry stays while its damaged record
+    /// waits for another broker.
+    fn may_stay(&self, queue: &Queue, index: u64) -> DiskResult<bool> {
+        match self.matches_record(queue, index) {
+            Err(cause) if cause.waits_for_copy() => Ok(true),
+            matches => matches,
+        }
+    }
+
     /// Returns true if the entry at `index` matches its record in the log. If the record was
     /// deleted, only the order of the entries is checked.
     pub(super) fn matches_record(&self, queue: &Queue, index: u64) -> DiskResult<bool> {
@@ -205,8 +214,6 @@ impl Queues {
         let mut bytes = Vec::new();
         match self.log.record_at(slot.physical_offset, Some(slot.size as usize), &mut bytes) {
             Ok(()) => {}
-            // The entry must stay until its record is healed.
-            Err(ReadError::Disk(cause)) if cause.waits_for_copy() => return Ok(true),
             Err(ReadError::Disk(cause)) => return Err(cause),
             Err(_) => return Ok(false),
         }

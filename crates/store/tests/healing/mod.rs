@@ -221,6 +221,12 @@ fn run(seed: u64) -> u64 {
             }
         }
     } else {
+        if when != "running" && also.is_empty() && seed.is_multiple_of(5) {
+            disk.remove(Path::new("/store/checkpoint")).expect("deleted");
+        }
+        if when != "running" && seed % 20 == 1 {
+            disk.remove_dir(Path::new("/store/commitlog")).expect("deleted");
+        }
         for _ in 0..=random.below(3) {
             let base = random.below(end) / FILE * FILE;
             // Missing oldest files count as expired unless another broker has them at the start.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use skua_config::{Settings, SlaveRefill};
-use skua_store::{Disk, RealDisk, Store};
+use skua_store::{Disk, OpenError, RealDisk, Store};
 use tokio::sync::Notify;
 
 use super::member::Handle;
@@ -53,16 +53,21 @@ pub fn replace_store(
 }
 
 /// If `error` says that the member's files are damaged, starts the process again with a new store,
-/// because no other member has these files. Returns the error if that is not safe.
+/// because they cannot be healed in place. Returns the error if that is not safe.
 pub fn replace_if_broken(
     error: anyhow::Error,
     settings: &Settings,
     copies: &Copies,
 ) -> anyhow::Error {
-    let Some(skua_raft::OpenError::Broken { path, cause }) = error.downcast_ref() else {
-        return error;
+    let cause = match (error.downcast_ref(), error.downcast_ref()) {
+        (Some(skua_raft::OpenError::Broken { path, cause }), _) => {
+            format!("{}: {cause}", path.display())
+        }
+        (_, Some(cause @ (OpenError::MissingFile { .. } | OpenError::Damaged(_)))) => {
+            cause.to_string()
+        }
+        _ => return error,
     };
-    let cause = format!("{}: {cause}", path.display());
     let replace = || {
         ensure!(settings.store.slave_refill != SlaveRefill::Never, "slaveRefill is NEVER");
         let options = store_options(settings)?;

@@ -55,7 +55,7 @@ const LATE: Duration = Duration::from_millis(100);
 /// How long a master that waits for copies waits for the slaves that it has asked, in milliseconds.
 const SLAVES_COME_MS: i64 = 5_000;
 /// A crash loses at most the records of this many milliseconds.
-const CRASH_LOSES_MS: i64 = 60_000;
+pub(super) const CRASH_LOSES_MS: i64 = 60_000;
 /// How often a master that does not serve logs the reason.
 const SAY: Duration = Duration::from_secs(30);
 

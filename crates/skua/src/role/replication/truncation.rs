@@ -13,14 +13,17 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use skua_broker::{SearchStep, TruncationSearch, walk_log};
+use skua_config::SlaveRefill;
 use skua_ha::{DivergenceSearch, Probe, ProbeAct, ProbeResult, SlaveRules, Span};
 use skua_protocol::PhysicalOffset;
+use skua_protocol::record::Record;
 use skua_store::{Disk, RealDisk, Store};
 use skua_storetool::aside_name;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::Shared;
+use super::from_slaves::CRASH_LOSES_MS;
 use super::slave::{End, connect, tail};
 use crate::clock;
 use crate::role::refill;
@@ -56,7 +59,7 @@ pub(super) async fn cut_back(
         let search = match step {
             SearchStep::Ask(search) => search,
             SearchStep::Cut { at, end } => break (at, end),
-            SearchStep::Refused(why) => return Ok(Cut::Refused(Some(why.to_owned()))),
+            SearchStep::Refused(why) => return Ok(Cut::Refused(Some(why))),
             SearchStep::Nothing => return Ok(Cut::Later),
         };
         let result = match probe(shared, addr, &rules, search.divergence(), master).await {
@@ -68,6 +71,14 @@ pub(super) async fn cut_back(
         };
         step = search.answered(result);
     };
+    // A master that was restored from an old copy must not make its slave drop days of messages.
+    let own = shared.broker.store_host();
+    if shared.settings.store.slave_refill != SlaveRefill::Diverged
+        && blocking(shared, move |store| copied_span_ms(store, at, own)).await? > CRASH_LOSES_MS
+    {
+        let why = "the master lacks more than a minute of records that this slave has copied";
+        return Ok(Cut::Refused(Some(why.to_owned())));
+    }
     cut_at(shared, at, format!("the master's log has no records from {at} to {end}")).await?;
     Ok(Cut::Asked)
 }
@@ -99,6 +110,19 @@ pub(super) async fn blocking<T: Send + 'static>(
 ) -> Result<T, End> {
     let store = shared.store.clone();
     tokio::task::spawn_blocking(move || work(&store)).await.map_err(io::Error::other)?
+}
+
+/// Milliseconds between the first and the last record from `at` on that another broker has stored.
+fn copied_span_ms(store: &Store, at: u64, own: SocketAddr) -> Result<i64, End> {
+    let (mut first, mut span) = (None, 0);
+    walk_log::<End>(store, at, store.appended().0, &mut |_, bytes| {
+        if let Some(record) = Record::parse(bytes).ok().filter(|one| one.store_host() != own) {
+            let time = record.store_timestamp();
+            span = time.since(*first.get_or_insert(time));
+        }
+        Ok(())
+    })?;
+    Ok(span)
 }
 
 /// Asks the master about one offset.
@@ -195,7 +219,27 @@ fn delete_oldest(root: &Path, newest: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use skua_protocol::record::NewRecord;
+    use skua_protocol::{Millis, QueueId};
+    use skua_store::StoreOptions;
+    use skua_store::disk::SimDisk;
+
     use super::*;
+
+    #[test]
+    fn the_age_of_records_does_not_count_at_the_former_master_that_stored_them() {
+        let mut options = StoreOptions::new("/store");
+        options.commit_log_file_size = skua_store::FileSize::Exactly(4096);
+        let store = Store::open(options, Arc::new(SimDisk::new(1)), Millis(1)).expect("it opens");
+        let host = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        for now in [Millis(1), Millis(90_001)] {
+            store.append(&NewRecord::own("T", QueueId(0), host(1), now), now).expect("stored");
+        }
+        assert_eq!(
+            [1, 2].map(|own| copied_span_ms(&store, 0, host(own)).ok()),
+            [Some(0), Some(90_000)]
+        );
+    }
 
     #[test]
     fn only_the_oldest_folders_of_truncations_are_deleted() {
