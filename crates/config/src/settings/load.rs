@@ -51,16 +51,6 @@ impl Settings {
             Role::Broker => settings.derive_broker(&file.source, &mut warnings)?,
             // As in Java, changes are written to the file that was read.
             Role::NameServer if !file.source.is_empty() => {
-                if let Some(given) =
-                    settings.given("configStorePath").filter(|given| *given != file.source)
-                {
-                    warnings.push(Warning::Overruled {
-                        key: "configStorePath",
-                        given: given.to_owned(),
-                        taken: file.source.clone(),
-                        reason: "changes are written to the file of -c, as in RocketMQ",
-                    });
-                }
                 settings.namesrv.config_store_path = file.source.clone();
             }
             Role::NameServer | Role::Controller => {}
@@ -68,6 +58,19 @@ impl Settings {
         }
         if settings.has_controller() {
             settings.derive_controller(&file.source)?;
+        }
+        let mut overrule = |key, taken: String, reason| {
+            if let Some(given) = settings.given(key).filter(|given| *given != taken) {
+                warnings.push(Warning::Overruled { key, given: given.to_owned(), taken, reason });
+            }
+        };
+        if matches!(role, Role::NameServer | Role::Controller) && !file.source.is_empty() {
+            let reason = "changes are written to the file of -c, as in RocketMQ";
+            overrule("configStorePath", file.source.clone(), reason);
+        }
+        if role == Role::Controller {
+            let reason = "a controller has the port of its entry among the peers, as in RocketMQ";
+            overrule("listenPort", settings.server.listen_port.to_string(), reason);
         }
         for exporter in [
             settings.broker.metrics_exporter_type,
