@@ -205,6 +205,6 @@ mod tests {
         let share = shares.take(eve.clone(), 1400);
         assert!(!shares.has_room(1600, &eve, 1) && shares.has_room(1600, &ann, 100));
         drop(share);
-        assert!(shares.has_room(1600, &eve, 1400) && shares.counts().by_holder.is_empty());
+        assert!(shares.has_room(1600, &eve, 1400) && lock(&shares.0).by_holder.is_empty());
     }
 }
