@@ -131,7 +131,7 @@ impl SlaveTables {
     /// Notes whether the master may have deleted topics that it has not named. Java names none.
     /// Members of a group know that from the group's log.
     fn note_old_queues(&self, are_old: bool) {
-        if !self.broker.store.has_gate() {
+        if !self.broker.store.is_in_group() {
             self.broker.set_old_queues(are_old);
         }
     }
@@ -226,7 +226,7 @@ impl SlaveTables {
             let (table, at) = self.topics(addr).await?;
             // A topic in this table may be a new one with an old name. So its old messages are hidden
             // before consumers can find the topic here.
-            if versions.is_some() && !broker.store.has_gate() {
+            if versions.is_some() && !broker.store.is_in_group() {
                 let mut request = Command::raw_request(RequestCode::GetAllHeld, Fields::new());
                 request.fields.push(ONLY_DELETIONS, "true");
                 let deleted = deletions(&self.call(addr, request).await?.body);

@@ -104,7 +104,7 @@ impl Tables {
         }
         let saved = file(FILE).load(json::from_trusted::<Saved>)?.unwrap_or_default();
         let locks = QueueLocks::default();
-        if store.has_gate() {
+        if store.is_in_group() {
             offsets.mark_loaded_local();
             locks.copy_from_master(&saved.locks);
         }
@@ -179,14 +179,14 @@ impl Tables {
         let next = lock(&self.log).kept();
         self.save_offsets(store)?;
         // In a group only the leader decides which entries are removed.
-        if self.orders.is_changed() && (role.get() == Role::Master || !store.has_gate()) {
+        if self.orders.is_changed() && (role.get() == Role::Master || !store.is_in_group()) {
             let lives = |topic: &str, group: &str| {
                 self.topics.contains(topic) && self.groups.contains(group)
             };
             self.orders.tidy(lives, now);
         }
         self.orders.save()?;
-        if store.has_gate() {
+        if store.is_in_group() {
             let content = Saved { next, locks: self.locks.snapshot() };
             let mut saved = lock(&self.saved);
             if *saved != content {

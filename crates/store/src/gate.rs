@@ -219,7 +219,7 @@ impl Store {
     }
 
     /// Returns true in a group that elects its master.
-    pub fn has_gate(&self) -> bool {
+    pub fn is_in_group(&self) -> bool {
         self.gate.is_of_group()
     }
 

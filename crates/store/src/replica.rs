@@ -44,7 +44,7 @@ impl Store {
         if self.is_controlled() {
             self.close_appends();
         }
-        if self.has_gate() { self.appended() } else { PhysicalOffset(self.log.set_copy(true)) }
+        if self.is_in_group() { self.appended() } else { PhysicalOffset(self.log.set_copy(true)) }
     }
 
     /// Makes the log this broker's own: from now on the store accepts messages and refuses copies.
@@ -54,7 +54,7 @@ impl Store {
     pub fn become_own(&self) {
         if self.is_controlled() {
             self.open_appends();
-        } else if !self.has_gate() {
+        } else if !self.is_in_group() {
             self.log.set_copy(false);
         }
     }

@@ -247,7 +247,7 @@ fn an_exported_topic_is_imported_with_its_bytes_and_its_configuration() {
 #[test]
 fn a_directory_in_use_can_be_looked_at_and_not_imported_into() {
     let fixture = Fixture::unpack("store-clean");
-    let place = StoreLocation { dir: Some(fixture.root.clone()), config: None };
+    let place = StoreLocation { dir: Some(fixture.root.clone()), config: None, peer: None };
     let options = options(&place).expect("they are right");
     let now = Millis(1_800_000_000_000);
     let store = Store::open(options, Arc::new(RealDisk), now).expect("it opens");

@@ -201,7 +201,7 @@ impl Broker {
     /// Whether an offset was set back in a record that a follower has not read, if it has read
     /// `read` records.
     pub(crate) fn offsets_set_back_since(&self, read: u64) -> bool {
-        self.store.has_gate() && lock(&self.tables.log).is_set_back_since(read)
+        self.store.is_in_group() && lock(&self.tables.log).is_set_back_since(read)
     }
 
     /// Applies a copy of the master's table. In a group the copy includes `at` records. It is
@@ -211,7 +211,7 @@ impl Broker {
         at: Option<u64>,
         take: impl FnOnce() -> Result<(), E>,
     ) -> Result<(), E> {
-        if !self.store.has_gate() {
+        if !self.store.is_in_group() {
             return take();
         }
         let mut log = lock(&self.tables.log);
@@ -225,7 +225,7 @@ impl Broker {
 
     /// Writes table changes to the log soon, even if no answer waits for them.
     pub(crate) fn wake_to_log_tables(&self, now: Millis) {
-        if self.store.has_gate() && self.clock.log_tables.at().is_none() {
+        if self.store.is_in_group() && self.clock.log_tables.at().is_none() {
             let at = now.plus(GATHER_MS);
             self.clock.log_tables.set(at);
             self.clock.wake_at(at);
@@ -243,7 +243,7 @@ impl Broker {
 
     /// Writes collected changes to the log, or applies the changes in it.
     pub(crate) fn run_tables(&self, now: Millis) -> Option<Millis> {
-        if !self.store.has_gate() {
+        if !self.store.is_in_group() {
             return None;
         }
         self.clock.log_tables.run_due(now, || self.write_or_follow_tables(now))
@@ -352,7 +352,7 @@ impl Broker {
 
     /// This broker becomes leader. Applies the whole log, and records its own changes from now on.
     pub(crate) fn lead_tables(&self) {
-        if !self.store.has_gate() {
+        if !self.store.is_in_group() {
             return;
         }
         let mut log = lock(&self.tables.log);

@@ -76,7 +76,7 @@ impl Broker {
         }
         // The members of a group read the deletions from its log, in order with the offsets.
         let deleted_topics =
-            if self.store.has_gate() { Deletions::new() } else { self.deleted_topics.all() };
+            if self.store.is_in_group() { Deletions::new() } else { self.deleted_topics.all() };
         Ok(json::to_vec(&Held { orders, locks, ended, deleted_topics }))
     }
 

@@ -56,7 +56,7 @@ impl Broker {
     /// Deletes the topic's queues, here and at slaves.
     pub(crate) fn delete_queues(&self, topic: &str) -> Result<(), EmptyError> {
         let end = self.store.delete_topic(topic)?;
-        if !self.store.has_gate() {
+        if !self.store.is_in_group() {
             let deletion = Deletions::from([(topic.to_owned(), end.0)]);
             self.deleted_topics.add(deletion, self.store.min_physical_offset())?;
         }

@@ -92,7 +92,7 @@ impl Broker {
             return false;
         }
         // A dead master will not name its deletions any more, and consumers need this slave then.
-        let will_know = self.sees_master() || self.store.has_gate();
+        let will_know = self.sees_master() || self.store.is_in_group();
         will_know && self.slave_state.queues_are_old.load(Ordering::Relaxed)
             || self.deleted_topics.is_pending(topic, self.store.min_physical_offset())
     }
@@ -111,19 +111,19 @@ impl Broker {
     /// that elects its master this is always true, because the leader only reports what the group
     /// has agreed on, and every new leader has that.
     pub fn has_log(&self, end: u64) -> bool {
-        self.store.has_gate() || self.store.dispatched().0 >= end
+        self.store.is_in_group() || self.store.dispatched().0 >= end
     }
 
     /// The end of the log here, as far as it is dispatched. `None` in a group that elects its
     /// master, because a member's log may be longer than its leader's.
     pub fn end_of_copy(&self) -> Option<u64> {
-        (!self.store.has_gate()).then(|| self.store.dispatched().0)
+        (!self.store.is_in_group()).then(|| self.store.dispatched().0)
     }
 
     /// Whether the first messages of the log are gone, so that queues may exist whose messages were
     /// all in that part. A group that elects its master copies these queues with the log.
     pub fn may_lack_ended_queues(&self) -> bool {
-        !self.store.has_gate() && self.store.min_physical_offset().0 > 0
+        !self.store.is_in_group() && self.store.min_physical_offset().0 > 0
     }
 
     /// The names of all topics, including the system's.
@@ -166,9 +166,9 @@ impl Broker {
             topics: number(self.tables.topics.version()),
             groups: number(self.tables.groups.version()),
             // A group has the offsets in its log.
-            offsets: if self.store.has_gate() { 0 } else { self.tables.offsets.changes() },
+            offsets: if self.store.is_in_group() { 0 } else { self.tables.offsets.changes() },
             delays: self.delay.changes(),
-            others: self.pop.modes.changes().wrapping_add(match self.store.has_gate() {
+            others: self.pop.modes.changes().wrapping_add(match self.store.is_in_group() {
                 true => 0,
                 false => self
                     .tables
@@ -188,7 +188,7 @@ impl Broker {
         let store = &settings.store;
         if store.broker_role != BrokerRole::SyncMaster
             || !settings.is_given("minInSyncReplicas")
-            || self.store.has_gate()
+            || self.store.is_in_group()
         {
             return Ok(());
         }
@@ -202,7 +202,7 @@ impl Broker {
 
     fn wanted(&self, settings: &Settings, end: PhysicalOffset) -> CopiesWanted {
         let store = &settings.store;
-        if store.broker_role != BrokerRole::SyncMaster || self.store.has_gate() {
+        if store.broker_role != BrokerRole::SyncMaster || self.store.is_in_group() {
             return CopiesWanted::Nothing;
         }
         let given = settings.is_given("inSyncReplicas");
@@ -241,7 +241,7 @@ impl Broker {
         let wanted = self.wanted(&settings, end);
         // The group's agreement already means that most members have synced the record.
         let flushes =
-            settings.store.flush_disk_type == FlushDiskType::SyncFlush && !self.store.has_gate();
+            settings.store.flush_disk_type == FlushDiskType::SyncFlush && !self.store.is_in_group();
         if let (CopiesWanted::Nothing | CopiesWanted::NotAvailable, false) = (wanted, flushes) {
             late.tell(&mut answer, wanted, true, Ok(()));
             return Ok(answer);
@@ -465,7 +465,7 @@ impl Broker {
     /// committed here stay, and are then sent to the master.
     pub fn take_offsets(&self, table: ConsumerOffsets, at: Option<u64>, now: Millis) {
         let Ok(()) = self.take_copy(at, || {
-            self.tables.offsets.copy_from_master(table, self.store.has_gate());
+            self.tables.offsets.copy_from_master(table, self.store.is_in_group());
             Ok::<_, Infallible>(())
         });
         self.wake_to_save_offsets(now);
@@ -509,7 +509,7 @@ impl Broker {
             commit_offset: commit.offset,
         });
         request.fields.push(ONLY_FORWARD, "true");
-        if self.store.has_gate() {
+        if self.store.is_in_group() {
             request.fields.push(TABLES_AT, self.tables_read().to_string());
         }
         request

@@ -152,7 +152,7 @@ impl Broker {
         // The consumer offsets may be older than the last pops.
         self.recover_pops(true, now);
         // In a group the log has the offsets, each after the messages that it depends on.
-        if self.store.has_gate() {
+        if self.store.is_in_group() {
             self.lead_after_loss(now);
         } else {
             self.correct_offsets(now)?;

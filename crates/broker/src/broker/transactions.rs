@@ -324,7 +324,7 @@ impl Transactions {
     fn keep_agreed(&self, broker: &Broker, queue: &mut HalfQueue, now: Millis) -> bool {
         let store = &broker.store;
         let epoch = store.epoch();
-        if store.has_gate() && broker.has_lost_leadership() {
+        if store.is_in_group() && broker.has_lost_leadership() {
             return false;
         }
         let mut under_way = lock(&self.under_way);

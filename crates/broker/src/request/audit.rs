@@ -136,7 +136,7 @@ impl Drop for Begun {
 
 /// The leader and the members of the broker's group; without a group, the broker's own role.
 async fn roles(broker: &Broker) -> Values {
-    if !broker.store.has_gate() {
+    if !broker.store.is_in_group() {
         let role = if broker.role() == Role::Master { "master" } else { "slave" };
         return [(broker.identity.address.clone(), role.to_owned())].into();
     }

@@ -86,7 +86,7 @@ const NEAR: u64 = 256 << 20;
 
 pub fn status(call: &Call<'_>, _: Command) -> Outcome {
     let Call { broker, now, .. } = *call;
-    if !broker.store.has_gate() {
+    if !broker.store.is_in_group() {
         return reply(status_of_pair(broker));
     }
     let asked = RaftControl { action: "status".into(), id: None, address: None };

@@ -96,7 +96,7 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
         }
     }
     let call = &Call { broker, peer, code, now, is_in_flight: false };
-    let in_group = broker.store.has_gate();
+    let in_group = broker.store.is_in_group();
     // One-way commits promise nothing, so a follower accepts them and passes them to the leader
     // later.
     let is_leaders = in_group && row.agrees.is_of_tables() && !request.is_one_way();
@@ -118,7 +118,7 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
 /// request is done.
 fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     let broker = call.broker;
-    let in_group = broker.store.has_gate();
+    let in_group = broker.store.is_in_group();
     let leads = || match in_group {
         true if row.agrees.is_of_tables() => broker.leads_tables(),
         true => !broker.has_lost_leadership(),

@@ -64,7 +64,7 @@ pub fn known_here(broker: &Broker, request: &Command) -> Command {
 pub fn update(call: &Call<'_>, request: Command) -> Outcome {
     let Call { broker, peer, now, .. } = *call;
     match commit(broker, peer, &request, now) {
-        Ok((answer, true)) if !request.is_one_way() && !broker.store.has_gate() => {
+        Ok((answer, true)) if !request.is_one_way() && !broker.store.is_in_group() => {
             let broker = broker.clone();
             blocking(move || {
                 broker.tables.save_offsets(&broker.store)?;
@@ -111,7 +111,7 @@ fn commit(
             return Err(RequestError::Other("the offset was set back meanwhile".to_owned()));
         }
         // The slave may have messages that this master lost in a power cut.
-        let commit_offset = match broker.store.has_gate() {
+        let commit_offset = match broker.store.is_in_group() {
             true => commit_offset,
             false => commit_offset.min(max_of(broker, &topic, queue_id)),
         };

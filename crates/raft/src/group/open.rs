@@ -66,7 +66,7 @@ impl Group {
         now: Millis,
     ) -> Result<Self, OpenError> {
         options.check()?;
-        if !store.has_gate() {
+        if !store.is_in_group() {
             return Err(OpenError::Options("the store was opened without a gate".to_owned()));
         }
         let root = options.root.clone();

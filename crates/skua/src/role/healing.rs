@@ -215,7 +215,7 @@ impl Copies {
         let has_sums =
             Path::new(&settings.store.store_path_root_dir).join(CHECKSUMS_FOLDER).exists();
         let slaves = || broker.slaves().0.len();
-        while !(has_sums || store.has_gate() || store.is_copy() || slaves() > 0) {
+        while !(has_sums || store.is_in_group() || store.is_copy() || slaves() > 0) {
             sleep(ROUND).await;
         }
         let mut said = String::new();
