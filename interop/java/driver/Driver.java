@@ -29,7 +29,7 @@ import org.apache.rocketmq.remoting.RPCHook;
  * query    NAME topic=T key=K [max=N] by=B          asks the brokers for messages with this key, by producer NAME
  * request  NAME topic=T count=N prefix=P mode=sync|async [timeout=MS]   tells each reply as `replied`
  * responder NAME namesrv=A group=G topic=T         answers each request; tells it as `requested`
- * transactor NAME namesrv=A group=G [answer=STATE]   STATE: commit|rollback|unknown, told when asked
+ * transactor NAME namesrv=A group=G [answer=STATE] [ak=USER sk=SECRET] [poll=MS]   STATE: commit|rollback|unknown, told when asked
  * transact NAME topic=T count=N prefix=P local=STATE [tags=A] [immunity=S]
  * answer   NAME answer=STATE
  * stop     NAME

@@ -111,7 +111,7 @@ final class Receiver {
     }
 
     static void scan(Command c) throws Exception {
-        DefaultMQPullConsumer consumer = new DefaultMQPullConsumer(c.get("group", "scan"));
+        DefaultMQPullConsumer consumer = new DefaultMQPullConsumer(c.get("group", "scan"), Driver.hook(c));
         consumer.setNamesrvAddr(c.get("namesrv"));
         consumer.setInstanceName(c.name);
         // The first heartbeat can come before the route: the next must not take 30 seconds.

@@ -18,10 +18,12 @@ final class Transactor implements Driver.Client {
 
     Transactor(Command c) throws Exception {
         name = c.name;
-        producer = new TransactionMQProducer(c.get("group"));
+        producer = new TransactionMQProducer(c.get("group"), Driver.hook(c));
         producer.setNamesrvAddr(c.get("namesrv"));
         producer.setInstanceName(c.name);
         producer.setSendMsgTimeout(10_000);
+        producer.setPollNameServerInterval(c.number("poll", 30_000));
+        producer.setHeartbeatBrokerInterval(c.number("poll", 30_000));
         answer(c);
         producer.setTransactionListener(new TransactionListener() {
             @Override

@@ -3,6 +3,7 @@
 //! --test official replication_faults::`.
 
 mod access;
+mod acting_master;
 mod attacks;
 #[path = "../../../crates/remoting/tests/common/authority.rs"]
 mod authority;
