@@ -337,7 +337,8 @@ impl Pop {
     }
 }
 
-/// The answer to ReceiveMessage. Messages that the connection does not take come back at once.
+/// The answer to ReceiveMessage. Its messages come back at once if the call ends before the
+/// connection has taken them. The connection takes up to 32 KiB before it writes anything.
 pub struct Delivery {
     front: Arc<Front>,
     client: Arc<Client>,

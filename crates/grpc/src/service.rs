@@ -137,7 +137,7 @@ fn version(text: &str) -> Option<i32> {
     let mut parts = text.split('.').map(|part| part.parse::<i32>().ok());
     let (major, minor, patch) = (parts.next()??, parts.next()??, parts.next()??);
     let is_known = major == 5 && (0..10).contains(&minor) && (0..10).contains(&patch);
-    is_known.then_some(V5_0_0 + 20 * minor + 2 * patch)
+    is_known.then(|| V5_0_0 + 20 * minor + 2 * patch)
 }
 
 /// The methods whose answers are streams.
@@ -215,11 +215,18 @@ impl Conversation {
         loop {
             // The work is boxed, so that an idle client does not keep its memory.
             let work = match incoming.message().await {
-                Ok(Some(told)) => Box::pin(async move { self.take(&told).await }),
-                _ => break,
+                Ok(Some(told)) => Ok(Box::pin(async move { self.take(&told).await })),
+                Ok(None) => break,
+                Err(status) => Err(status),
             };
-            self.client.see(self.front.shell.now());
-            if let Err(status) = work.await {
+            let taken = match work {
+                Ok(work) => {
+                    self.client.see(self.front.shell.now());
+                    work.await
+                }
+                Err(status) => Err(status),
+            };
+            if let Err(status) = taken {
                 let _ = Box::pin(self.say(Err(status))).await;
                 break;
             }

@@ -66,6 +66,8 @@ const THREADS_MAX: usize = 16;
 const WAITING_MAX: usize = 4_096;
 /// Time for calls under way when the broker stops.
 const DRAIN: Duration = Duration::from_secs(3);
+/// The last calls of an idle connection may take this many times [`DRAIN`].
+const IDLE_DRAINS: u32 = 20;
 /// How often clients that are gone are looked for.
 const TICK: Duration = Duration::from_secs(1);
 
@@ -461,7 +463,7 @@ where
         Box::pin(answer).map(Ok::<_, std::convert::Infallible>)
     });
     let mut served = Box::pin(
-        http2::Builder::new(rounds.clone())
+        http2::Builder::new(rounds.executor())
             .timer(TokioTimer::new())
             .auto_date_header(false)
             .max_concurrent_streams(STREAMS_MAX)
@@ -481,8 +483,14 @@ where
         }
     }
     served.as_mut().graceful_shutdown();
-    // Calls that need longer are cut off.
-    timeout(DRAIN, rounds.drive(served.as_mut(), round_ended)).await.unwrap_or(Ok(()))?;
+    // A call may have begun just when the connection became idle. It gets time for a long poll.
+    for _ in 0..IDLE_DRAINS {
+        match timeout(DRAIN, rounds.drive(served.as_mut(), round_ended)).await {
+            Ok(ended) => return Ok(ended?),
+            Err(_) if *stopping.borrow() || !held.has_calls() => break,
+            Err(_) => {}
+        }
+    }
     Ok(())
 }
 

@@ -191,7 +191,7 @@ impl Connections {
         let now = self.clock();
         for one in lock(&self.open).values() {
             let still_ms = now.saturating_sub(one.moved.load(Relaxed));
-            if one.bytes.load(Relaxed) == 0 && still_ms >= idle_ms_max {
+            if !one.has_calls() && still_ms >= idle_ms_max {
                 one.idle.notify_one();
             }
             if one.unread.load(Relaxed) > 0 && still_ms >= UNREAD_MS {
@@ -256,6 +256,10 @@ impl Connection {
     fn close(&self) {
         self.all.bytes.fetch_sub(self.bytes.swap(0, Relaxed), Relaxed);
         self.closing.notify_one();
+    }
+
+    pub fn has_calls(&self) -> bool {
+        self.bytes.load(Relaxed) > 0
     }
 
     /// Returns when the connection has to be closed.

@@ -5,9 +5,10 @@
 
 use std::cell::Cell;
 use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
@@ -27,16 +28,6 @@ pub fn is_open() -> bool {
     IS_OPEN.get()
 }
 
-/// Ends the round, also if a call panics.
-struct Open<F: Fn()>(F);
-
-impl<F: Fn()> Drop for Open<F> {
-    fn drop(&mut self) {
-        IS_OPEN.set(false);
-        self.0();
-    }
-}
-
 /// Wakes the task of a connection, but not during a round, because that would wake a second thread.
 #[derive(Default)]
 struct ConnectionWaker {
@@ -53,16 +44,28 @@ impl Wake for ConnectionWaker {
 }
 
 /// The calls of a connection that have not begun.
-#[derive(Clone, Default)]
-pub struct Rounds(Arc<Mutex<Vec<BoxFuture<()>>>>);
+#[derive(Default)]
+pub struct Rounds(Arc<Calls>);
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Rounds {
+type Calls = Mutex<Vec<BoxFuture<()>>>;
+
+/// Adds calls to the next round. It does not own them, because hyper gives each call a clone of it.
+#[derive(Clone)]
+pub struct Executor(Weak<Calls>);
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
     fn execute(&self, call: F) {
-        lock(&self.0).push(Box::pin(call));
+        if let Some(calls) = self.0.upgrade() {
+            lock(&calls).push(Box::pin(call));
+        }
     }
 }
 
 impl Rounds {
+    pub fn executor(&self) -> Executor {
+        Executor(Arc::downgrade(&self.0))
+    }
+
     /// Runs the connection that has this executor, and its calls. Calls `ended` after each round.
     pub fn drive<C: Future>(
         &self,
@@ -93,13 +96,42 @@ impl Rounds {
 
     fn serve(calls: Vec<BoxFuture<()>>, ended: impl Fn()) {
         IS_OPEN.set(true);
-        let (_open, begun) = (Open(ended), Instant::now());
+        let begun = Instant::now();
         // A new task polls its call again, with a real waker.
         let context = &mut Context::from_waker(Waker::noop());
         for mut call in calls {
-            if begun.elapsed() > ROUND_MAX || call.as_mut().poll(context).is_pending() {
+            // A panic ends only its own call, as it does in a task.
+            let waits = AssertUnwindSafe(|| call.as_mut().poll(context).is_pending());
+            if begun.elapsed() > ROUND_MAX || catch_unwind(waits).unwrap_or(false) {
                 tokio::spawn(call);
             }
         }
+        IS_OPEN.set(false);
+        ended();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::rt::Executor as _;
+
+    use super::*;
+
+    #[test]
+    fn calls_that_never_began_end_with_their_connection() {
+        let (rounds, memory) = (Rounds::default(), Arc::new(()));
+        let of_call = (rounds.executor(), memory.clone());
+        rounds.executor().execute(async move { drop(of_call) });
+        drop(rounds);
+        assert_eq!(Arc::strong_count(&memory), 1);
+    }
+
+    #[tokio::test]
+    async fn a_call_that_panics_does_not_end_the_others() {
+        let (answer, answered) = tokio::sync::oneshot::channel();
+        let good = async move { answer.send(()).expect("the test waits") };
+        Rounds::serve(vec![Box::pin(async { panic!("a fault") }), Box::pin(good)], || ());
+        answered.await.expect("the second call ran");
+        assert!(!is_open());
     }
 }
