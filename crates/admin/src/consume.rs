@@ -9,7 +9,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
 use skua_protocol::record::Message;
 
-use crate::client::consumer::{Consumer, From, PullStatus, Pulled};
+use crate::client::consumer::{Consumer, From, PullStatus, Pulled, TOOLS_GROUP};
 use crate::client::route::{self, Queue};
 use crate::client::{CALL_TIMEOUT, Cluster, split_addresses};
 use crate::failure::Failure;
@@ -29,6 +29,9 @@ pub struct Args {
     /// The topic to read.
     #[arg(short, long)]
     topic: String,
+    /// Read with the rights of this consumer group. Its offsets do not change.
+    #[arg(short, long, default_value = TOOLS_GROUP)]
+    group: String,
     /// The position to start at in each queue: `beginning`, `end`, an offset, or a time such as
     /// `2026-01-31`, `2026-01-31T12:30:00` or `@` and milliseconds since 1970.
     #[arg(long, default_value = "beginning", value_parser = from)]
@@ -116,7 +119,7 @@ async fn read_all(args: &Args, cluster: &Cluster, out: &mut impl Write) -> Resul
     if queues.is_empty() {
         return Err(Failure::other(format!("topic {} has no queue that can be read", args.topic)));
     }
-    let consumer = &Consumer::new(cluster, &args.topic, &args.tag);
+    let consumer = &Consumer::new(cluster, &args.topic, &args.tag).in_group(Some(&args.group));
     let mut starts = Vec::new();
     for queue in &queues {
         starts.push((queue, consumer.start(queue, args.from).await?));

@@ -86,6 +86,9 @@ impl Failure {
     }
 }
 
+pub const ACCOUNT_ADVICE: &str =
+    "set SKUA_ACCESS_KEY and SKUA_SECRET_KEY to a user with enough rights, or use `skua context`";
+
 /// The first line of a remark. Java adds links and stack traces in further lines.
 fn one_line(remark: &str) -> &str {
     remark.lines().next().unwrap_or("").trim_end()

@@ -64,6 +64,10 @@ pub fn say(text: &str) {
 
 /// Prints one line on the error output and returns `status`.
 pub fn fail(what: &str, cause: &str, status: u8) -> ExitCode {
-    eprintln!("skua {what}: {cause}");
+    // Servers use RocketMQ's words for a request without a signature.
+    match cause.contains("username cannot be null") {
+        true => eprintln!("skua {what}: {cause}; {}", failure::ACCOUNT_ADVICE),
+        false => eprintln!("skua {what}: {cause}"),
+    }
     ExitCode::from(status)
 }

@@ -170,11 +170,12 @@ async fn flush(
     batch: &mut Vec<NewMessage>,
     counts: &mut Counts,
 ) -> Result<(), Failure> {
-    match batch.as_slice() {
+    let sent = match batch.as_slice() {
         [] => return Ok(()),
         [single] => producer.send(single, None).await?,
         several => producer.send_batch(several).await?,
     };
+    sent.confirmed()?;
     counts.messages += batch.len() as u64;
     counts.bytes += batch.iter().map(|message| message.body.len() as u64).sum::<u64>();
     batch.clear();

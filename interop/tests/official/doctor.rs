@@ -112,6 +112,12 @@ fn doctor_names_each_fault_of_a_cluster() {
     let alone = ["brokerRole=SYNC_MASTER"];
     let mut c = broker(&scene, "broker-c", &first.addr, &alone);
     finds(&first.addr, &[], "master-without-slave", "broker-c", "critical");
+    run(&["mqadmin", "updateTopic", "-n", &first.addr, "-b", &c.addr, "-t", "OnlyC"]);
+    let mut produce = Command::new(skua_binary());
+    produce.args(["produce", "-n", &first.addr, "-t", "OnlyC", letters]);
+    let ended = produce.output().expect("skua runs");
+    let said = String::from_utf8_lossy(&ended.stderr);
+    assert!(!ended.status.success() && said.contains("SLAVE_NOT_AVAILABLE"), "{said}");
     c.stop();
 
     // A slave that hangs. It does not answer and lacks the latest messages.

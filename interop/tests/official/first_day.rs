@@ -61,7 +61,7 @@ fn a_start_that_fails_names_the_key_to_change() {
     has(&refused(free_port(), ""), &["give each broker its own storePathRootDir"]);
     has(
         &refused(port + 3, "httpPort=-1"),
-        &["listenPort: cannot listen", &format!("listenPort={port} ")],
+        &["listenPort: cannot listen", &format!("has port {port}, set httpPort")],
     );
     has(&refused(free_port(), &format!("httpPort={port}")), &["httpPort: cannot listen"]);
     let text = refused(free_port(), "storePathRootDir=/proc/nope");

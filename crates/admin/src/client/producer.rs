@@ -58,6 +58,17 @@ pub struct Sent {
 }
 
 impl Sent {
+    /// Fails if the broker has stored the message, but not as safely as its configuration promises.
+    pub fn confirmed(self) -> Result<Self, Failure> {
+        if self.status == SendStatus::Ok {
+            return Ok(self);
+        }
+        let (status, broker) = (self.status.name(), &self.queue.broker_name);
+        Err(Failure::other(format!(
+            "{status}: {broker} has stored the message, but may lose it. Run `skua doctor`"
+        )))
+    }
+
     /// Java: `SendResult.toString`.
     pub fn java_text(&self, topic: &str) -> String {
         format!(

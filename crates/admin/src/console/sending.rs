@@ -108,7 +108,7 @@ pub async fn dead_letters(cluster: &Cluster, place: Selection) -> Result<Value, 
                 let retries = retries(cluster, &queue.addr, &place.group, topic).await?;
                 free.insert(Producer::new(cluster, &retries, PRODUCER_GROUP).await?);
             }
-            producers[topic].send(&message, None).await
+            producers[topic].send(&message, None).await?.confirmed()
         };
         match sent.await {
             Ok(_) => {}

@@ -100,7 +100,7 @@ pub fn run(verb: &Verb) -> ExitCode {
     });
     failures.extend(done.as_ref().err().map(plain));
     for failure in &failures {
-        eprintln!("skua {name}: {}", one_line(failure));
+        crate::fail(name, &one_line(failure), 1);
     }
     let status = done.err().map(|failure| failure.exit_status());
     ExitCode::from(status.unwrap_or(u8::from(!failures.is_empty())))

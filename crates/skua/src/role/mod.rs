@@ -64,8 +64,8 @@ fn listen(key: &str, host: &str, port: u16, options: &BindOptions) -> anyhow::Re
     Listener::bind(host, port, options).map_err(|error| {
         let advice = match error.source.kind() {
             ErrorKind::AddrInUse => format!(
-                "`ss -ltnp sport = {port}` shows who uses the port. A Skua server with \
-                 listenPort={} uses it for /health and /metrics, unless its httpPort is set",
+                "`ss -ltnp sport = {port}` shows who uses the port. If another Skua server has port \
+                 {}, set httpPort there, because it uses this port for /health and /metrics",
                 port.saturating_sub(crate::http::PORT_STEP)
             ),
             ErrorKind::PermissionDenied => "Choose a port above 1023".to_owned(),

@@ -21,6 +21,11 @@ pub(super) fn examine(facts: &Facts, bounds: &Bounds, out: &mut Vec<Finding>) {
         }
         let answer = match &broker.answer {
             Ok(answer) => answer,
+            Err(cause) if cause.starts_with("CODE: 16 ") => {
+                let what = format!("the broker runs, but refuses the doctor: {cause}");
+                out.tell(Level::Critical, "no-access", key, what, crate::failure::ACCOUNT_ADVICE);
+                continue;
+            }
             Err(cause) => {
                 let what =
                     format!("clients get the address {addr}, where no broker answers: {cause}");

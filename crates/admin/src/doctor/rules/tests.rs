@@ -162,6 +162,8 @@ fn an_address_that_clients_cannot_reach_is_told() {
     let mut facts = healthy();
     facts.brokers[1].answer = Err("10.0.0.2:10911: Connection refused".into());
     assert_eq!(told(&facts), [(Level::Critical, "broker-unreachable")]);
+    facts.brokers[1].answer = Err("CODE: 16  DESC: username cannot be null.".into());
+    assert_eq!(told(&facts), [(Level::Critical, "no-access")]);
 
     let mut facts = healthy();
     facts.brokers[1].addr = "127.0.0.1:10911".into();

@@ -81,7 +81,8 @@ impl Roles {
         let (named, known) = (view.epoch, self.epoch.0);
         ensure!(named >= known, "the controller names master epoch {named} after {known}");
         if named > known {
-            tracing::info!(id, epoch = named, master = ?view.master, "the controller names a new epoch");
+            let master = view.master.as_ref().map_or("none", |(_, addr)| addr);
+            tracing::info!(id, epoch = named, master, "the controller names a new epoch");
             self.end_role(id).await;
             self.epoch = (named, Instant::now());
         }
