@@ -196,6 +196,8 @@ fn a_replica_that_has_lost_records_does_not_wipe_the_others() {
         assert!(wire::send(&cluster.brokers[master].addr, "alone"));
         cluster.brokers[master].process.kill();
         fs::remove_file(store.join("checkpoint")).expect("a checkpoint");
+        // With its checksums, the broker would know of the loss and would heal its log.
+        fs::remove_dir_all(store.join("checksums")).expect("checksums");
         let lost = if loses_all { fs::remove_file(log) } else { fs::write(log, older) };
         lost.expect("the first file");
         fs::write(store.join("lastBoot"), "an earlier boot").expect("a store");
@@ -235,15 +237,11 @@ fn a_replica_that_has_lost_records_does_not_wipe_the_others() {
     // The controller loses its data, and an operator names the master.
     cluster.controllers.destroy(0);
     cluster.controllers.launch(0);
-    let elect = json!({
-        "clusterName": "DefaultCluster", "brokerName": "broker-a", "brokerId": "3",
-        "designateElect": "true",
-    });
     wait_until("both brokers at the new controller", LIMIT, || {
         let row = cluster.controllers.replicas("broker-a").to_string();
         (row.matches("\"alive\":true").count() == 2).then_some(())
     });
-    assert_eq!(code(wire::call(&cluster.controllers.addrs[0], 1002, elect, &[])), 0);
+    assert!(elect(&cluster.controllers.addrs[0], "3"));
     cluster.wait_in_sync(2);
     // Logs without epochs are compared by their bytes, as after a move from fixed roles.
     for broker in &mut cluster.brokers {
@@ -302,6 +300,10 @@ fn offsets_reach_a_new_replica_and_an_old_master_does_not_raise_them() {
     broker.set(&["maxWaitForReplicasMillis=0"]);
     fs::write(broker.store().join("epochFileCheckpoint"), "1\n0\n12-0\n").expect("a store");
     broker.launch_again();
+    let controller = &cluster.controllers.processes[0];
+    let asks = || controller.output().contains("choose the master with").then_some(());
+    wait_until("a controller that asks for an operator", LIMIT, asks);
+    wait_until("an election", LIMIT, || elect(&cluster.controllers.addrs[0], "1").then_some(()));
     wait_until("a send", LIMIT, || wire::send(&broker.addr, "read").then_some(()));
     assert!(file(broker, "epochFileCheckpoint").contains("\n12-0\n"));
 }
@@ -337,4 +339,13 @@ fn learners_and_strangers_have_no_say() {
     cluster.brokers[1].process.kill();
     assert_eq!(cluster.wait_in_sync(1), 0);
     assert_ne!(send(&master), 0, "a learner is no second copy");
+}
+
+/// Does what `mqadmin electMaster` does. Returns true if the broker with this id was elected.
+fn elect(controller: &str, id: &str) -> bool {
+    let fields = json!({
+        "clusterName": "DefaultCluster", "brokerName": "broker-a", "brokerId": id,
+        "designateElect": "true",
+    });
+    code(wire::call(controller, 1002, fields, &[])) == 0
 }

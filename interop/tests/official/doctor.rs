@@ -113,7 +113,7 @@ fn doctor_names_each_fault_of_a_cluster() {
     let mut c = broker(&scene, "broker-c", &first.addr, &alone);
     finds(&first.addr, &[], "master-without-slave", "broker-c", "critical");
     run(&["mqadmin", "updateTopic", "-n", &first.addr, "-b", &c.addr, "-t", "OnlyC"]);
-    let mut produce = Command::new(skua_binary());
+    let mut produce = Command::new(skua_interop::skua_binary());
     produce.args(["produce", "-n", &first.addr, "-t", "OnlyC", letters]);
     let ended = produce.output().expect("skua runs");
     let said = String::from_utf8_lossy(&ended.stderr);
