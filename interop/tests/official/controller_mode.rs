@@ -197,7 +197,9 @@ fn a_replica_that_has_lost_records_does_not_wipe_the_others() {
         cluster.brokers[master].process.kill();
         fs::remove_file(store.join("checkpoint")).expect("a checkpoint");
         // With its checksums, the broker would know of the loss and would heal its log.
-        fs::remove_dir_all(store.join("checksums")).expect("checksums");
+        if store.join("checksums").exists() {
+            fs::remove_dir_all(store.join("checksums")).expect("checksums");
+        }
         let lost = if loses_all { fs::remove_file(log) } else { fs::write(log, older) };
         lost.expect("the first file");
         fs::write(store.join("lastBoot"), "an earlier boot").expect("a store");

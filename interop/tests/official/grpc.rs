@@ -275,6 +275,7 @@ fn everything_else_that_the_java_client_can_do() {
     let id = java.got("delayed")[0].get("id").to_owned();
     let told = admin(&format!("queryMsgByUniqueKey -t delayed -i {id} -g delayed -d {client}"));
     assert!(told.contains("CR_SUCCESS"), "{told}");
+    java.wait_got("delayed", 2);
     assert_eq!(java.got("delayed").len(), 2, "the client consumes the message once more");
     console_shows(&scene, &namesrv.addr, "delayed", client);
     traces_pass(&java, &namesrv.addr);
