@@ -96,6 +96,10 @@ impl OldOffsets {
         }
     }
 
+    pub fn has_recent_loss(&self, now: Millis) -> bool {
+        lock(&self.last).is_some_and(|last| last.is_recent(now))
+    }
+
     fn serve_after(&self, loss: Loss, now: Millis) {
         *lock(&self.known) = KnownOffsets::default();
         self.began.store(now.0, Ordering::Relaxed);

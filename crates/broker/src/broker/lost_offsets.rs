@@ -93,12 +93,17 @@ impl Broker {
         offset: i64,
         now: Millis,
     ) -> bool {
-        let Some(log_end) = self.tables.old_offsets.log_end().filter(|_| self.is_master()) else {
-            return false;
-        };
         let id = queue.0 as i32;
+        let pulls_here = || self.tables.offsets.last_puller(group, topic, id) == Some(connection);
+        if !self.is_master() {
+            // A member cannot judge the offset before it leads, but it would keep the offset then.
+            return self.store.is_in_group()
+                && (self.may_have_lost() || self.tables.old_offsets.has_recent_loss(now))
+                && !pulls_here();
+        }
+        let Some(log_end) = self.tables.old_offsets.log_end() else { return false };
         now.since(self.tables.old_offsets.began()) < OLD_COMMITS_MS
-            && self.tables.offsets.last_puller(group, topic, id) != Some(connection)
+            && !pulls_here()
             && self.is_old(connection, (group, topic, queue), offset, log_end)
     }
 
@@ -132,12 +137,16 @@ impl Broker {
         })
     }
 
-    /// Prepares the leader of a group for consumers that know more than the log holds. With
-    /// `ASYNC_FLUSH`, members that lose power together may lose what they have agreed on.
+    /// With `ASYNC_FLUSH`, members that lose power together may lose what they have agreed on.
+    fn may_have_lost(&self) -> bool {
+        self.settings().store.flush_disk_type == FlushDiskType::AsyncFlush
+            && self.store.may_lack_confirmed()
+    }
+
+    /// Prepares the leader of a group for consumers that know more than the log holds.
     pub(crate) fn lead_after_loss(&self, now: Millis) {
         self.tables.offsets.forget_pulls();
-        let is_async = self.settings().store.flush_disk_type == FlushDiskType::AsyncFlush;
-        match is_async && self.store.may_lack_confirmed() {
+        match self.may_have_lost() {
             true => self.tables.old_offsets.begin(self.store.appended(), now),
             false => self.tables.old_offsets.go_on(now),
         }
