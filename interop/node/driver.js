@@ -51,7 +51,7 @@ class Sender {
     await this.producer.ready();
   }
 
-  /** The message, and what is told of it. */
+  /** The message, and the facts to report about it. */
   message(values, i) {
     const tags = (values.tags || '').split(',');
     let text = `${values.prefix}-${i}`;

@@ -67,7 +67,7 @@ class Sender:
         self.flooding, self.flooded = False, []
 
     def message(self, values, i):
-        """The message, and what is told of it."""
+        """The message, and the facts to report about it."""
         tags = values.get("tags", "").split(",")
         prefix, size, topic = values["prefix"], int(values.get("size", 0)), values["topic"]
         body = f"{prefix}-{i}".encode()

@@ -19,7 +19,7 @@ public class Admin {
     public static void main(String[] arguments) throws Exception {
         PrintStream out = System.out;
         PrintStream err = System.err;
-        // Commands keep clients that they have shut down; with an empty list each is made anew.
+        // Commands keep clients that they have shut down; with an empty list each is made again.
         Field field = MQAdminStartup.class.getDeclaredField("SUB_COMMANDS");
         field.setAccessible(true);
         List<?> commands = (List<?>) field.get(null);

@@ -18,7 +18,7 @@ import org.apache.rocketmq.remoting.RPCHook;
  *
  * producer NAME namesrv=A group=G [timeout=MS] [retries=N] [trace=true] [ak=USER sk=SECRET] [poll=MS]   poll: for routes
  * send     NAME topic=T mode=sync|async|oneway|batch count=N prefix=P [tags=A,B] [size=N] [delay=L] [queue=Q] [props=K:V;…]
- *          [timer=delay:MS|sec:S|deliver:MS] [due=MS]   due: what receivers are told of the delay
+ *          [timer=delay:MS|sec:S|deliver:MS] [due=MS]   due: the delay that receivers expect
  * recall   NAME topic=T handle=H                   takes back a timer message
  * flood    NAME topic=T prefix=P [threads=N] [pause=MS]   sends until `halt NAME`; tells when each was begun and ended
  * halt     NAME

@@ -198,7 +198,7 @@ fn acknowledged_or_again(settings: &[&'static str], topic: &str) {
         "consumerGroup": popper.group, "topic": topic, "queueId": "-1", "pollTime": "0",
         "bornTime": "0", "maxMsgNums": "32",
     });
-    wait_until("a message to be told of", LIMIT, || {
+    wait_until("a notification of a message", LIMIT, || {
         let header = popper.code(200_054, asked.clone(), b"", SUCCESS);
         (header["extFields"]["hasMsg"] == "true").then_some(())
     });

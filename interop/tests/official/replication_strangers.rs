@@ -143,7 +143,7 @@ fn a_slave_with_a_longer_and_then_with_another_log_is_turned_away() {
 
 /// Checks that the slave has the master's log, and keeps its old log in a separate folder.
 fn is_filled_anew(slave: &Broker, master: &Broker, before: &BTreeMap<String, Vec<u8>>) {
-    wait_until("the slave to begin anew", LIMIT, || {
+    wait_until("the slave to begin again", LIMIT, || {
         slave.process.output().contains("the store was set aside").then_some(())
     });
     wait_until("the slave's log to be the master's", LIMIT, || {

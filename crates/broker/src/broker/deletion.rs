@@ -260,7 +260,7 @@ impl Broker {
 
     /// Does the work. It may be repeated.
     fn delete_here(&self, deletion: &Deletion, now: Millis) -> Result<(), RequestError> {
-        // The first record must outlive a power cut. And a stalled disk must not stop the work halfway.
+        // The first record must outlive a power cut, and a stalled disk must not stop the work halfway.
         self.store.flush_now()?;
         for topic in &deletion.topics {
             self.delete_topic(topic, now)?;

@@ -31,7 +31,7 @@ impl<const W: i64> RateOver<W> {
     }
 
     /// Begins a new window if it is time. Meanwhile, another thread may count some events in the
-    /// wrong window. That does not matter for a rate that people read.
+    /// wrong window. The error does not matter for a rate that people read.
     fn roll(&self, now: Millis) {
         let window = now.0.div_euclid(W);
         let before = self.window.load(Ordering::Relaxed);

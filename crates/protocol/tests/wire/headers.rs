@@ -8,7 +8,7 @@ use skua_protocol::request::*;
 
 use super::exchange::exchanges;
 
-/// The header types of one request code, behind functions.
+/// The header types of one request code, as functions.
 struct Headers {
     code: RequestCode,
     request: fn(&Fields) -> Result<Fields, DecodeFieldsError>,

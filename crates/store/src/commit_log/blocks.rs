@@ -330,7 +330,7 @@ mod tests {
         assert!(blocks.visit(BLOCK_LEN));
         // A block that shares the counter.
         assert!(!blocks.visit(BLOCK_LEN * (1 + VISITED as u64)));
-        assert!(!blocks.visit(BLOCK_LEN), "counted anew");
+        assert!(!blocks.visit(BLOCK_LEN), "counted again");
     }
 
     #[test]
