@@ -20,7 +20,7 @@ use skua_protocol::body::{
 use skua_protocol::names::{
     CHECK_MAX_TIME_TOPIC, CHECKPOINT_TOPIC, DLQ_PREFIX, LITE_PREFIX, OFFSET_MOVED_TOPIC,
     REPLY_SUFFIX, RETRY_PREFIX, SCHEDULE_TOPIC, SELF_TEST_TOPIC, SYSTEM_TOPIC_PREFIX,
-    SYSTEM_TOPIC_PREFIX_UPPER, TRACE_TOPIC,
+    SYSTEM_TOPIC_PREFIX_UPPER, TRACE_DATA_PREFIX, TRACE_TOPIC,
 };
 use skua_protocol::properties::{ORIGIN_GROUP, REAL_TOPIC, RETRY_TOPIC};
 use skua_protocol::record::Record;
@@ -38,7 +38,7 @@ const SYSTEM_PREFIXES: [&str; 2] = [SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPP
 const SYSTEM_TOPICS: [&str; 5] =
     [SCHEDULE_TOPIC, CHECK_MAX_TIME_TOPIC, OFFSET_MOVED_TOPIC, CHECKPOINT_TOPIC, SELF_TEST_TOPIC];
 /// Topics for the traces of clients. Each client writes them with its own user.
-const TRACE_TOPICS: [&str; 2] = [TRACE_TOPIC, "rmq_sys_TRACE_DATA_"];
+const TRACE_TOPICS: [&str; 2] = [TRACE_TOPIC, TRACE_DATA_PREFIX];
 
 /// A resource that a request needs a right on. The right to one of the actions is enough.
 #[derive(Clone, Debug, PartialEq, Eq)]

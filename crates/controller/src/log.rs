@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use skua_protocol::names::CONTROLLER_TOPIC;
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{
@@ -17,7 +18,6 @@ use skua_store::{
 
 use crate::{BrokerSet, Change, Table};
 
-const TOPIC: &str = "rmq_sys_CONTROLLER";
 const QUEUE: QueueId = QueueId(0);
 /// Bytes of a file. The longest row has less than a tenth of that.
 const FILE_BYTES: u64 = 1 << 20;
@@ -89,7 +89,7 @@ impl Log {
     }
 
     fn at_end(store: Arc<Store>) -> Result<Self, LogError> {
-        let next = store.end_of_queue(TOPIC, QUEUE)?.0;
+        let next = store.end_of_queue(CONTROLLER_TOPIC, QUEUE)?.0;
         let Some(last) = next.checked_sub(1) else {
             return Ok(Self { store, start: 0, next, start_at: PhysicalOffset(0) });
         };
@@ -124,7 +124,7 @@ impl Log {
 
     fn write(&mut self, name: &str, set: Option<&BrokerSet>, now: Millis) -> Result<(), LogError> {
         let body = json::to_vec(&Row { start: self.start, name: name.into(), set: set.cloned() });
-        let empty = NewRecord::own(TOPIC, QUEUE, SocketAddr::from(([0; 4], 0)), now);
+        let empty = NewRecord::own(CONTROLLER_TOPIC, QUEUE, SocketAddr::from(([0; 4], 0)), now);
         let receipt = self.store.append_only(&NewRecord { body: &body, ..empty }, now)?;
         self.next = receipt.queue_offset.0 + 1;
         Ok(())
@@ -146,7 +146,7 @@ fn retention() -> RetentionRules {
 
 fn read(store: &Store, offset: u64) -> Result<(Row, PhysicalOffset), LogError> {
     let one = ReadLimits { max_messages: 1 };
-    let read = store.read(TOPIC, QUEUE, offset as i64, one, &mut |_| true);
+    let read = store.read(CONTROLLER_TOPIC, QUEUE, offset as i64, one, &mut |_| true);
     // The store skips damaged records, but a table without one of them would be wrong.
     let record = Record::parse_with(&read.body, true).ok();
     let record = record.filter(|record| record.queue_offset() == offset as i64);

@@ -27,6 +27,7 @@ pub const OP_HALF_TOPIC: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
 pub const ROCKSDB_HALF_TOPIC: &str = "RMQ_SYS_ROCKSDB_TRANS_HALF_TOPIC";
 pub const ROCKSDB_OP_HALF_TOPIC: &str = "RMQ_SYS_ROCKSDB_TRANS_OP_HALF_TOPIC";
 pub const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
+pub const TRACE_DATA_PREFIX: &str = "rmq_sys_TRACE_DATA_";
 pub const CHECK_MAX_TIME_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 pub const SELF_TEST_TOPIC: &str = "SELF_TEST_TOPIC";
 pub const OFFSET_MOVED_TOPIC: &str = "OFFSET_MOVED_EVENT";
@@ -34,6 +35,8 @@ pub const CHECKPOINT_TOPIC: &str = "CHECKPOINT_TOPIC";
 pub const TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
 /// Holds the changes of tables that a group of brokers agrees on.
 pub const TABLES_TOPIC: &str = "rmq_sys_GROUP_TABLES";
+/// Holds the table of a controller, in the controller's own store.
+pub const CONTROLLER_TOPIC: &str = "rmq_sys_CONTROLLER";
 pub const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
 const REVIVE_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 pub const REPLY_SUFFIX: &str = "_REPLY_TOPIC";

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use skua_protocol::Millis;
 use skua_protocol::body::{ConsumeOffset, TopicOffset};
+use skua_protocol::names::LITE_PREFIX;
 use skua_protocol::request::{
     GetBrokerLiteInfo, GetLiteClientInfo, GetLiteGroupInfo, GetLiteTopicInfo, GetParentTopicInfo,
     Request, TriggerLiteDispatch,
@@ -296,7 +297,7 @@ async fn topic_info(context: &Context<'_>) -> Result<(), Failure> {
         GetLiteTopicInfo { parent_topic: Some(parent.into()), lite_topic: Some(topic.into()) };
     let brokers = ask(context, &header).await?;
     // Brokers keep the lite topic in a queue of this name (Java: `LiteUtil.toLmqName`).
-    let heading = format!("Lite Topic Info: [{parent}] [{topic}] [%LMQ%${parent}${topic}]");
+    let heading = format!("Lite Topic Info: [{parent}] [{topic}] [{LITE_PREFIX}{parent}${topic}]");
     context.print(&ByBroker::<TopicInfo> { heading, brokers, detailed: context.has("s") })
 }
 
