@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 const PLACES: usize = 64;
 
 #[derive(Default)]
-pub struct Places {
+pub struct PeerConnections {
     /// By the order in which they came.
     open: Mutex<BTreeMap<u64, Arc<Connection>>>,
 }
@@ -30,7 +30,7 @@ struct Connection {
     gives_way: Notify,
 }
 
-impl Places {
+impl PeerConnections {
     /// Returns a place for a new connection. If there is none, the oldest unproved connection gives way, from
     /// the address that has the most. Connections from known addresses are the last to do so. `None` if all
     /// places are in use by servers.
@@ -68,7 +68,7 @@ impl Places {
 
 /// The place of an open connection.
 pub struct PeerPermit {
-    all: Arc<Places>,
+    all: Arc<PeerConnections>,
     number: u64,
     connection: Arc<Connection>,
 }
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn strangers_give_way_to_each_other_and_servers_stay() {
-        let places = Arc::<Places>::default();
+        let places = Arc::<PeerConnections>::default();
         let slave = places.enter(at(1), false).expect("a free place");
         slave.prove();
         let knocks = places.enter(at(2), false).expect("a free place");
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn known_addresses_give_way_last_and_servers_never() {
-        let places = Arc::<Places>::default();
+        let places = Arc::<PeerConnections>::default();
         let known = places.enter(at(1), true).expect("a free place");
         let others: Vec<_> = (0..200).map(|last| places.enter(at(2 + last), false)).collect();
         assert!(lock(&places.open).contains_key(&known.number));

@@ -35,7 +35,7 @@ use skua_remoting::ClientOptions;
 use tokio::net::TcpListener;
 
 use crate::security::signing;
-use places::Places;
+use places::CallPermits;
 
 const BODY_MAX: usize = 64 * 1024;
 /// Pause before a refusal, so that nobody can try many passwords.
@@ -53,7 +53,7 @@ const ICON: &str = include_str!("built/icon.svg");
 struct Served {
     watches: Arc<Watches>,
     options: ClientOptions,
-    places: Places,
+    places: CallPermits,
 }
 
 /// Serves the console until the process ends. Returns its address. `options` are the options of the
@@ -84,7 +84,7 @@ pub fn routes(names: Vec<String>, name_servers: Vec<String>, options: ClientOpti
 fn watched_routes(names: Vec<String>, watches: Watches, options: ClientOptions) -> Router {
     let names = Arc::<[String]>::from(names);
     let options = ClientOptions { hook: None, ..options };
-    let places = Places::default();
+    let places = CallPermits::default();
     let served = Arc::new(Served { watches: Arc::new(watches), options, places });
     Router::new()
         .route("/", get(|| file("text/html; charset=utf-8", PAGE)))

@@ -14,7 +14,7 @@ const CALLS_MAX: usize = 12;
 const OWN_CALLS_MAX: usize = 4;
 const KNOWN_MAX: usize = 256;
 
-pub struct Places {
+pub struct CallPermits {
     all: Arc<Semaphore>,
     own: Mutex<HashMap<Holder, Weak<Semaphore>>>,
     /// The accounts that a broker accepted last. All other visitors count by their address,
@@ -22,14 +22,14 @@ pub struct Places {
     known: Mutex<Vec<Account>>,
 }
 
-impl Default for Places {
+impl Default for CallPermits {
     fn default() -> Self {
         let all = Arc::new(Semaphore::new(CALLS_MAX));
         Self { all, own: Mutex::default(), known: Mutex::default() }
     }
 }
 
-impl Places {
+impl CallPermits {
     /// Waits for a place. It is free again when the result is dropped.
     pub async fn take(
         &self,

@@ -55,7 +55,7 @@ struct Connections {
 
 /// Counts the connections of all clients.
 #[derive(Default)]
-struct Places {
+struct ConnectionCounts {
     all: Shares,
     by_broker: HashMap<String, Shares>,
 }
@@ -66,7 +66,7 @@ struct Shared {
     own: Client,
     /// The connections of each client.
     clients: Mutex<Clients>,
-    places: Mutex<Places>,
+    places: Mutex<ConnectionCounts>,
     to_brokers: ClientOptions,
     /// The broker whose turn it is to store a message.
     turn: AtomicUsize,
@@ -134,7 +134,7 @@ impl Shared {
             return true;
         }
         let mut places = lock(&self.places);
-        let Places { all, by_broker } = &mut *places;
+        let ConnectionCounts { all, by_broker } = &mut *places;
         let to_one = by_broker.entry(addr.to_owned()).or_default();
         // The other descriptors are for the connections from clients.
         let has_room = all.has_room(descriptors::max() / 2, &of.holder, 1)

@@ -36,7 +36,7 @@ use tokio::time::{sleep, timeout};
 use super::entry::{self, Listening};
 use super::member::Handle;
 use super::peer_queue::{PeerQueue, send_all};
-use crate::role::places::{PeerPermit, Places};
+use crate::role::places::{PeerConnections, PeerPermit};
 use crate::security::Tls;
 
 const MAGIC: &[u8; 8] = b"SKUAPEER";
@@ -101,7 +101,7 @@ pub struct PeerNetwork {
     /// of its tables.
     pub news: watch::Sender<Option<(PeerId, Versions)>>,
     held: Arc<AtomicUsize>,
-    places: Arc<Places>,
+    places: Arc<PeerConnections>,
     /// The hash of the group's name.
     group: u64,
 }

@@ -156,7 +156,7 @@ async fn hear(
 
 async fn tell(broker: Arc<Broker>, net: Arc<PeerNetwork>) {
     let mut told = None;
-    let mut anew = Instant::now();
+    let mut resend_at = Instant::now();
     loop {
         sleep_until(Instant::now() + VERSIONS).await;
         if !broker.is_master() {
@@ -164,9 +164,9 @@ async fn tell(broker: Arc<Broker>, net: Arc<PeerNetwork>) {
             continue;
         }
         let versions = broker.table_versions();
-        if told != Some(versions) || Instant::now() >= anew {
+        if told != Some(versions) || Instant::now() >= resend_at {
             told = Some(versions);
-            anew = Instant::now() + Duration::from_secs(1);
+            resend_at = Instant::now() + Duration::from_secs(1);
             net.tell_versions(&versions);
         }
     }

@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 use super::holders::Holder;
 use super::{Shared, entry_key, reverse_group, write_or_flush};
 use crate::clock;
-use crate::role::places::{PeerPermit, Places};
+use crate::role::places::{PeerConnections, PeerPermit};
 use crate::security::nonce;
 
 /// The time limit of a TLS handshake.
@@ -38,7 +38,7 @@ const VERSIONS_MS: i64 = 200;
 pub(super) async fn listen(shared: Arc<Shared>, listener: TcpListener) {
     // All connections end with this task.
     let mut links = JoinSet::new();
-    let places = Arc::<Places>::default();
+    let places = Arc::<PeerConnections>::default();
     let mut serves = Recipient::Slaves;
     loop {
         while links.try_join_next().is_some() {}
