@@ -469,8 +469,8 @@ impl Door {
         if signed == Signed::Values {
             // Such a signature does not cover the request code, so a stolen one would open the log
             // or the list of users.
-            let reads_all = [RequestCode::ReadLog as i32, RequestCode::GetSealedUsers as i32]
-                .contains(&request.code);
+            let reads_all =
+                RequestCode::from_i32(request.code).is_some_and(RequestCode::needs_bound_signature);
             if reads_all || self.rules.bound_only && signer != Signer::Other {
                 return Err(Refusal::NotBound(name.to_owned()));
             }

@@ -560,6 +560,16 @@ requests! {
     GetSealedUsers = 770040, "SKUA_GET_SEALED_USERS", Broker, Reads, Users(&[Update]), FromBrokers;
 }
 
+impl RequestCode {
+    /// True if the request only reads but needs the right to change users. Its answer holds secrets
+    /// or all messages, so its signature must be bound to the request and to the server.
+    pub fn needs_bound_signature(self) -> bool {
+        use crate::right::{Action, Right};
+        self.effect() == Effect::Reads
+            && matches!(self.right(), Right::Users(actions) if actions.contains(&Action::Update))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::RequestCode;
@@ -571,5 +581,12 @@ mod tests {
         }
         assert_eq!(RequestCode::from_i32(9999), None);
         assert_eq!(RequestCode::SendMessageV2.name(), "SEND_MESSAGE_V2");
+    }
+
+    #[test]
+    fn the_log_and_the_sealed_users_need_a_bound_signature() {
+        let mut codes = RequestCode::ALL.to_vec();
+        codes.retain(|code| code.needs_bound_signature());
+        assert_eq!(codes, [RequestCode::ReadLog, RequestCode::GetSealedUsers]);
     }
 }

@@ -25,7 +25,8 @@ pub enum Right {
     /// The actions on the broker's cluster.
     Cluster(&'static [Action]),
     /// The actions on users and rules, which belong to the cluster. With the access control lists
-    /// of RocketMQ 4, only administrators have them.
+    /// of RocketMQ 4, only administrators have them. A request that `Reads` and needs `Update`
+    /// also needs a bound signature.
     Users(&'static [Action]),
     /// The actions on every topic and group that these fields name. A request that lacks a field is
     /// refused. If the handler finds a record by its offset or id, the sender also needs the

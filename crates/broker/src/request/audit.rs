@@ -12,7 +12,7 @@ use skua_protocol::body::{Change, RaftStatus};
 use skua_protocol::request::{GetChanges, RaftControl};
 use skua_protocol::right::Right;
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, RequestCode, ResponseCode, json};
+use skua_protocol::{Command, ResponseCode, json};
 
 use super::call::{Answer, Call};
 use crate::broker::Broker;
@@ -37,7 +37,7 @@ pub fn newest(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(json::to_vec(&changes)))
 }
 
-/// Runs a handler and records its changes. Waits for the disk, except for [`Subject::Roles`].
+/// Runs a handler and records its changes. Waits for the disk, except for roles and members.
 pub fn record(subject: Subject, handler: Handler, call: &Call<'_>, request: Command) -> Outcome {
     let broker = call.broker;
     let entry = Change {
@@ -46,8 +46,16 @@ pub fn record(subject: Subject, handler: Handler, call: &Call<'_>, request: Comm
         address: sender(&**call.peer, &request).to_string(),
         ..Change::default()
     };
-    if subject == Subject::Roles {
-        return record_roles(entry, handler, call, request);
+    let action = match (subject, request.fields.get("action")) {
+        (Subject::Role(action), _) => Some(action),
+        (Subject::Members, Some("transfer")) => Some("transfer leader"),
+        (Subject::Members, Some("add")) => Some("add member"),
+        (Subject::Members, Some("remove")) => Some("remove member"),
+        (Subject::Members, _) => return handler(call, request),
+        _ => None,
+    };
+    if let Some(action) = action {
+        return record_roles(Change { action: action.to_owned(), ..entry }, handler, call, request);
     }
     let targets = subject.targets(call, &request);
     let is_of_cluster = matches!(call.code.right(), Right::Cluster(_) | Right::Users(_));
@@ -91,20 +99,12 @@ fn differing(values: &Values, other: &Values, is_secret: impl Fn(&str) -> bool) 
 
 /// Changes of roles and members take long, and their handlers do all work in a future.
 fn record_roles(entry: Change, handler: Handler, call: &Call<'_>, request: Command) -> Outcome {
-    let action = match (call.code, request.fields.get("action")) {
-        (RequestCode::HandOver, _) => "hand over master",
-        (RequestCode::TakeOver, _) => "take over master",
-        (_, Some("transfer")) => "transfer leader",
-        (_, Some("add")) => "add member",
-        (_, Some("remove")) => "remove member",
-        _ => return handler(call, request),
-    };
     let work = match handler(call, request) {
         Outcome::Later(work) => work,
         refused => return refused,
     };
     let broker = call.broker.clone();
-    let entry = Change { action: action.to_owned(), target: broker.identity.name.clone(), ..entry };
+    let entry = Change { target: broker.identity.name.clone(), ..entry };
     Outcome::Later(Box::pin(async move {
         let old = roles(&broker).await;
         let new = "unknown, because the sender did not wait for the answer".to_owned();

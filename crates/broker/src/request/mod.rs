@@ -56,7 +56,7 @@ use row::{Agrees, Row, ServedBy, Share};
 pub use forward::NOT_TAKEN;
 #[cfg(test)]
 pub use pop::tests as pop_tests;
-pub use table::is_consuming;
+pub use table::{is_consuming, is_long_poll};
 
 impl Service for Broker {
     fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {

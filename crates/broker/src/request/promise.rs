@@ -72,7 +72,7 @@ fn handle(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     let asked = row.queue.filter(|queue| matches!(queue.about, Committed | Last | ByTime));
     let asked = asked.and_then(|_| call.broker.asked_offset(&request));
     let outcome = match row.runs {
-        Runs::Here | Runs::Reads => (row.handler)(call, request),
+        Runs::Here | Runs::Polls | Runs::Reads => (row.handler)(call, request),
         Runs::Blocking => {
             let (broker, peer) = (call.broker.clone(), call.peer.clone());
             let Call { code, now, is_in_flight, .. } = *call;

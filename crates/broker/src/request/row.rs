@@ -26,7 +26,9 @@ pub struct Row {
 pub enum Runs {
     /// The connection's thread. The handler must not wait for the disk.
     Here,
-    /// The connection's thread, for handlers that store nothing and create no topic.
+    /// Like `Here`, for long polls, which may wait for messages.
+    Polls,
+    /// Like `Polls`, for handlers that store nothing and create no topic.
     Reads,
     /// A thread of the pool that may wait for the disk.
     Blocking,

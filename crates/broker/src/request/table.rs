@@ -47,7 +47,7 @@ impl IntoOutcome for Served {
 macro_rules! table {
     ($(
         $code:ident => $handler:path, $runs:ident, $served_by:ident, $agrees:expr, $share:ident
-        $([$subject:ident])? $(, $queue:expr)?;
+        $([$subject:ident $(($action:literal))?])? $(, $queue:expr)?;
     )+) => {
         served! {
             /// The row of a request; `None` if a broker does not serve it.
@@ -56,12 +56,12 @@ macro_rules! table {
                 handler: |call, request| {
                     let handler = |call: &Call<'_>, request| $handler(call, request).into_outcome();
                     first!(
-                        $(audit::record(Subject::$subject, handler, call, request),)?
+                        $(audit::record(Subject::$subject $(($action))?, handler, call, request),)?
                         handler(call, request)
                     )
                 },
                 #[cfg(test)]
-                audit: first!($(Some(Subject::$subject),)? None),
+                audit: first!($(Some(Subject::$subject $(($action))?),)? None),
                 runs: Runs::$runs,
                 served_by: ServedBy::$served_by,
                 agrees: $agrees,
@@ -88,11 +88,11 @@ table! {
     PullMessage => pull::pull, Reads, Anyone, Nothing, Consumes, queue("topic", "queueId", Pull);
     LitePullMessage => pull::pull, Reads, Anyone, Nothing, Consumes, queue("topic", "queueId", Pull);
 
-    PopMessage => pop::pop, Here, Master, LogOr(is_ordered_pop), Consumes;
+    PopMessage => pop::pop, Polls, Master, LogOr(is_ordered_pop), Consumes;
     AckMessage => ack::ack, Here, Master, LogOr(is_of_ordered_pop), Vital;
     BatchAckMessage => ack::batch_ack, Here, Master, LogOr(may_be_of_ordered_pop), Vital;
     ChangeMessageInvisibleTime => ack::change_invisible_time, Here, Master, LogOr(is_of_ordered_pop), Vital;
-    Notification => notification::notification, Here, Anyone, Nothing, Consumes;
+    Notification => notification::notification, Polls, Anyone, Nothing, Consumes;
     PollingInfo => notification::polling_info, Blocking, Anyone, Nothing, Consumes;
     PeekMessage => notification::peek, Blocking, Anyone, Nothing, Consumes;
     PopRollback => pop::rollback, Here, Anyone, Nothing, Counted;
@@ -134,7 +134,7 @@ table! {
     GetConsumerRunningInfo => to_client::running_info, Here, Anyone, Nothing, Counted;
     ConsumeMessageDirectly => to_client::consume_directly, Blocking, Anyone, Nothing, Counted;
 
-    PopLiteMessage => lite::pop, Here, Anyone, Nothing, Counted;
+    PopLiteMessage => lite::pop, Polls, Anyone, Nothing, Counted;
     LiteSubscriptionCtl => lite::subscribe, Blocking, Anyone, Nothing, Counted;
     GetBrokerLiteInfo => lite::broker_info, Blocking, Anyone, Nothing, Counted;
     GetParentTopicInfo => lite::parent_info, Blocking, Anyone, Nothing, Counted;
@@ -173,18 +173,18 @@ table! {
     GetBrokerEpochCache => ha::epochs, Here, Anyone, Nothing, Counted;
     NotifyBrokerRoleChanged => ha::role_changed, Here, Anyone, Nothing, Counted;
     GetBrokerHaStatus => ha::status, Here, Anyone, Nothing, Counted;
-    ResetMasterFlushOffset => ha::reset_flushed, Blocking, Anyone, Nothing, Counted [Files];
+    ResetMasterFlushOffset => ha::reset_flushed, Blocking, Anyone, Nothing, Counted [Files("reset master flush offset")];
     ReadLog => ha::read_log, Blocking, Anyone, Nothing, Counted;
     GetAllHeld => ha::all_held, Here, Anyone, CopiedTable, Counted;
     GetEscaped => ha::escaped, Blocking, Anyone, Nothing, Vital;
-    RaftControl => ha::raft_control, Here, Anyone, Nothing, Counted [Roles];
-    HandOver => ha::hand_over, Here, Anyone, Nothing, Counted [Roles];
+    RaftControl => ha::raft_control, Here, Anyone, Nothing, Counted [Members];
+    HandOver => ha::hand_over, Here, Anyone, Nothing, Counted [Role("hand over master")];
     Vouch => ha::vouch, Here, Anyone, Nothing, Counted;
-    TakeOver => ha::take_over, Here, Anyone, Nothing, Counted [Roles];
+    TakeOver => ha::take_over, Here, Anyone, Nothing, Counted [Role("take over master")];
 
-    DeleteExpiredCommitLog => clean::expired_commit_log, Blocking, Anyone, Nothing, Counted [Files];
-    CleanExpiredConsumeQueue => clean::expired_consume_queues, Blocking, Anyone, Nothing, Counted [Files];
-    CleanUnusedTopic => clean::unused_topics, Blocking, Anyone, Nothing, Counted [Files];
+    DeleteExpiredCommitLog => clean::expired_commit_log, Blocking, Anyone, Nothing, Counted [Files("delete expired commit log")];
+    CleanExpiredConsumeQueue => clean::expired_consume_queues, Blocking, Anyone, Nothing, Counted [Files("delete expired consume queues")];
+    CleanUnusedTopic => clean::unused_topics, Blocking, Anyone, Nothing, Counted [Files("delete unused queues")];
     UpdateColdDataFlowCtrConfig => maintenance::set_cold_data, Blocking, Anyone, Nothing, Counted [ColdData];
     RemoveColdDataFlowCtrConfig => maintenance::unset_cold_data, Blocking, Anyone, Nothing, Counted [ColdData];
     GetColdDataFlowCtrInfo => maintenance::cold_data, Here, Anyone, Nothing, Counted;
@@ -223,6 +223,11 @@ table! {
 pub fn is_consuming(code: i32) -> bool {
     let row = RequestCode::from_i32(code).and_then(row);
     row.is_some_and(|row| row.share == Share::Consumes)
+}
+
+/// Whether the request may wait for messages.
+pub fn is_long_poll(code: RequestCode) -> bool {
+    row(code).is_some_and(|row| matches!(row.runs, Runs::Polls | Runs::Reads))
 }
 
 /// Ordered pops have no check point in the log. A table has the state of their queue.

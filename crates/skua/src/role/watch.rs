@@ -226,18 +226,13 @@ impl WatchedBroker {
         for (of, times) in self.ports.iter().flat_map(|(_, port)| lock(&port.times).clone()) {
             let Some(code) = Code::from_i32(of.request_code) else { continue };
             let failed = usize::from(of.response_code != ResponseCode::Success as i32);
-            let mut is_long_poll = false;
+            let is_long_poll = of.has_waited && skua_broker::is_long_poll(code);
             match code {
                 Code::UpdateAndCreateTopic | Code::UpdateAndCreateTopicList => {
                     topics[failed].merge(&times)
                 }
                 Code::UpdateAndCreateSubscriptionGroup
                 | Code::UpdateAndCreateSubscriptionGroupList => groups[failed].merge(&times),
-                Code::PullMessage
-                | Code::LitePullMessage
-                | Code::PopMessage
-                | Code::PopLiteMessage
-                | Code::Notification => is_long_poll = of.has_waited,
                 _ => {}
             }
             let response =

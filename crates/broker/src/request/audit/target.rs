@@ -10,7 +10,7 @@ use skua_protocol::body::{
     SubscriptionGroupConfigList, TopicConfigList, TopicList,
 };
 use skua_protocol::sync::lock;
-use skua_protocol::{Command, RequestCode, json};
+use skua_protocol::{Command, json};
 
 use super::Call;
 use crate::broker::Broker;
@@ -36,8 +36,12 @@ pub enum Subject {
     Rules,
     Configuration,
     ColdData,
-    Files,
-    Roles,
+    /// The store's files, with the action's name.
+    Files(&'static str),
+    /// The broker's role, with the action's name.
+    Role(&'static str),
+    /// The leader and the members of the broker's group.
+    Members,
 }
 
 /// One thing that a request may change. Pairs of names are a group and a topic.
@@ -102,14 +106,8 @@ impl Subject {
             }
             Self::Configuration => vec![Target::Configuration],
             Self::ColdData => vec![Target::ColdData],
-            Self::Files => vec![Target::Files(match call.code {
-                RequestCode::DeleteExpiredCommitLog => "delete expired commit log",
-                RequestCode::CleanExpiredConsumeQueue => "delete expired consume queues",
-                RequestCode::CleanUnusedTopic => "delete unused queues",
-                RequestCode::ResetMasterFlushOffset => "reset master flush offset",
-                other => other.name(),
-            })],
-            Self::Roles => Vec::new(),
+            Self::Files(action) => vec![Target::Files(action)],
+            Self::Role(_) | Self::Members => Vec::new(),
         };
         targets.sort();
         targets.dedup();

@@ -1,3 +1,4 @@
+use skua_protocol::RequestCode as Code;
 use skua_protocol::request_code::Effect;
 use skua_protocol::right::{Action, Body, Right};
 
@@ -6,7 +7,6 @@ use super::super::table::row;
 use super::*;
 use crate::audit_log::{FILE, FILE_LEN_MAX};
 use crate::test_broker::TestBroker;
-use RequestCode as Code;
 
 /// Sends a request. `fields` is `name=value name=value`.
 fn ask(test: &TestBroker, code: Code, fields: &str, body: &str) -> bool {
@@ -55,7 +55,8 @@ fn every_administrative_request_has_a_subject() {
         };
         let needs = administers && code.effect() == Effect::Changes && !exceptions.contains(&code);
         assert_eq!(row.audit.is_some(), needs, "{code}");
-        if row.audit.is_some_and(|subject| subject != Subject::Roles) {
+        if row.audit.is_some_and(|subject| !matches!(subject, Subject::Role(_) | Subject::Members))
+        {
             assert_eq!(row.runs, Runs::Blocking, "{code} writes the log");
         }
     }
