@@ -230,7 +230,7 @@ fn a_topic_made_just_before_the_master_was_lost_is_at_its_slave() {
 }
 
 #[test]
-fn a_slave_filled_anew_knows_where_queues_go_on_whose_messages_have_expired() {
+fn a_refilled_slave_knows_where_queues_go_on_whose_messages_have_expired() {
     let scene = Scene::new();
     let (_namesrv, mut master, mut slave) = written_twice(&scene);
     wire::make_topic(&master.addr, "Old", 1);

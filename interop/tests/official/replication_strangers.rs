@@ -142,7 +142,7 @@ fn a_slave_with_a_longer_and_then_with_another_log_is_turned_away() {
 }
 
 /// Checks that the slave has the master's log, and keeps its old log in a separate folder.
-fn is_filled_anew(slave: &Broker, master: &Broker, before: &BTreeMap<String, Vec<u8>>) {
+fn is_refilled(slave: &Broker, master: &Broker, before: &BTreeMap<String, Vec<u8>>) {
     wait_until("the slave to begin again", LIMIT, || {
         slave.process.output().contains("the store was set aside").then_some(())
     });
@@ -163,7 +163,7 @@ fn is_filled_anew(slave: &Broker, master: &Broker, before: &BTreeMap<String, Vec
 }
 
 #[test]
-fn a_slave_that_fell_behind_the_first_file_keeps_its_log_aside_and_is_filled_anew() {
+fn a_slave_that_fell_behind_the_first_file_keeps_its_log_aside_and_is_refilled() {
     let scene = Scene::new();
     let (_namesrv, mut master, mut slave) = written_twice(&scene);
     slave.stop();
@@ -176,7 +176,7 @@ fn a_slave_that_fell_behind_the_first_file_keeps_its_log_aside_and_is_filled_ane
     fs::remove_file(master.store().join("commitlog").join(first)).expect("the oldest file");
     master.start_again(Kind::Skua);
     slave.start_again(Kind::Skua);
-    is_filled_anew(&slave, &master, &before);
+    is_refilled(&slave, &master, &before);
     wait_code(&master, OK);
 }
 
@@ -306,7 +306,7 @@ fn a_slave_whose_disk_is_full_says_so_and_catches_up_when_there_is_space() {
 }
 
 #[test]
-fn a_slave_without_room_to_be_filled_anew_says_how_much_it_needs_and_begins_when_there_is() {
+fn a_slave_without_room_to_be_refilled_says_how_much_it_needs_and_begins_when_there_is() {
     const SIZE: usize = 24 << 20;
     let scene = Scene::new();
     let Some(volume) = Volume::mount(&scene.folder("slave/store"), SIZE) else {
@@ -356,7 +356,7 @@ fn a_slave_without_room_to_be_filled_anew_says_how_much_it_needs_and_begins_when
     volume.resize(SIZE + (4 << 20));
     wait_until("another number", LIMIT, || (is_refused() > free + (3 << 20)).then_some(()));
     volume.resize(SIZE * 6);
-    is_filled_anew(&slave, &master, &before);
+    is_refilled(&slave, &master, &before);
     wait_code(&master, OK);
     wait_until("the slave to be ready", LIMIT, || {
         (wire::http(&slave.addr, "/ready")?.0 == 200).then_some(())

@@ -12,7 +12,7 @@ use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, ResponseCode, json, names};
 
 use super::bounds::{max_of, min_of};
-use super::call::{Call, Served, blocking, check_kept, reply};
+use super::call::{Call, Served, check_kept, reply};
 use super::lite;
 use super::pop::check_invisible_time;
 use crate::broker::Broker;
@@ -30,15 +30,15 @@ pub fn ack(call: &Call<'_>, request: Command) -> Served {
     header.topic = shortened(&header.topic).map_or(header.topic, Into::into);
     check_queue(broker, peer, &header.topic, header.queue_id)?;
     if let Some(name) = lite_topic(&header.lite_topic) {
-        let (broker, holder) = (broker.clone(), peer.holder());
-        return Ok(blocking(move || lite::ack(&broker, holder, &header, &name, now)));
+        let holder = peer.holder();
+        return Ok(call.blocking(move |broker| lite::ack(broker, holder, &header, &name, now)));
     }
     let receipt = checked_ack(broker, &header)?;
     if receipt.is_ordered() {
-        let (broker, peer) = (broker.clone(), peer.clone());
-        return Ok(blocking(move || {
+        let peer = peer.clone();
+        return Ok(call.blocking(move |broker| {
             let place = (&*header.topic, &*header.consumer_group, header.queue_id);
-            ack_ordered(&broker, &peer, place, header.offset, receipt.pop_time, now)?;
+            ack_ordered(broker, &peer, place, header.offset, receipt.pop_time, now)?;
             Ok(Command::success())
         }));
     }
@@ -54,8 +54,7 @@ pub fn ack(call: &Call<'_>, request: Command) -> Served {
         topic: header.topic.to_string(),
     };
     if broker.is_acting(now) {
-        let broker = broker.clone();
-        return Ok(blocking(move || {
+        return Ok(call.blocking(move |broker| {
             Ok(broker.ack_acting(&ack, now).map(|()| Command::success())?)
         }));
     }
@@ -173,7 +172,7 @@ fn ack_ordered(
 }
 
 pub fn batch_ack(call: &Call<'_>, request: Command) -> Served {
-    let Call { broker, peer, now, .. } = *call;
+    let Call { peer, now, .. } = *call;
     if request.body.is_empty() {
         return Ok(Outcome::Reply(Command::response(ResponseCode::NoMessage)));
     }
@@ -181,10 +180,10 @@ pub fn batch_ack(call: &Call<'_>, request: Command) -> Served {
     if batch.acks.is_empty() {
         return Ok(Outcome::Reply(Command::response(ResponseCode::NoMessage)));
     }
-    let (broker, peer) = (broker.clone(), peer.clone());
-    Ok(blocking(move || {
+    let peer = peer.clone();
+    Ok(call.blocking(move |broker| {
         for item in &batch.acks {
-            ack_item(&broker, &peer, &batch.broker_name, item, now)?;
+            ack_item(broker, &peer, &batch.broker_name, item, now)?;
         }
         Ok(Command::success())
     }))
@@ -279,8 +278,8 @@ pub fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {
         return refuse(error);
     }
     if let Some(name) = lite_topic(&header.lite_topic) {
-        let broker = broker.clone();
-        return blocking(move || lite::change_invisible_time(&broker, &header, &name, now));
+        return call
+            .blocking(move |broker| lite::change_invisible_time(broker, &header, &name, now));
     }
     let (min, max) = bounds(broker, &header.topic, header.queue_id);
     if header.offset < min || header.offset >= max {
@@ -292,8 +291,7 @@ pub fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {
         Err(error) => return reply(Err(error.into())),
     };
     if receipt.is_ordered() {
-        let broker = broker.clone();
-        return blocking(move || Ok(change_ordered(&broker, &header, &receipt, now)));
+        return call.blocking(move |broker| Ok(change_ordered(broker, &header, &receipt, now)));
     }
     // A receipt may be invented, and then the new check point replaces no other.
     let group = &*header.consumer_group;

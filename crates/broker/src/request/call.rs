@@ -25,13 +25,16 @@ pub struct Call<'a> {
     pub is_in_flight: bool,
 }
 
-pub fn reply(answer: Answer) -> Outcome {
-    Outcome::Reply(answer.unwrap_or_else(|error| error.answer()))
+impl Call<'_> {
+    /// Runs the rest of a handler on a thread that may wait for the disk.
+    pub fn blocking(&self, rest: impl FnOnce(&Arc<Broker>) -> Answer + Send + 'static) -> Outcome {
+        let broker = self.broker.clone();
+        Outcome::Blocking(Box::new(move || reply(rest(&broker))))
+    }
 }
 
-/// Runs a handler that may wait for the disk.
-pub fn blocking(handler: impl FnOnce() -> Answer + Send + 'static) -> Outcome {
-    Outcome::Blocking(Box::new(move || reply(handler())))
+pub fn reply(answer: Answer) -> Outcome {
+    Outcome::Reply(answer.unwrap_or_else(|error| error.answer()))
 }
 
 /// Refuses a long id or name that the broker would keep, perhaps once for each queue or group.

@@ -12,7 +12,7 @@ use skua_protocol::service::Outcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
 use skua_store::Fetched;
 
-use super::call::{Answer, Call, Served, blocking, reply};
+use super::call::{Answer, Call, Served, reply};
 use crate::broker::Broker;
 use crate::broker::controlled::{IS_LEARNER, IS_SKUA, LACKS_SPACE};
 use crate::broker::held::ONLY_DELETIONS;
@@ -201,8 +201,7 @@ pub fn all_held(call: &Call<'_>, request: Command) -> Outcome {
     if request.fields.get(ENDED_QUEUES).is_none() {
         return reply(answer(broker, false));
     }
-    let broker = broker.clone();
-    blocking(move || answer(&broker, true))
+    call.blocking(move |broker| answer(broker, true))
 }
 
 /// Sends bytes of the log to a broker or a tool that heals a damaged copy.

@@ -15,7 +15,7 @@ use skua_protocol::{Command, Millis, ResponseCode, json};
 use skua_store::Boundary;
 
 use super::bounds::{max_of, min_of, offset_at};
-use super::call::{Answer, Call, Served, blocking, reply};
+use super::call::{Answer, Call, Served, reply};
 use super::{starts, to_client};
 use crate::broker::Broker;
 use crate::error::RequestError;
@@ -33,15 +33,12 @@ pub fn query(call: &Call<'_>, request: Command) -> Served {
     Ok(match broker.tables.offsets.committed(&consumer_group, &topic, queue_id) {
         Some(offset) if offset >= 0 => reply(found(offset)),
         _ if set_zero_if_not_found == Some(false) => reply(Err(RequestError::OffsetUnknown)),
-        _ => {
-            let broker = broker.clone();
-            blocking(move || {
-                match starts::of_new_group(&broker, &consumer_group, &topic, queue_id) {
-                    Some(offset) => found(offset),
-                    None => Err(RequestError::OffsetUnknownNotZero),
-                }
-            })
-        }
+        _ => call.blocking(move |broker| {
+            match starts::of_new_group(broker, &consumer_group, &topic, queue_id) {
+                Some(offset) => found(offset),
+                None => Err(RequestError::OffsetUnknownNotZero),
+            }
+        }),
     })
 }
 
@@ -64,13 +61,11 @@ pub fn known_here(broker: &Broker, request: &Command) -> Command {
 pub fn update(call: &Call<'_>, request: Command) -> Outcome {
     let Call { broker, peer, now, .. } = *call;
     match commit(broker, peer, &request, now) {
-        Ok((answer, true)) if !request.is_one_way() && !broker.store.is_in_group() => {
-            let broker = broker.clone();
-            blocking(move || {
+        Ok((answer, true)) if !request.is_one_way() && !broker.store.is_in_group() => call
+            .blocking(move |broker| {
                 broker.tables.save_offsets(&broker.store)?;
                 Ok(answer)
-            })
-        }
+            }),
         done => reply(done.map(|(answer, _)| answer)),
     }
 }

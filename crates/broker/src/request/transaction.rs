@@ -11,7 +11,7 @@ use skua_protocol::request::{
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, properties};
 
-use super::call::{Answer, Call, blocking, reply};
+use super::call::{Answer, Call, reply};
 use crate::broker::Broker;
 use crate::broker::transactions::{Decision, Ended, Ending, HalfMessage};
 use crate::error::RequestError;
@@ -49,14 +49,14 @@ fn settle(call: &Call<'_>, request: Command) -> Result<Outcome, RequestError> {
             return Ok(reply(Ok(answer_to(ended?))));
         }
     }
-    let (broker, peer) = (broker.clone(), peer.clone());
-    Ok(blocking(move || {
+    let peer = peer.clone();
+    Ok(call.blocking(move |broker| {
         let found = broker.store.appended_record_at(asked.half_at, None)?.ok_or_else(missing)?;
         let bytes = broker.open_record(&*peer, &request, found, now)?;
-        let half = asked.half(&broker, bytes, now)?;
+        let half = asked.half(broker, bytes, now)?;
         Ok(answer_to(match asked.at_slave {
             true => broker.end_acting(&half, asked.ending.decision, now)?,
-            false => broker.transactions.end(&broker, &half, asked.ending, now)?,
+            false => broker.transactions.end(broker, &half, asked.ending, now)?,
         }))
     }))
 }
