@@ -9,6 +9,7 @@
 //!
 //! [`Service::serve`]: skua_protocol::service::Service::serve
 
+mod error;
 mod files;
 mod kv;
 mod namesrv;

@@ -5,13 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use skua_config::{Editor, Live, Properties, Settings, properties};
 use skua_protocol::json::JsonError;
 use skua_protocol::request::NotifyMinBrokerIdChange;
-use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
+use crate::error::RequestError;
 use crate::kv::KvConfig;
 use crate::pending_registrations::PendingRegistrations;
-use crate::request::{self, RequestError};
 use crate::route::{MinBrokerIdChange, RouteTable, Rules};
 use crate::{Files, Outbound};
 
@@ -187,25 +186,4 @@ impl Namesrv {
 
 fn scan_interval(settings: &Settings) -> i64 {
     i64::try_from(settings.namesrv.scan_not_active_broker_interval).unwrap_or(i64::MAX).max(1)
-}
-
-impl Service for Namesrv {
-    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
-        request::serve(self, peer, request, now)
-    }
-
-    fn closed(&self, peer: ConnectionId, _now: Millis) {
-        let rules = self.rules();
-        let mut state = self.state();
-        state.pending_registrations.closed(peer);
-        let removed = state.routes.closed(peer, &rules);
-        drop(state);
-        for member in &removed.members {
-            tracing::info!(
-                broker = %member.broker_name, id = member.broker_id, addr = %member.addr,
-                "broker's connection closed"
-            );
-        }
-        self.notify(removed.notices);
-    }
 }

@@ -11,7 +11,7 @@ use serde::de::{DeserializeOwned, Deserializer, Error as _};
 use serde::{Deserialize, Serialize};
 
 pub use self::room::Room;
-use crate::body::MessageQueue;
+use crate::message_queue::MessageQueue;
 
 mod room;
 

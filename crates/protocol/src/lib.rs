@@ -13,6 +13,7 @@ pub mod frame;
 pub mod header;
 pub mod json;
 pub mod message_id;
+mod message_queue;
 pub mod names;
 pub mod properties;
 pub mod pushes;

@@ -6,8 +6,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
+use crate::context;
 use crate::logging::LogArgs;
-use crate::tools::{bundle, context, generate};
+use crate::tools::{bundle, generate};
 
 #[derive(Parser)]
 #[command(name = "skua", version, about, disable_help_subcommand = true)]

@@ -11,6 +11,7 @@ macro_rules! tell {
 
 mod cli;
 mod clock;
+mod context;
 mod environment;
 mod files;
 pub mod http;
@@ -25,13 +26,15 @@ mod tools;
 
 use std::process::ExitCode;
 
-use crate::cli::{ClusterOf, Program, Raft, RaftOf};
-use crate::tools::{bundle, completion, context, generate};
+use clap::CommandFactory;
+
+use crate::cli::{Cli, ClusterOf, Program, Raft, RaftOf};
+use crate::tools::{bundle, completion, generate};
 
 /// Runs the program that the command line names.
 pub fn main() -> ExitCode {
-    completion::answer();
-    let cli = match context::parse(cli::arguments(std::env::args_os())) {
+    completion::answer(Cli::command);
+    let cli = match context::parse::<Cli>(cli::arguments(std::env::args_os())) {
         Ok(cli) => cli,
         Err(error) => return skua_admin::fail("context", &format!("{error:#}"), 2),
     };

@@ -16,8 +16,7 @@ use skua_remoting::tls::{
 use skua_remoting::{ClientOptions, Hook};
 use tokio::task::JoinHandle;
 
-use crate::clock;
-use crate::tools::context;
+use crate::{clock, context};
 
 /// How often certificates are checked for changes.
 const LOOK: Duration = Duration::from_secs(1);

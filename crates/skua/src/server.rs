@@ -2,7 +2,6 @@
 
 mod warnings;
 
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -24,7 +23,7 @@ use crate::role::controller::ControllerRole;
 use crate::role::namesrv::NameServer as NameServerRole;
 use crate::role::proxy::Proxy as ProxyRole;
 use crate::security::{Tls, tool_options};
-use crate::signals::Signals;
+use crate::signals::{Signals, start_again_if};
 use crate::{files, java_options, logging, signals};
 
 /// After this many tasks, a busy thread checks the sockets. Each task may serve two rounds of a
@@ -495,23 +494,6 @@ async fn until_signal_or(mut signals: Signals, wants_restart: impl Future<Output
     tracing::info!(signal = cause, "stopping");
     signals.exit_on_next();
     again
-}
-
-/// Replaces this process by the same program with the same arguments. The process id stays, so that
-/// process managers see no end.
-pub(crate) fn start_again_if(again: bool) -> anyhow::Result<()> {
-    if !again {
-        return Ok(());
-    }
-    // This works even if the file was replaced meanwhile.
-    let own = Path::new("/proc/self/exe");
-    let program = if own.exists() { own.to_owned() } else { std::env::current_exe()? };
-    let mut args = std::env::args_os();
-    let mut command = std::process::Command::new(program);
-    if let Some(name) = args.next() {
-        command.arg0(name);
-    }
-    Err(command.args(args).exec()).context("cannot start again")
 }
 
 fn run<T>(role: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {

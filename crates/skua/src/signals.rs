@@ -1,8 +1,10 @@
 //! Signals. The first SIGTERM or SIGINT stops the server in order, and the second stops it at once.
-//! SIGHUP opens the log file again and reads `logLevel` again.
+//! SIGHUP opens the log file again and reads `logLevel` again. A server can also start itself again.
 
-use std::path::PathBuf;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 
+use anyhow::Context;
 use skua_config::Properties;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -61,4 +63,21 @@ pub fn on_hangup(config_file: Option<PathBuf>) -> std::io::Result<()> {
         }
     });
     Ok(())
+}
+
+/// Replaces this process by the same program with the same arguments. The process id stays, so that
+/// process managers see no end.
+pub fn start_again_if(again: bool) -> anyhow::Result<()> {
+    if !again {
+        return Ok(());
+    }
+    // This works even if the file was replaced meanwhile.
+    let own = Path::new("/proc/self/exe");
+    let program = if own.exists() { own.to_owned() } else { std::env::current_exe()? };
+    let mut args = std::env::args_os();
+    let mut command = std::process::Command::new(program);
+    if let Some(name) = args.next() {
+        command.arg0(name);
+    }
+    Err(command.args(args).exec()).context("cannot start again")
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// These crates still have circles.
-const TANGLED: [&str; 5] = ["namesrv", "protocol", "sim", "skua", "store"];
+const TANGLED: [&str; 4] = ["protocol", "sim", "skua", "store"];
 
 /// The parts of a path, counted from the root of the crate.
 type Name = Vec<String>;

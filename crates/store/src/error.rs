@@ -7,7 +7,14 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::record::RecordError;
 
 use crate::disk::DiskError;
-use crate::retention::DiskFull;
+
+/// Why the store refuses messages for now: the disk usage and its limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the disk is {used_percent} % full, diskSpaceWarningLevelRatio is {limit_percent}")]
+pub struct DiskFull {
+    pub used_percent: u8,
+    pub limit_percent: u8,
+}
 
 /// Why the store could not be opened.
 #[derive(Debug, thiserror::Error)]

@@ -47,7 +47,8 @@ pub use consume_queue::{Entry, is_storable_topic};
 pub use disk::{Disk, DiskError, RealDisk, WriteBy};
 pub use dispatch::{Arrival, BitMap, SCHEDULE_TOPIC};
 pub use error::{
-    AppendError, Damage, Failure, FlushError, OpenError, ReadError, ReplicateError, Unconfirmed,
+    AppendError, Damage, DiskFull, Failure, FlushError, OpenError, ReadError, ReplicateError,
+    Unconfirmed,
 };
 pub use flush::Flushed;
 pub use gate::{Confirmed, EndedQueue, Epoch, LeadershipCheck};
@@ -57,7 +58,7 @@ pub use options::{FileSize, FlushRules, IndexOptions, OnDamage, StoreOptions, Tr
 pub use read::{BitMapFilter, MoreFilters, Read, ReadLimits, ReadStatus, RecordFilter};
 pub use recovery::Recovered;
 pub use replica::{OnFlush, OnRound};
-pub use retention::{DiskFull, DiskUse, NeededFrom, RetentionRules};
+pub use retention::{DiskUse, NeededFrom, RetentionRules};
 pub use scrub::{LogHealth, heal_log};
 pub use store::{IMPORT_MARK, OnArrival, OnTimerDelivery, Store};
 pub use time::Boundary;

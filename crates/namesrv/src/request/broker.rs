@@ -12,9 +12,9 @@ use skua_protocol::request::{
 use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, json};
 
-use super::error::RequestError;
 use super::{Answer, reply};
 use crate::Namesrv;
+use crate::error::RequestError;
 use crate::kv::ORDER_TOPIC_CONFIG;
 use crate::route::{Registered, Registration};
 

@@ -6,8 +6,8 @@ use skua_protocol::request::{
 use skua_protocol::{Command, json};
 
 use super::Answer;
-use super::error::RequestError;
 use crate::Namesrv;
+use crate::error::RequestError;
 
 pub fn get(namesrv: &Namesrv, request: &Command) -> Answer {
     let GetKvConfig { namespace, key } = request.header()?;

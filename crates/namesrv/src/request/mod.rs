@@ -2,19 +2,18 @@
 
 mod broker;
 mod config;
-mod error;
 mod kv;
 mod route;
 mod topic;
 
 use std::sync::Arc;
 
-use skua_protocol::service::{Outcome, Peer};
+use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::{Command, Millis, RequestCode, served};
 
 use crate::Namesrv;
+use crate::error::RequestError;
 use crate::route::UnitTopics;
-pub(crate) use error::RequestError;
 
 type Answer = Result<Command, RequestError>;
 
@@ -63,15 +62,27 @@ served! {
     UpdateNamesrvConfig => |call| on_disk(move || config::update(&call.namesrv, &call.request)),
 }
 
-pub(crate) fn serve(
-    namesrv: Arc<Namesrv>,
-    peer: &Arc<dyn Peer>,
-    request: Command,
-    now: Millis,
-) -> Outcome {
-    match RequestCode::from_i32(request.code).and_then(handler) {
-        Some(handler) => handler(Call { namesrv, peer: peer.clone(), request, now }),
-        None => reply(Err(RequestError::NotSupported(request.code))),
+impl Service for Namesrv {
+    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
+        match RequestCode::from_i32(request.code).and_then(handler) {
+            Some(handler) => handler(Call { namesrv: self, peer: peer.clone(), request, now }),
+            None => reply(Err(RequestError::NotSupported(request.code))),
+        }
+    }
+
+    fn closed(&self, peer: ConnectionId, _now: Millis) {
+        let rules = self.rules();
+        let mut state = self.state();
+        state.pending_registrations.closed(peer);
+        let removed = state.routes.closed(peer, &rules);
+        drop(state);
+        for member in &removed.members {
+            tracing::info!(
+                broker = %member.broker_name, id = member.broker_id, addr = %member.addr,
+                "broker's connection closed"
+            );
+        }
+        self.notify(removed.notices);
     }
 }
 

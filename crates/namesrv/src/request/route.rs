@@ -5,8 +5,8 @@ use skua_protocol::request::GetRouteInfoByTopic;
 use skua_protocol::{Command, Millis, json};
 
 use super::Answer;
-use super::error::RequestError;
 use crate::Namesrv;
+use crate::error::RequestError;
 use crate::kv::ORDER_TOPIC_CONFIG;
 use crate::route::{Rules, ZoneFilter};
 

@@ -8,8 +8,8 @@ use skua_protocol::request::{
 use skua_protocol::{Command, json};
 
 use super::Answer;
-use super::error::RequestError;
 use crate::Namesrv;
+use crate::error::RequestError;
 use crate::route::{UnitTopics, WritePerm};
 
 pub fn all(namesrv: &Namesrv) -> Answer {

@@ -20,12 +20,13 @@ use tokio::time::timeout;
 use super::due::Due;
 use super::neighbours::Neighbours;
 use super::raft::Control;
-use super::registration::CALL_MS;
 use super::replication::{EpochLog, MasterAddresses};
 use super::routes::Routes;
 use super::switch::Switch;
 use crate::{clock, files};
 
+/// The time limit for a name server's answer.
+pub(super) const CALL_MS: u64 = 3_000;
 /// How long a request that changed topics waits until the name servers know the change.
 const WAIT: Duration = Duration::from_millis(CALL_MS + 500);
 /// Why a role cannot be moved yet.

@@ -17,11 +17,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use super::name_servers::NameServers;
-use super::outside::OutboundCalls;
+use super::outside::{CALL_MS, OutboundCalls};
 use crate::clock;
 
-/// The time limit for a name server's answer.
-pub(super) const CALL_MS: u64 = 3_000;
 /// The pause after a failed registration. It doubles each time, up to the period.
 const RETRY: Duration = Duration::from_millis(200);
 /// How often a slave without a master asks for its address.

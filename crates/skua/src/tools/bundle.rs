@@ -13,7 +13,7 @@ use skua_admin::client::CALL_TIMEOUT;
 use skua_admin::doctor::support::{self, file_name, without_secrets};
 use skua_config::{HIDDEN, Properties, is_secret};
 
-use super::context;
+use crate::context;
 
 /// The places of the Debian package.
 const PACKAGE_CONFIG: &str = "/etc/skua/broker.conf";

@@ -4,13 +4,12 @@
 use std::ffi::OsString;
 
 use anyhow::Context as _;
-use clap::{Command, CommandFactory};
+use clap::Command;
 use clap_complete::env::Shells;
 use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, Shell};
 use skua_admin::verbs::{self, Kind};
 
-use super::context::{self, Contexts, take_option};
-use crate::cli::Cli;
+use crate::context::{self, Contexts, take_option};
 
 /// The script sets this variable to the name of its shell.
 const VARIABLE: &str = "SKUA_COMPLETE";
@@ -25,20 +24,22 @@ pub fn script(shell: Shell) -> anyhow::Result<String> {
     Ok(String::from_utf8(script)?)
 }
 
-/// If a shell asks for completions, prints them and ends the process.
-pub fn answer() {
+/// If a shell asks for completions, prints them and ends the process. `cli` returns the command line
+/// of `skua`.
+pub fn answer(cli: fn() -> Command) {
     let index = std::env::var("_CLAP_COMPLETE_INDEX").ok().and_then(|at| at.parse::<usize>().ok());
     // The library would take the port of `-n host:port` for a further argument.
     if let Some(index) = index.filter(|_| std::env::var(VARIABLE).is_ok_and(|of| of == "bash")) {
         let (words, folder) = (typed(index.saturating_add(1)), std::env::current_dir().ok());
         let last = words.len() - 1;
-        let found = clap_complete::engine::complete(&mut command(), words, last, folder.as_deref());
+        let found =
+            clap_complete::engine::complete(&mut command(cli), words, last, folder.as_deref());
         let found = found.unwrap_or_default();
         let found: Vec<_> = found.iter().map(|one| one.get_value().to_string_lossy()).collect();
         skua_admin::say(&found.join(&std::env::var("_CLAP_IFS").unwrap_or("\n".to_owned())));
         std::process::exit(0);
     }
-    CompleteEnv::with_factory(command).var(VARIABLE).complete();
+    CompleteEnv::with_factory(|| command(cli)).var(VARIABLE).complete();
 }
 
 /// The first `count` words that were typed, and at least one. Bash splits words at `:` and `=`, and
@@ -50,15 +51,11 @@ fn typed(count: usize) -> Vec<OsString> {
     line.replace(['\'', '"', '\\'], "").split('\n').map(OsString::from).collect()
 }
 
-fn command() -> Command {
+fn command(cli: fn() -> Command) -> Command {
     let mqadmin = skua_admin::completion::mqadmin();
     let is_link =
         typed(1).first().is_some_and(|program| std::path::Path::new(program).ends_with("mqadmin"));
-    with_names(if is_link {
-        mqadmin
-    } else {
-        Cli::command().mut_subcommand("mqadmin", |_| mqadmin)
-    })
+    with_names(if is_link { mqadmin } else { cli().mut_subcommand("mqadmin", |_| mqadmin) })
 }
 
 /// Adds names to all arguments that take a topic, a group or a context.

@@ -2,5 +2,4 @@
 
 pub mod bundle;
 pub mod completion;
-pub mod context;
 pub mod generate;

@@ -4,6 +4,8 @@ use std::fmt;
 
 use skua_protocol::Millis;
 
+use crate::error::DiskFull;
+
 /// How long files are kept. Percentages are the used part of the disk, and a rule applies when
 /// usage is above its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,14 +53,6 @@ impl Default for RetentionRules {
             protect_unconsumed: false,
         }
     }
-}
-
-/// Why the store refuses messages for now: the disk usage and its limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the disk is {used_percent} % full, diskSpaceWarningLevelRatio is {limit_percent}")]
-pub struct DiskFull {
-    pub used_percent: u8,
-    pub limit_percent: u8,
 }
 
 /// Why a round deletes files.

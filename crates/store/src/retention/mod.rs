@@ -11,7 +11,7 @@ mod decide;
 mod forecast;
 mod run;
 
-pub use decide::{DiskFull, RetentionRules};
+pub use decide::RetentionRules;
 pub(crate) use run::Retention;
 pub use run::{DiskUse, NeededFrom};
 

@@ -8,11 +8,12 @@ use arc_swap::ArcSwap;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
-use super::decide::{DiskFull, OldestFile, RetentionRules, Situation, Verdict, deletes, judge};
+use super::decide::{OldestFile, RetentionRules, Situation, Verdict, deletes, judge};
 use super::forecast::Forecast;
 use crate::Store;
 use crate::consume_queue::Queue;
 use crate::disk::{DiskResult, Space};
+use crate::error::DiskFull;
 
 /// Milliseconds between two checks of the disk usage.
 const LOOK_MS: i64 = 1000;

@@ -1,7 +1,8 @@
 use skua_protocol::Millis;
 
-use super::decide::{DiskFull, OldestFile, Reason, RetentionRules, Situation, deletes, judge};
+use super::decide::{OldestFile, Reason, RetentionRules, Situation, deletes, judge};
 use super::forecast::Forecast;
+use crate::error::DiskFull;
 
 const HOUR: i64 = 3_600_000;
 const NOW: Millis = Millis(1_700_000_000_000);

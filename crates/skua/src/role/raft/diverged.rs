@@ -78,7 +78,7 @@ pub fn replace_if_broken(
         copies.wait_for_master()?;
         refill::request_new_store(&options.root, &cause)?;
         tracing::error!("{cause}; this member moves its store to a folder and starts again");
-        crate::server::start_again_if(true)
+        crate::signals::start_again_if(true)
     };
     match tokio::task::block_in_place(replace) {
         Ok(()) => error,

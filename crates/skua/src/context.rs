@@ -8,15 +8,13 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use anyhow::{Context as _, bail, ensure};
-use clap::{Args, Command, CommandFactory, FromArgMatches, Subcommand};
+use clap::{Args, Command, Parser, Subcommand};
 use serde::{Deserialize, Serialize};
 use skua_admin::client::split_addresses;
 use skua_admin::mqadmin::defaults;
 use skua_admin::say;
 use skua_admin::verbs::table::{joined, table};
 use skua_remoting::tls::{ClientTls, ClientTlsOptions, KeyFiles};
-
-use crate::cli::Cli;
 
 const ADDRESSES: &str = "NAMESRV_ADDR";
 
@@ -305,7 +303,7 @@ fn with_default(command: Command, addrs: &'static str) -> Command {
 
 /// Reads the command line. Every command that takes its name servers from `NAMESRV_ADDR` gets those
 /// of the context, so commands need no code for contexts.
-pub fn parse(mut words: Vec<OsString>) -> anyhow::Result<Cli> {
+pub fn parse<Cli: Parser>(mut words: Vec<OsString>) -> anyhow::Result<Cli> {
     // mqadmin reads its other options itself.
     let named = take_option(&mut words, &["--context"]);
     let all = Cli::command();
