@@ -569,7 +569,11 @@ impl World {
         };
         if by_itself && !self.kind.java_master && !self.kind.java_slave {
             let is_empty = self.master.bytes.is_empty();
-            assert!(self.refused.is_none() || is_empty, "the slave begins again: {:?}", self.refused);
+            assert!(
+                self.refused.is_none() || is_empty,
+                "the slave begins again: {:?}",
+                self.refused
+            );
         }
         match &self.refused {
             Some(why) => assert!(self.diverges || behind || self.kind.java_slave, "{why}"),
