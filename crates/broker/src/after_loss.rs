@@ -28,7 +28,7 @@ const NO_LOSS: u64 = u64::MAX;
 pub const FILE: &str = "logLoss.json";
 /// How long a consumer may be away and still have offsets from before a loss, however often the
 /// broker restarts.
-const KEPT_MS: i64 = 600_000;
+pub const KEPT_MS: i64 = 600_000;
 
 /// Separates the offsets that a consumer knows from before the loss from those that the broker has
 /// told it since.

@@ -1,13 +1,14 @@
 use std::sync::Arc;
 
-use skua_protocol::body::TopicConfig;
+use skua_protocol::body::{ConsumerData, HeartbeatData, MessageModel, TopicConfig};
+use skua_protocol::header::Fields;
 use skua_protocol::names::SCHEDULE_TOPIC;
 use skua_protocol::record::NewRecord;
 use skua_protocol::request::{
     GetMaxOffset, PULL_COMMIT_OFFSET, PULL_SUBSCRIPTION, PULL_SUSPEND, PullMessage,
     PullMessageResponse, QueryConsumerOffset, UpdateConsumerOffset,
 };
-use skua_protocol::{Command, QueueId};
+use skua_protocol::{Command, QueueId, RequestCode, ResponseCode, json};
 use skua_store::disk::SimDisk;
 
 use crate::slave_tables::SlaveTables;
@@ -330,4 +331,44 @@ fn a_consumer_that_is_sent_back_gets_the_messages_that_it_had_not_consumed() {
     assert_eq!(answer.fields.get("nextBeginOffset"), Some("2"));
     test.request(&commit(1));
     assert_eq!(pulled(&test, 6), (1, 0));
+}
+
+/// A broker that has four messages from before a crash, and four from after it.
+fn with_consumer_of(message_model: MessageModel) -> TestBroker {
+    let test = on(1, "");
+    (0..4).for_each(|_| drop(test.send("T", 0, "", "old")));
+    let test = test.crash();
+    (0..4).for_each(|_| drop(test.send("T", 0, "", "new")));
+    let consumer =
+        ConsumerData { group_name: "g".to_owned(), message_model, ..ConsumerData::default() };
+    let beat = HeartbeatData {
+        client_id: "c".to_owned(),
+        consumer_data_set: vec![consumer],
+        ..HeartbeatData::default()
+    };
+    let request = Command::raw_request(RequestCode::HeartBeat, Fields::new());
+    assert_eq!(test.call(request.with_body(json::to_vec(&beat))).code, 0);
+    test
+}
+
+#[test]
+fn a_push_consumer_that_has_consumed_nothing_is_sent_back_to_the_first_message() {
+    assert_eq!(pulled(&with_consumer_of(MessageModel::Clustering), 6), (0, 0));
+}
+
+#[test]
+fn a_broadcast_consumer_goes_back_and_keeps_the_messages_that_it_has_pulled() {
+    let test = with_consumer_of(MessageModel::Broadcasting);
+    let waits = PullMessage { sys_flag: PULL_SUBSCRIPTION | PULL_SUSPEND, ..pull(6) };
+    assert_eq!(test.request(&waits).code, ResponseCode::PullRetryImmediately as i32);
+    assert_eq!([6, 4].map(|from| pulled(&test, from)), [(4, 0), (8, 4)]);
+}
+
+#[test]
+fn a_consumer_with_its_own_offsets_does_not_go_back_to_a_loss_of_long_ago() {
+    let mut test = with_consumer_of(MessageModel::Broadcasting);
+    test.pass(super::KEPT_MS + 1);
+    (0..1000).for_each(|_| drop(test.send("T", 0, "", "much later")));
+    assert_eq!(pulled_by(&test, &TestPeer::new(77), 1005), (1008, 3));
+    assert_eq!(pulled_by(&test, &TestPeer::new(78), 1004), (4, 0), "it may have been away");
 }

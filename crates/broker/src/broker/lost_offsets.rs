@@ -3,18 +3,22 @@
 use std::sync::Arc;
 
 use skua_config::FlushDiskType;
+use skua_protocol::body::{ConsumeType, MessageModel};
 use skua_protocol::names::TABLES_TOPIC;
 use skua_protocol::request::QueryConsumerOffsetResponse;
 use skua_protocol::service::{ConnectionId, Outcome};
-use skua_protocol::{Command, Millis, PhysicalOffset, QueueId, ResponseCode};
-use skua_store::{DiskError, Store};
+use skua_protocol::{Command, Millis, PhysicalOffset, QueueId, QueueOffset, ResponseCode};
+use skua_store::{DiskError, ReadStatus, Store};
 
 use super::{Broker, agreement};
+use crate::after_loss::KEPT_MS;
 use crate::table_change::Loss;
 
 /// How long a client may commit offsets from before the loss. A client that is silent for longer
 /// has lost its queues to other clients (`channelExpiredTimeout`).
 const OLD_COMMITS_MS: i64 = 120_000;
+/// A quiet queue may have lost this many messages, however long it needs to get them again.
+const NEAR_MESSAGES: i64 = 1000;
 
 /// Whether `offset` is from after the loss: the message before it was stored after the loss, or
 /// does not exist.
@@ -29,7 +33,7 @@ fn is_new(
         return false;
     };
     let end = store.max_offset(topic, queue).map_or(0, |end| end.0);
-    let place = |last| store.physical_offset(topic, queue, skua_protocol::QueueOffset(last));
+    let place = |last| store.physical_offset(topic, queue, QueueOffset(last));
     last >= end || place(last).is_some_and(|at| at >= log_end)
 }
 
@@ -69,14 +73,16 @@ impl Broker {
     }
 
     /// If a consumer's first pull of a queue asks for an offset from before the loss, returns where
-    /// the consumer must go back to. `consumed` is the offset that the pull wants to commit.
+    /// the consumer must go back to, and the status for the answer. `consumed` is the offset that
+    /// the pull wants to commit. `waits` is true for a long poll, as push consumers send it.
     pub(crate) fn old_offset_of_pull(
         &self,
         connection: ConnectionId,
         (group, topic, queue): (&str, &str, QueueId),
         offset: i64,
         consumed: Option<i64>,
-    ) -> Option<i64> {
+        waits: bool,
+    ) -> Option<(i64, ReadStatus)> {
         let log_end = self.end_at_loss()?;
         if self.is_behind(topic, queue, offset) {
             // The consumer gets nothing now, and its next pull is checked again.
@@ -86,22 +92,30 @@ impl Broker {
         if self.tables.offsets.last_puller(group, topic, id) == Some(connection) {
             return None;
         }
-        let committed = self.tables.offsets.committed(group, topic, id);
-        let end = match self.is_old(connection, (group, topic, queue), offset, log_end) {
-            // An offset that was committed after the loss is valid.
-            true => self
-                .store
-                .offset_by_position(topic, queue, log_end)
-                .ok()
-                .map(|end| (end.0 as i64).max(committed.unwrap_or(0))),
-            false => None,
-        };
-        let Some(end) = end.filter(|end| offset > *end) else {
+        let (is_broadcast, is_push) = self.consumers.get(group).map_or((false, false), |it| {
+            let is_broadcast = it.message_model == MessageModel::Broadcasting;
+            (is_broadcast, !is_broadcast && it.consume_type == ConsumeType::Passively)
+        });
+        let committed = self.tables.offsets.committed(group, topic, id).filter(|_| !is_broadcast);
+        let consumed = consumed.max(committed);
+        let is_old = self.is_old(connection, (group, topic, queue), offset, log_end);
+        let end = is_old.then(|| self.store.offset_by_position(topic, queue, log_end).ok());
+        // An offset that was committed after the loss is valid.
+        let end = end.flatten().map(|end| (end.0 as i64).max(committed.unwrap_or(0)));
+        // Without a committed offset, each new connection would go back to the loss for ever.
+        let is_doubted = |end| consumed.is_some() || self.is_near_loss(topic, queue, offset, end);
+        let Some(end) = end.filter(|end| offset > *end && is_doubted(*end)) else {
             self.tables.old_offsets.note_pull(connection, (group, topic, id));
             return None;
         };
-        // A push consumer that is sent back drops the messages that it has not consumed yet.
-        let next = consumed.max(committed).map_or(end, |consumed| consumed.min(end).max(0));
+        // A push consumer whose offset is moved drops the messages that it has not consumed yet.
+        let first = || self.store.min_offset(topic, queue).map_or(0, |first| first.0 as i64);
+        let (next, how) = match consumed.or_else(|| is_push.then(first)) {
+            Some(consumed) => (consumed.clamp(0, end), ReadStatus::OffsetReset),
+            // Nobody knows how far it has consumed, so it must drop nothing.
+            None if waits => (end, ReadStatus::NoMatchedMessage),
+            None => (end, ReadStatus::OffsetReset),
+        };
         tracing::warn!(
             group,
             topic,
@@ -111,7 +125,18 @@ impl Broker {
             "a consumer comes back with an offset \
             of a message that was lost; it goes on at an earlier offset"
         );
-        Some(next)
+        Some((next, how))
+    }
+
+    /// Whether `offset` is soon after `end`, the queue's end at the loss, by count or by time.
+    fn is_near_loss(&self, topic: &str, queue: QueueId, offset: i64, end: i64) -> bool {
+        let before = QueueOffset(offset.max(1) as u64 - 1);
+        let began = self.tables.old_offsets.began();
+        offset - end <= NEAR_MESSAGES
+            || self
+                .store
+                .store_time(topic, queue, before)
+                .is_none_or(|at| at.since(began) < KEPT_MS)
     }
 
     /// Whether the client can know `offset` only from before the loss. The broker has told it no

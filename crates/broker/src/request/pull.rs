@@ -291,13 +291,15 @@ fn first_attempt(
     let group = &pull.group.group_name;
     let queue = pull.queue.0 as i32;
     if let Some(offset) = broker.tables.offsets.take_reset(group, topic, queue) {
-        return Outcome::Reply(sent_to(broker, &pull, offset, now));
+        return Outcome::Reply(sent_to(broker, &pull, (offset, ReadStatus::OffsetReset), now));
     }
     if broker.may_learn_of_loss(pull.by, pull.place()) {
         return nothing_yet(broker, &pull, now);
     }
-    if let Some(offset) = broker.old_offset_of_pull(pull.by, pull.place(), pull.from, pull.commit) {
-        return Outcome::Reply(sent_to(broker, &pull, offset, now));
+    let waits = pull.suspend_ms.is_some();
+    let back = broker.old_offset_of_pull(pull.by, pull.place(), pull.from, pull.commit, waits);
+    if let Some(back) = back {
+        return Outcome::Reply(sent_to(broker, &pull, back, now));
     }
     // Consumers may pull from light queues that do not exist. Offsets there would only cost memory.
     let exists = read.max_offset > 0 || !is_lmq(topic);
@@ -403,12 +405,12 @@ fn nothing_yet(broker: &Broker, pull: &Pull, now: Millis) -> Outcome {
 }
 
 /// Tells the consumer to go on at `offset`.
-fn sent_to(broker: &Broker, pull: &Pull, offset: i64, now: Millis) -> Command {
+fn sent_to(broker: &Broker, pull: &Pull, (offset, how): (i64, ReadStatus), now: Millis) -> Command {
     let topic = &pull.topic.config.topic_name;
     let queue = pull.queue.0 as i32;
     let moved = Found {
-        code: code_of(ReadStatus::OffsetReset, pull.from),
-        status: ReadStatus::OffsetReset.name(),
+        code: code_of(how, pull.from),
+        status: how.name(),
         next_offset: offset,
         min_offset: min_of(broker, topic, queue),
         max_offset: max_of(broker, topic, queue),
