@@ -34,6 +34,10 @@ pub const FILE: &str = "groupTables.json";
 /// follower that copies a table: the records that the table includes. In a request that forwards a
 /// commit: the records that the follower has read.
 pub(crate) const TABLES_AT: &str = "tablesAt";
+/// A field in a leader's answer to a forwarded question for an offset: the records that the
+/// follower must have read before it serves pulls. The offset may be of a topic that was deleted
+/// and created again.
+pub(crate) const SET_BACK_AT: &str = "setBackAt";
 
 /// The content of [`FILE`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -55,6 +59,10 @@ pub struct Tables {
     pub log: Mutex<TableLog>,
     /// The epoch in which this broker became master; 0 if it is not master.
     pub mastered: AtomicU64,
+    /// A copy of [`TableLog::next`] for the pulls at a follower, which must not wait for the lock.
+    pub followed: AtomicU64,
+    /// The greatest [`SET_BACK_AT`] that this follower was told.
+    pub must_follow: AtomicU64,
     file: ConfigFile,
     saved: Mutex<Saved>,
     offsets_file: ConfigFile,
@@ -117,6 +125,8 @@ impl Tables {
             old_offsets: OldOffsets::open(file(after_loss::FILE))?,
             log: Mutex::new(TableLog::from(saved.next)),
             mastered: AtomicU64::new(0),
+            followed: AtomicU64::new(0),
+            must_follow: AtomicU64::new(0),
             file: file(FILE),
             saved: Mutex::new(saved),
             offsets_file,

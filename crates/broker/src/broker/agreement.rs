@@ -206,7 +206,19 @@ impl Broker {
     /// Whether an offset was set back in a record that a follower has not read, if it has read
     /// `read` records.
     pub(crate) fn offsets_set_back_since(&self, read: u64) -> bool {
-        self.store.is_in_group() && lock(&self.tables.log).is_set_back_since(read)
+        self.store.is_in_group() && read < lock(&self.tables.log).set_back_at()
+    }
+
+    /// This follower serves no messages until it has read `records` records.
+    pub(crate) fn follow_up_to(&self, records: u64) {
+        self.tables.must_follow.fetch_max(records, Ordering::SeqCst);
+        if self.lacks_records() {
+            self.tables_arrived();
+        }
+    }
+
+    pub(super) fn lacks_records(&self) -> bool {
+        self.tables.followed.load(Ordering::SeqCst) < self.tables.must_follow.load(Ordering::SeqCst)
     }
 
     /// Applies a copy of the master's table. In a group the copy includes `at` records. It is
@@ -310,6 +322,7 @@ impl Broker {
             took = true;
             log.took(read.next_offset.max(from + 1) as u64);
         }
+        self.tables.followed.store(log.next(), Ordering::SeqCst);
         if took {
             self.set_old_queues(log.is_behind_copy());
             self.wake_to_save_offsets(self.clock.now());
@@ -338,6 +351,8 @@ impl Broker {
             return;
         }
         if let Some(loss) = change.loss {
+            // The records that this follower waits for may be lost.
+            self.tables.must_follow.store(0, Ordering::SeqCst);
             self.follow_loss(loss);
         }
         self.tables.apply_logged(change, |deleted| {
@@ -369,6 +384,7 @@ impl Broker {
         let epoch = self.store.epoch();
         self.follow_tables(&mut log);
         log.lead(epoch);
+        self.tables.must_follow.store(0, Ordering::SeqCst);
         self.tables.mastered.store(epoch.map_or(0, |epoch| epoch.0), Ordering::SeqCst);
         // Write all entries to the log. Some may be in no log, because this broker accepted them
         // when it led before, or copied them from a leader that is gone. Followers delete entries

@@ -108,6 +108,7 @@ impl Broker {
         // A dead master will not name its deletions any more, and consumers need this slave then.
         let will_know = self.sees_master() || self.store.is_in_group();
         will_know && self.slave_state.queues_are_old.load(Ordering::Relaxed)
+            || self.lacks_records()
             || self.deleted_topics.is_pending(topic, self.store.min_physical_offset())
     }
 

@@ -5,9 +5,10 @@
 use std::sync::Arc;
 
 use futures_util::future::{Either, select};
+use skua_acl::forwarded;
 use skua_protocol::body::LockBatch;
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, ResponseCode};
+use skua_protocol::{Command, ResponseCode, sync};
 use skua_store::Epoch;
 
 use super::call::Call;
@@ -16,7 +17,7 @@ use super::{forward, lock, run};
 use crate::broker::Broker;
 use crate::broker::agreement::{NotLogged, TableAnswer, WAIT_MS};
 use crate::error::RequestError;
-use crate::tables::TABLES_AT;
+use crate::tables::{SET_BACK_AT, TABLES_AT};
 
 /// The promise of an answer. The group must agree before the client gets it.
 #[derive(Debug, PartialEq)]
@@ -64,7 +65,16 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     // Read the record count before the tables, so that the copy is never older than the count says.
     let copied_at = if is_copied { broker.tables_written() } else { None };
     let promised = Promised::of(broker, row.agrees, &request);
+    let tells_follower = promised == Promised::TableEntries && forwarded::is_forwarded(&request);
     let mut outcome = run(call, row, request);
+    if tells_follower {
+        let broker = broker.clone();
+        outcome = outcome.map(move |mut answer| {
+            let at = sync::lock(&broker.tables.log).set_back_at();
+            answer.fields.push(SET_BACK_AT, at.to_string());
+            answer
+        });
+    }
     if let (Some(at), Outcome::Reply(answer)) = (copied_at, &mut outcome) {
         answer.fields.push(TABLES_AT, at.to_string());
     }

@@ -16,6 +16,7 @@ use super::offset;
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::outside::CallFailed;
+use crate::tables::SET_BACK_AT;
 
 /// A field of an answer: the broker is not the master and has done nothing.
 pub const NOT_TAKEN: &str = "notTaken";
@@ -40,7 +41,12 @@ pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
     Outcome::Later(Box::pin(async move {
         let own = (code == RequestCode::QueryConsumerOffset).then(|| request.clone());
         match (call_master(&broker, request, now).await, own) {
-            (Some(answer), _) => answer,
+            (Some(mut answer), _) => {
+                if let Some(at) = answer.fields.remove(SET_BACK_AT) {
+                    broker.follow_up_to(at.parse().unwrap_or(0));
+                }
+                answer
+            }
             // Consumers can go on reading while most members of a group are down. The offset that
             // is known here may be older.
             (None, Some(own)) => offset::known_here(&broker, &own),

@@ -51,7 +51,7 @@ use skua_protocol::{Command, Millis, RequestCode};
 use crate::broker::Broker;
 use crate::error::RequestError;
 use call::{Call, reply};
-use row::{Agrees, Row, ServedBy, Share};
+use row::{About, Agrees, Row, ServedBy, Share};
 
 pub use forward::NOT_TAKEN;
 #[cfg(test)]
@@ -110,8 +110,19 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
         }
         Agrees::Progress | Agrees::CopiedTable if in_group => agreed::serve(call, &row, request),
         Agrees::Progress | Agrees::CopiedTable => copied::serve(call, &row, request),
+        _ if asks_old_queue(broker, &row, &request) => forward::serve(call, request),
         _ => run(call, &row, request),
     }
+}
+
+/// Whether a follower is asked for an offset of a queue that may belong to a deleted topic.
+fn asks_old_queue(broker: &Broker, row: &Row, request: &Command) -> bool {
+    row.queue.is_some_and(|queue| {
+        matches!(queue.about, About::First | About::Last | About::ByTime)
+            && broker.store.is_in_group()
+            && broker.forwards_to_master()
+            && request.fields.get(queue.topic).is_some_and(|topic| broker.has_old_queues(topic))
+    })
 }
 
 /// Serves a request that only a master can serve. A master that hands over its role waits until the

@@ -21,7 +21,7 @@ pub struct TableLog {
     end: PhysicalOffset,
     /// How often all changes have been written.
     rounds: u64,
-    /// A follower that has read fewer records may not know that an offset was set back.
+    /// See [`set_back_at`](Self::set_back_at).
     set_back: u64,
     /// When the disk first had no room for this leader's records.
     full_since: Option<Millis>,
@@ -84,13 +84,15 @@ impl TableLog {
         self.next < self.copied
     }
 
-    /// The newest record sets an offset back.
+    /// The newest record sets an offset back or deletes a topic.
     pub fn set_back(&mut self) {
         self.set_back = self.next;
     }
 
-    pub fn is_set_back_since(&self, read: u64) -> bool {
-        read < self.set_back
+    /// A follower that has read fewer records may have offsets or messages that do not count any
+    /// more.
+    pub fn set_back_at(&self) -> u64 {
+        self.set_back
     }
 
     /// A follower has applied the records before `next`.
@@ -118,6 +120,7 @@ impl TableLog {
     /// The record at `at` deletes topics.
     pub fn deletes(&mut self, at: u64, topics: Deletions) {
         if !topics.is_empty() {
+            self.set_back();
             self.deleted.push((at, topics));
         }
     }

@@ -1,3 +1,4 @@
+mod deleted_topics;
 mod elections;
 
 use std::task::Poll;
@@ -9,8 +10,7 @@ use skua_protocol::header::Fields;
 use skua_protocol::names::TABLES_TOPIC;
 use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::request::{
-    AckMessage, DeleteTopicInBroker, PULL_SUBSCRIPTION, PopMessage, PullMessage,
-    QueryConsumerOffset, UpdateConsumerOffset,
+    AckMessage, DeleteTopicInBroker, PopMessage, QueryConsumerOffset, UpdateConsumerOffset,
 };
 use skua_protocol::{Command, PhysicalOffset, RequestCode, ResponseCode};
 use skua_store::Store;
@@ -288,42 +288,6 @@ fn a_copy_of_an_earlier_leaders_table_is_ignored() {
     assert!(follower.broker.tables.topics.contains("New"), "the copy is from an earlier leader");
 }
 
-#[test]
-fn a_follower_hides_messages_of_a_deleted_topic_whose_deletion_it_has_not_read() {
-    let leader = leader();
-    let mut follower = TestBroker::with(MEMBER);
-    follower.broker.forward_to_master();
-    let agreed = |request| assert_eq!(agreed(&leader, request).code, 0);
-    agreed(make_topic("T", 1));
-    let send = |body: &'static str| {
-        agreed(Command::request(&leader.message("T", 0, "")).with_body(body));
-    };
-    send("old");
-    replicate(&leader, &mut follower);
-    let pull = PullMessage {
-        consumer_group: "TOOLS_CONSUMER".into(),
-        topic: "T".into(),
-        max_msg_nums: 32,
-        sys_flag: PULL_SUBSCRIPTION,
-        subscription: Some("*".into()),
-        ..PullMessage::default()
-    };
-    assert_eq!(follower.request(&pull).code, ResponseCode::Success as i32);
-
-    agreed(Command::request(&DeleteTopicInBroker { topic: "T".into() }));
-    agreed(make_topic("T", 1));
-    let copy = leader.broker.tables.topics.snapshot();
-    follower.broker.take_topics(copy, leader.broker.tables_written()).expect("the disk works");
-    assert_eq!(follower.request(&pull).code, ResponseCode::PullNotFound as i32);
-
-    send("new");
-    replicate(&leader, &mut follower);
-    let answer = follower.request(&pull);
-    let messages = Message::decode_all(&answer.body).expect("whole");
-    let bodies: Vec<_> = messages.iter().map(|message| &*message.body).collect();
-    assert_eq!(bodies, [b"new"]);
-}
-
 fn lock_body(client: &str, queue_id: i32) -> Vec<u8> {
     let queue = MessageQueue { topic: "T".into(), broker_name: "broker-a".into(), queue_id };
     json::to_vec(&LockBatch {
@@ -507,26 +471,4 @@ fn a_slave_that_becomes_master_goes_on_with_locks_and_ordered_pops() {
     assert!(!takes_lock(&slave, "two"));
     assert!(takes_lock(&slave, "one"));
     assert_ne!(slave.call(pop_in_order()).code, 0, "it is hidden");
-}
-
-#[test]
-fn messages_of_a_deleted_topic_stay_away_when_members_rebuild_their_queues() {
-    use skua_store::Disk;
-    let mut leader = leader();
-    let mut follower = TestBroker::with(MEMBER);
-    let send = |queue| Command::request(&leader.message("T", queue, "")).with_body("body");
-    let delete = Command::request(&DeleteTopicInBroker { topic: "T".into() });
-    for request in [make_topic("T", 2), send(0), delete, make_topic("T", 2), send(1)] {
-        assert_eq!(agreed(&leader, request).code, 0);
-    }
-    leader.run_after(GATHER_MS);
-    replicate(&leader, &mut follower);
-    for member in [leader, follower] {
-        member.broker.shutdown(member.now);
-        member.store.close().expect("the disk works");
-        member.disk.remove_dir("/store/consumequeue".as_ref()).expect("the disk works");
-        let member = member.crash();
-        agree(&member.store);
-        assert_eq!([0, 1].map(|queue| member.stored("T", queue).len()), [0, 1]);
-    }
 }

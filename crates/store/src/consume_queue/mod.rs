@@ -397,9 +397,16 @@ impl Queues {
     /// Removes a deleted topic from memory. Records from `end` on belong to a new topic of the same
     /// name. The caller holds the append lock.
     pub(crate) fn detach(&self, topic: &str, end: u64) {
-        lock(&self.deleted).insert(Arc::from(topic), end);
-        self.any_deleted.store(true, Ordering::SeqCst);
+        self.note_deleted(topic, end);
         self.forget(topic);
+    }
+
+    /// Makes dispatch skip the topic's records before `end`.
+    pub(super) fn note_deleted(&self, topic: &str, end: u64) {
+        let mut deleted = lock(&self.deleted);
+        let known = deleted.entry(Arc::from(topic)).or_default();
+        *known = end.max(*known);
+        self.any_deleted.store(true, Ordering::SeqCst);
     }
 
     /// Returns true if the record at `position` belongs to a deleted topic.

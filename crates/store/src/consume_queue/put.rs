@@ -161,6 +161,8 @@ impl Queues {
     /// Deletes the entries of the topic's queues whose last record is before `end`. Their next
     /// queue offset is 0. Returns false if there are no such queues.
     pub(crate) fn empty_before(&self, topic: &str, end: u64) -> DiskResult<bool> {
+        // After a round of dispatch has failed, some queues may still lack older records.
+        self.note_deleted(topic, end);
         let mut any = false;
         for queue in self.of_topic(topic)? {
             let mut state = queue.state();
