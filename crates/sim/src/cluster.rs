@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use skua_protocol::names::RETRY_PREFIX;
 use skua_store::disk::{Crash, Faults};
 
 use crate::client::admin::Admin;
@@ -12,6 +13,9 @@ use crate::machine::{Machine, OPERATOR, QUEUES_MAX, Work};
 use crate::plan::{Brokers, ConsumeMode, DELAY_LEVELS, Fault, Group, Plan};
 use crate::wire::Route;
 use crate::world::World;
+
+/// The topic that is created and deleted again and again.
+const SHORT_LIVED: &str = "Short";
 
 pub struct Cluster {
     /// The first machine is the master at the start, unless the machines elect one.
@@ -85,13 +89,14 @@ impl Cluster {
         let Self { route, sending_ends, .. } = self;
         let world = self.world();
         // If there are many queues, some get no message before the topic is deleted again.
-        let topics = vec![("Short".to_owned(), world.pick(&[2, QUEUES_MAX]))];
+        let topics = vec![(SHORT_LIVED.to_owned(), world.pick(&[2, QUEUES_MAX]))];
         let group = Group {
             name: "GShort".to_owned(),
             mode: if world.one_in(2) { ConsumeMode::Pop } else { ConsumeMode::Push },
             members: 1,
             fails_one_in: 0,
             begins_ms: 0,
+            waits_ms: 0,
         };
         let admin = Admin::new(&Client::new(&self.route));
         let habits = producer::Habits {
@@ -133,6 +138,7 @@ impl Cluster {
 
     /// Ends all lasting faults and starts everything that has stopped.
     pub fn heal(&self) {
+        self.machines[0].name_servers.iter().for_each(|server| server.start());
         self.machines.iter().for_each(|machine| machine.heal());
         self.members.borrow().iter().for_each(|member| member.start());
     }
@@ -153,6 +159,26 @@ impl Cluster {
                 let first = queues(&self.machines[0]);
                 others.all(|machine| queues(machine) == first)
             }
+    }
+
+    /// A topic of the clients for which a name server does not name the master.
+    pub fn topic_without_route(&self) -> Option<String> {
+        let leads = |machine: &Rc<Machine>| {
+            let process = machine.process().filter(|process| process.broker.is_master())?;
+            Some((machine.addr(), process.broker.topic_names()))
+        };
+        let Some((addr, topics)) = self.machines.iter().find_map(leads) else {
+            return Some(self.plan.topics[0].0.clone());
+        };
+        let is_used = |topic: &String| {
+            topic.starts_with(RETRY_PREFIX)
+                || topic == SHORT_LIVED
+                || self.plan.topics.iter().any(|(name, _)| name == topic)
+        };
+        let servers = &self.machines[0].name_servers;
+        topics.into_iter().filter(is_used).find(|topic| {
+            servers.iter().any(|server| server.master_of(topic).as_ref() != Some(&addr))
+        })
     }
 
     /// Causes one fault and then does what an operator would do.
@@ -224,6 +250,13 @@ impl Cluster {
                 world.sleep(off_ms).await;
                 return copy.start();
             }
+            Fault::NameServerRestarts => {
+                let server = world.pick(&machine.name_servers);
+                machine.history.note(What::Note("a name server is killed".to_owned()));
+                server.kill();
+                world.sleep(off_ms).await;
+                return server.start();
+            }
             Fault::CutOff => return machine.cut_off(world.paced(world.between(100, 15_000))),
             Fault::AllLosePower => {
                 self.machines.iter().for_each(|machine| machine.crash(Crash::Power));
@@ -281,7 +314,8 @@ impl Member {
         let fails_one_in = self.group.fails_one_in;
         let consumer = match self.group.mode {
             ConsumeMode::Push => {
-                let habits = push::Habits { group, topics, fails_one_in, work_ms: 5 };
+                let waits_ms = client.world.paced(self.group.waits_ms);
+                let habits = push::Habits { group, topics, fails_one_in, waits_ms, work_ms: 5 };
                 Some(push::PushConsumer::start(&client, &habits))
             }
             ConsumeMode::Pop => {

@@ -6,6 +6,7 @@ use std::rc::{Rc, Weak};
 
 use skua_broker::{Elected, ElectedRole, SlaveView};
 use skua_protocol::Millis;
+use skua_protocol::names::AUTO_CREATE_TOPIC;
 use skua_raft::{Effect, Group, GroupError, GroupOptions, Peer, PeerId, Role};
 use skua_store::Store;
 
@@ -26,15 +27,12 @@ const VERSIONS_MS: i64 = 200;
 const LOOK_MS: i64 = 100;
 /// Milliseconds until a leader whose queues lack messages tries again to serve.
 const AGAIN_MS: i64 = 20;
-/// The most milliseconds until clients know a new master.
+/// The most milliseconds between two questions of clients to a name server.
 const ROUTE_MS: i64 = 3000;
 
 /// Data that the machines of a group share.
 pub struct Peers {
     machines: RefCell<Vec<Weak<Machine>>>,
-    route: Rc<Route>,
-    /// The term of the master that clients know.
-    term: Cell<u64>,
 }
 
 /// A machine's id in its group, and the other machines.
@@ -47,8 +45,8 @@ pub struct Membership {
 /// Makes the machines the members of one group.
 pub fn join(machines: &[Rc<Machine>], route: &Rc<Route>) {
     let list = machines.iter().map(Rc::downgrade).collect();
-    let (machines_of, term) = (RefCell::new(list), Cell::new(0));
-    let peers = Rc::new(Peers { machines: machines_of, route: route.clone(), term });
+    let peers = Rc::new(Peers { machines: RefCell::new(list) });
+    machines[0].world.spawn(OPERATOR, follow_master(machines.to_vec(), route.clone()));
     for (machine, id) in machines.iter().zip(1..) {
         machine.join(Membership { id: PeerId(id), peers: peers.clone() });
     }
@@ -291,9 +289,8 @@ async fn take_roles(machine: Rc<Machine>, process: Rc<Process>, member: Rc<Membe
         match (done, role) {
             (Err(_), _) => drop(world.within(AGAIN_MS, member.role_changed.wait()).await),
             (Ok(()), role) => {
-                if let Role::Leader { term } = role {
+                if let Role::Leader { .. } = role {
                     machine.history.note(What::Note(format!("{} leads", machine.name)));
-                    register(&machine, &member.membership.peers, term);
                 }
                 member.role_changed.wait().await;
             }
@@ -320,16 +317,16 @@ fn point_to(process: &Process, member: &Member, leader: Option<PeerId>) {
     process.broker.master_has_moved();
 }
 
-/// Changes the route of the clients to the new master after some time.
-fn register(machine: &Rc<Machine>, peers: &Rc<Peers>, term: u64) {
-    let (machine, peers, world) = (machine.clone(), peers.clone(), machine.world.clone());
-    machine.world.clone().spawn(OPERATOR, async move {
-        world.sleep(world.between(0, ROUTE_MS)).await;
-        if term > peers.term.get() {
-            peers.term.set(term);
-            peers.route.set_master(&machine);
+/// Keeps the route of the clients up to date. They keep an old route if they get no new one.
+async fn follow_master(machines: Vec<Rc<Machine>>, route: Rc<Route>) {
+    let Machine { world, name_servers, .. } = &*machines[0];
+    loop {
+        world.sleep(world.between(1, ROUTE_MS)).await;
+        let master = world.pick(name_servers).master_of(AUTO_CREATE_TOPIC);
+        if let Some(master) = machines.iter().find(|machine| Some(machine.addr()) == master) {
+            route.set_master(master);
         }
-    });
+    }
 }
 
 /// Copies the leader's tables that are not in the log.

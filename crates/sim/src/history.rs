@@ -148,6 +148,10 @@ pub enum What {
         slave: String,
         is_whole: bool,
     },
+    /// At the end of the run, a name server does not know the master of this topic.
+    NoRoute {
+        topic: String,
+    },
     DiskFull {
         machine: String,
         ms: i64,
@@ -243,6 +247,7 @@ impl fmt::Display for Event {
             }
             What::Follows { slave, is_whole: true } => write!(f, "{slave} has the whole log"),
             What::Follows { slave, .. } => write!(f, "{slave} does not have the whole log"),
+            What::NoRoute { topic } => write!(f, "a name server has no right route for {topic}"),
             What::DiskFull { machine, ms } => write!(f, "{machine}'s disk is full for {ms} ms"),
             What::SyncFails { machine } => write!(f, "{machine}'s disk fails at the next sync"),
             What::FaultsEnd => write!(f, "no more faults from now on"),

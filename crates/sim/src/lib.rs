@@ -3,9 +3,10 @@
 //!
 //! [`plan`] makes the configuration, the clients and the faults of a run from its seed. [`run`]
 //! carries the plan out in a [`world`]: the broker's own code runs on a simulated disk
-//! ([`machine`]), sometimes with a slave ([`pair`]) or in a group of three ([`group`]). Models of
-//! the official clients ([`client`]) use it. [`checker`] compares the [`history`] with what
-//! RocketMQ promises. The same seed gives the same history, byte by byte.
+//! ([`machine`]), sometimes with a slave ([`pair`]) or in a group of three ([`group`]). It
+//! registers at name servers ([`name_server`]), and models of the official clients ([`client`]) use
+//! it. [`checker`] compares the [`history`] with what RocketMQ promises. The same seed gives the
+//! same history, byte by byte.
 //!
 //! ```text
 //! cargo test -p skua-sim                                    # 2,000 histories and all other tests
@@ -26,6 +27,7 @@ pub mod cluster;
 pub mod group;
 pub mod history;
 pub mod machine;
+pub mod name_server;
 pub mod pair;
 pub mod plan;
 pub mod planted;

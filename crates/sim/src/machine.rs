@@ -15,15 +15,17 @@ use std::sync::Arc;
 use skua_broker::{Broker, BrokerOptions, Machine as Hardware, store_options};
 use skua_config::{Environment, FlushDiskType, Properties, Role, Settings};
 use skua_ha::Replicas;
+use skua_protocol::service::Peer;
 use skua_raft::Group;
 use skua_store::disk::{Crash, DiskResult, Faults, SimDisk};
 use skua_store::{Disk, Store, TimerOptions};
 
 use crate::group::{self, Member, Membership};
 use crate::history::{Down, History, What};
+use crate::name_server::{self, NameServer};
 use crate::pair;
 use crate::planted::{Planted, PlantedDisk};
-use crate::wire::Connection;
+use crate::wire::{Connection, SimPeer};
 use crate::world::channel::Signal;
 use crate::world::{Owner, World};
 use outside::SimulatedOutside;
@@ -42,6 +44,8 @@ pub struct Process {
     pub missing_log: Option<pair::master::MissingLog>,
     /// Given when the log has grown.
     pub grown: Signal,
+    /// The broker as the name servers see it.
+    pub as_client: Arc<dyn Peer>,
     outside: Arc<SimulatedOutside>,
     /// One signal for each kind of background work.
     signals: Vec<Signal>,
@@ -66,6 +70,7 @@ pub struct Machine {
     pub name: String,
     pub disk: SimDisk,
     pub planted: Option<Planted>,
+    pub name_servers: Vec<Rc<NameServer>>,
     conf: String,
     /// The master of this machine, if this is a slave.
     follows: RefCell<Option<Rc<Machine>>>,
@@ -92,6 +97,7 @@ impl Machine {
     pub fn new(
         world: &World,
         history: &History,
+        name_servers: &[Rc<NameServer>],
         name: &str,
         conf: &str,
         planted: Option<Planted>,
@@ -103,6 +109,7 @@ impl Machine {
             name: name.to_owned(),
             conf: format!("{SMALL_FILES}{conf}"),
             planted,
+            name_servers: name_servers.to_vec(),
             follows: RefCell::default(),
             slave: RefCell::default(),
             membership: RefCell::default(),
@@ -186,6 +193,8 @@ impl Machine {
                 self.history.note(What::Started { machine: self.name.clone() });
                 work::begin(self, &process);
                 self.world.spawn(process.owner, outside::carry(self.clone(), process.clone()));
+                let registers = name_server::register(self.clone(), process.clone());
+                self.world.spawn(process.owner, registers);
                 match (&process.member, &*self.follows.borrow()) {
                     (Some(member), _) => group::begin(self, &process, member),
                     (None, Some(master)) => pair::slave::begin(self, &process, master),
@@ -213,7 +222,7 @@ impl Machine {
         };
         let membership = self.membership.borrow().clone();
         let in_group = membership.as_ref().map(Membership::conf).unwrap_or_default();
-        let mut settings = load_settings(format!("{}{role}{in_group}", self.conf))?;
+        let mut settings = load_settings(Role::Broker, format!("{}{role}{in_group}", self.conf))?;
         let hardware = Hardware { physical_memory: 8 << 30, local_hour: |_| 12 };
         let mut options =
             store_options(&settings, &self.disk, hardware).map_err(|error| error.to_string())?;
@@ -291,6 +300,7 @@ impl Machine {
             member,
             missing_log,
             grown: Signal::default(),
+            as_client: SimPeer::new(&self.world),
             outside,
             signals,
             connections: RefCell::default(),
@@ -301,6 +311,7 @@ impl Machine {
     pub fn stop(&self) {
         let Some(process) = self.process.borrow_mut().take() else { return };
         let now = self.world.now();
+        self.name_servers.iter().for_each(|server| server.broker_ends(&process, true));
         process.broker.shutdown(now);
         if let Some(member) = &process.member {
             member.close();
@@ -318,6 +329,9 @@ impl Machine {
     /// Kills the process or cuts the power.
     pub fn crash(&self, crash: Crash) {
         if let Some(process) = self.process.borrow_mut().take() {
+            if crash == Crash::Process {
+                self.name_servers.iter().for_each(|server| server.broker_ends(&process, false));
+            }
             self.end(process);
         }
         // After a power cut the other members do not notice that the connections have ended.
@@ -420,14 +434,15 @@ impl Machine {
     }
 }
 
-/// Reads each configuration only once, because that costs as much as the rest of a start.
-fn load_settings(conf: String) -> Result<Settings, String> {
+/// Reads each configuration only once, because that costs as much as the rest of a start. Only
+/// the configuration of name servers is empty.
+pub fn load_settings(role: Role, conf: String) -> Result<Settings, String> {
     thread_local! {
         static LOADED: RefCell<BTreeMap<String, Result<Settings, String>>> = RefCell::default();
     }
     let load = |conf: &String| {
         let properties = Properties::parse(conf.as_bytes(), "broker.conf");
-        Settings::load(Role::Broker, &properties, &[], &Environment::default())
+        Settings::load(role, &properties, &[], &Environment::default())
             .map(|(settings, _)| settings)
             .map_err(|error| format!("{error:?}"))
     };

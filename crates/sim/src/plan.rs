@@ -41,6 +41,8 @@ pub enum Fault {
     CutOff,
     /// All machines lose power at the same time.
     AllLosePower,
+    /// A name server is killed, and starts again without its routes.
+    NameServerRestarts,
 }
 
 /// The brokers of a simulated cluster.
@@ -68,6 +70,8 @@ pub struct Group {
     pub fails_one_in: u64,
     /// When the group's first consumer starts, in milliseconds since the start.
     pub begins_ms: i64,
+    /// The longest time for which pulled messages wait for a free thread of the application.
+    pub waits_ms: i64,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -117,7 +121,7 @@ transactionCheckInterval=1000
 transactionCheckMax=200
 ";
 
-const FAULTS: [Fault; 11] = [
+const FAULTS: [Fault; 12] = [
     Fault::Restart,
     Fault::KillProcess,
     Fault::PowerCut,
@@ -129,6 +133,7 @@ const FAULTS: [Fault; 11] = [
     Fault::SyncFails,
     Fault::ConsumerRestarts,
     Fault::OffsetsReset,
+    Fault::NameServerRestarts,
 ];
 
 impl Plan {
@@ -158,6 +163,7 @@ impl Plan {
                 members: 1 + dice.below(2) as u32,
                 fails_one_in: *dice.pick(&[0, 0, 10, 3]),
                 begins_ms: if dice.one_in(4) { dice.below(20_000) as i64 } else { 0 },
+                waits_ms: *dice.pick(&[0, 0, 0, 8000]),
             }
         });
         let groups: Vec<_> = groups.collect();
@@ -252,6 +258,7 @@ impl Plan {
             members: 1,
             fails_one_in: 0,
             begins_ms: 0,
+            waits_ms: 0,
         };
         Self {
             seed,

@@ -41,10 +41,12 @@ pub enum Planted {
     SendBackDoesNothing,
     /// Popped messages count as acknowledged.
     PopsCountAsAcknowledged,
+    /// The broker registers only at its start, and does not wait for later registrations.
+    RegistersOnce,
 }
 
 impl Planted {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::LogNotSynced,
         Self::QueuesNotSynced,
         Self::AnswersBeforeFlush,
@@ -57,6 +59,7 @@ impl Planted {
         Self::TimedWorkStops,
         Self::SendBackDoesNothing,
         Self::PopsCountAsAcknowledged,
+        Self::RegistersOnce,
     ];
 
     fn skips_sync_of(self, path: &Path) -> bool {

@@ -5,6 +5,7 @@ use crate::cluster::Cluster;
 use crate::group;
 use crate::history::{History, What};
 use crate::machine::{Machine, OPERATOR};
+use crate::name_server::NameServer;
 use crate::plan::{Brokers, Plan, SLAVE};
 use crate::wire::Route;
 use crate::world::{START, World};
@@ -34,7 +35,9 @@ pub fn run(plan: &Plan) -> Outcome {
         Brokers::Pair => &["broker-a", SLAVE],
         Brokers::Group => &["n0", "n1", "n2"],
     };
-    let new = |name: &&str| Machine::new(&world, &history, name, &conf, plan.planted);
+    let name_servers: Vec<_> = names.iter().take(2).map(|_| NameServer::new(&world)).collect();
+    let new =
+        |name: &&str| Machine::new(&world, &history, &name_servers, name, &conf, plan.planted);
     let machines: Vec<_> = names.iter().map(new).collect();
     let route = Route::to(&machines[0]);
     match plan.brokers {
@@ -68,13 +71,18 @@ pub fn run(plan: &Plan) -> Outcome {
 
     let promises = plan.promises();
     let last = faults_end.plus(HEALED_WITHIN_MS);
-    loop {
+    let is_done = loop {
         world.run_until(world.now().plus(world.paced(LOOK_EVERY_MS)), || false);
         checker.read(&history.events());
-        let is_done = checker.missing(&promises).is_empty() && cluster.is_copied();
+        let is_done = checker.missing(&promises).is_empty()
+            && cluster.is_copied()
+            && cluster.topic_without_route().is_none();
         if world.now() >= last || is_done {
-            break;
+            break is_done;
         }
+    };
+    if !is_done && let Some(topic) = cluster.topic_without_route() {
+        history.note(What::NoRoute { topic });
     }
     for copy in &cluster.machines[1..] {
         let is_whole = cluster.is_copied();

@@ -49,6 +49,7 @@ fn smaller(plan: &Plan) -> Vec<Plan> {
     with(&|plan| plan.groups.iter_mut().for_each(|group| group.members = 1));
     with(&|plan| plan.groups.iter_mut().for_each(|group| group.fails_one_in = 0));
     with(&|plan| plan.groups.iter_mut().for_each(|group| group.begins_ms = 0));
+    with(&|plan| plan.groups.iter_mut().for_each(|group| group.waits_ms = 0));
     for nth in 0..plan.faults.len() {
         with(&|plan| {
             plan.faults.remove(nth);

@@ -18,12 +18,19 @@ use crate::planted::Planted;
 use crate::world::World;
 use crate::world::channel::{Receiver, Sender, Signal, channel};
 
-/// A client as the broker sees it.
+/// A client as a server sees it.
 pub struct SimPeer {
     id: u64,
     /// One-way requests to the client that were not sent yet.
     notices: Mutex<Vec<Command>>,
     closed: AtomicBool,
+}
+
+impl SimPeer {
+    pub fn new(world: &World) -> Arc<Self> {
+        let id = world.new_owner().0;
+        Arc::new(Self { id, notices: Mutex::default(), closed: AtomicBool::new(false) })
+    }
 }
 
 impl Peer for SimPeer {
@@ -91,7 +98,7 @@ struct Open {
     requests: Sender<Sent>,
 }
 
-/// The master's address, as name servers know it.
+/// The master, as clients know it.
 pub struct Route {
     master: RefCell<Rc<Machine>>,
 }
@@ -156,11 +163,7 @@ impl Link {
         let (to_client, notices) = channel();
         *self.notices.borrow_mut() = Some(notices);
         self.connected.give();
-        let peer = Arc::new(SimPeer {
-            id: self.world.new_owner().0,
-            notices: Mutex::default(),
-            closed: AtomicBool::new(false),
-        });
+        let peer = SimPeer::new(&self.world);
         let connection = Rc::new(Connection { peer, to_client });
         process.connections.borrow_mut().push(connection.clone());
         let served = serve(machine.clone(), process.clone(), connection, sent);

@@ -70,6 +70,18 @@ fn a_push_consumer_skips_nothing_after_a_power_cut() {
     });
 }
 
+/// The consumer dropped the messages that it had pulled when the broker sent it back, and its group
+/// had no offset to go back to.
+#[test]
+fn a_slow_push_consumer_skips_nothing_when_it_is_sent_back() {
+    check(|seed| {
+        let mut plan = Plan::plain(seed, Flush::Async);
+        plan.groups[0].waits_ms = 150_000;
+        let faults = vec![Fault::PowerCut];
+        Plan { faults, pause_ms: 600, fault_every_ms: 1000, faulty_ms: 2000, ..plan }
+    });
+}
+
 #[test]
 fn a_pop_consumer_skips_nothing_after_a_power_cut() {
     let pops = |seed, flush| {

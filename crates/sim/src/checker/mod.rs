@@ -34,6 +34,8 @@ pub enum Violation {
     /// A slave does not have the whole log, or other queues than its master, long after the last
     /// fault.
     NotCopied { slave: String },
+    /// A name server does not know the master of a topic, long after the last fault.
+    NoRoute { topic: String },
     /// No send succeeded after the last fault.
     NoService,
 }
@@ -64,6 +66,7 @@ impl fmt::Display for Violation {
             Self::NotCopied { slave } => {
                 write!(f, "{slave} never gets the same log and queues as the others")
             }
+            Self::NoRoute { topic } => write!(f, "clients never find the master of {topic}"),
             Self::NoService => f.write_str("no send succeeds after all faults have ended"),
         }
     }
@@ -271,6 +274,7 @@ impl Checker {
             What::Follows { slave, is_whole: false } => {
                 self.found.push(Violation::NotCopied { slave: slave.clone() });
             }
+            What::NoRoute { topic } => self.found.push(Violation::NoRoute { topic: topic.clone() }),
             What::Started { machine } => {
                 self.starts.push((machine.clone(), at));
                 self.troubles.push((machine.clone(), at));

@@ -44,6 +44,8 @@ pub struct Habits {
     pub topics: Vec<(String, i32)>,
     /// One in this many messages fails; 0 means none.
     pub fails_one_in: u64,
+    /// The longest time for which pulled messages wait for a free thread.
+    pub waits_ms: i64,
     /// The longest time that the application needs for a message.
     pub work_ms: i64,
 }
@@ -342,7 +344,8 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<Assigned>) 
     }
 }
 
-/// Lets the application handle messages one after another.
+/// Lets the application handle messages one after another. It gets no more messages of a queue
+/// that was dropped (Java: `ConsumeRequest.run`).
 async fn consume(
     consumer: Rc<PushConsumer>,
     queue: Queue,
@@ -350,7 +353,8 @@ async fn consume(
     delivered: Vec<(Option<MessageId>, Message)>,
 ) {
     let PushConsumer { client, habits, .. } = &*consumer;
-    for (id, message) in &delivered {
+    client.world.sleep(client.world.between(0, habits.waits_ms)).await;
+    for (id, message) in delivered.iter().take_while(|_| !assigned.dropped.get()) {
         client.world.sleep(client.world.between(0, habits.work_ms)).await;
         let fails = habits.fails_one_in > 0
             && message.reconsume_times < FAILS_MAX

@@ -1,4 +1,4 @@
-//! The calls of a broker to its own process and to other brokers. There is no name server.
+//! The calls of a broker to its own process and to other servers.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -27,11 +27,17 @@ pub struct SimulatedOutside {
     /// The address of the group's master.
     master: Mutex<Option<String>>,
     calls: Arc<Slot<Vec<Call>>>,
+    registrations: Arc<Slot<Vec<Told>>>,
 }
 
 impl Default for SimulatedOutside {
     fn default() -> Self {
-        Self { wake: AtomicI64::new(i64::MAX), master: Mutex::default(), calls: Arc::default() }
+        Self {
+            wake: AtomicI64::new(i64::MAX),
+            master: Mutex::default(),
+            calls: Arc::default(),
+            registrations: Arc::default(),
+        }
     }
 }
 
@@ -73,6 +79,22 @@ impl<T> Future for Taking<T> {
                 Poll::Pending
             }
         }
+    }
+}
+
+/// Ends the broker's wait for a registration when it is dropped.
+pub struct Told(Arc<Slot<()>>);
+
+impl Drop for Told {
+    fn drop(&mut self) {
+        self.0.change(|slot| *slot = Some(()));
+    }
+}
+
+impl Process {
+    /// Waits until the broker wants to register.
+    pub async fn wants_to_register(&self) -> Vec<Told> {
+        Taking(self.outside.registrations.clone()).await
     }
 }
 
@@ -133,7 +155,10 @@ fn now<T: Send + 'static>(value: T) -> BoxFuture<T> {
 
 impl Outside for SimulatedOutside {
     fn register(&self) -> BoxFuture<()> {
-        now(())
+        let done = Arc::default();
+        let told = Told(Arc::clone(&done));
+        self.registrations.change(|all| all.get_or_insert_default().push(told));
+        Box::pin(Taking(done))
     }
 
     fn route(&self, _: &str) -> BoxFuture<Option<RouteData>> {
