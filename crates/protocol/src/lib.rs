@@ -22,6 +22,7 @@ pub mod request;
 pub mod request_code;
 pub mod response_code;
 pub mod right;
+mod search;
 pub mod service;
 pub mod share;
 pub mod sync;

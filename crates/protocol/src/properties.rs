@@ -6,8 +6,9 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::ops::Range;
 
-use memchr::{memchr, memchr2};
+use crate::search::first_of;
 
 /// Separates a name from its value.
 pub const NAME_END: u8 = 1;
@@ -130,6 +131,7 @@ impl<'a> Properties<'a> {
     }
 
     /// Like [`get`](Self::get) for several names, but reads the properties only once.
+    #[inline]
     pub fn get_each<const N: usize>(self, names: [&str; N]) -> [Option<&'a str>; N] {
         let mut values = [None; N];
         for (name, value) in pairs(self.0) {
@@ -153,19 +155,36 @@ pub fn index_keys(value: &str) -> impl Iterator<Item = &str> {
     value.split(' ').filter(|key| !key.is_empty())
 }
 
-fn pairs(mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+/// Like [`Properties::iter`], for properties that are known to be UTF-8.
+#[inline]
+pub fn pairs_of_text(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    // The separators are ASCII, so each range starts and ends between two characters.
+    pair_ranges(text.as_bytes()).map(|(name, value)| (&text[name], &text[value]))
+}
+
+#[inline]
+fn pairs(bytes: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    pair_ranges(bytes).map(|(name, value)| (&bytes[name], &bytes[value]))
+}
+
+/// The positions of the name and the value of each valid pair.
+#[inline]
+fn pair_ranges(bytes: &[u8]) -> impl Iterator<Item = (Range<usize>, Range<usize>)> {
+    let mut at = 0;
     std::iter::from_fn(move || {
-        while !rest.is_empty() {
-            let end = memchr(VALUE_END, rest).unwrap_or(rest.len());
-            let pair = &rest[..end];
-            rest = rest.get(end + 1..).unwrap_or_default();
-            let Some(middle) = memchr(NAME_END, pair) else { continue };
-            let (name, value) = (&pair[..middle], &pair[middle + 1..]);
+        loop {
+            let name = at..at + first_of([NAME_END, VALUE_END], bytes.get(at..)?)?;
+            at = name.end + 1;
+            if bytes[name.end] == VALUE_END {
+                continue;
+            }
+            let rest = &bytes[at..];
+            let value = at..at + first_of([VALUE_END], rest).unwrap_or(rest.len());
+            at = value.end + 1;
             if !name.is_empty() && !value.is_empty() {
                 return Some((name, value));
             }
         }
-        None
     })
 }
 
@@ -173,11 +192,12 @@ fn pairs(mut rest: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
 ///
 /// A pair that could not be read again is not added: its name or value is empty or contains a
 /// separator.
+#[inline]
 pub fn append(encoded: &mut Vec<u8>, name: &str, value: &str) {
     let is_readable = !name.is_empty()
         && !value.is_empty()
-        && memchr2(NAME_END, VALUE_END, name.as_bytes()).is_none()
-        && memchr(VALUE_END, value.as_bytes()).is_none();
+        && first_of([NAME_END, VALUE_END], name.as_bytes()).is_none()
+        && first_of([VALUE_END], value.as_bytes()).is_none();
     if !is_readable {
         return;
     }
@@ -266,6 +286,21 @@ mod tests {
             assert_eq!(properties.get_each([UNIQ_KEY, TAGS]), [None, Some("TagA")]);
             assert_eq!(properties.keys().collect::<Vec<_>>(), ["a", "b"]);
         }
+    }
+
+    #[test]
+    fn pairs_are_those_that_splitting_finds() {
+        skua_seeds::each(20, |seed| {
+            let mut random = skua_seeds::Random(seed);
+            for len in (0..20).cycle().take(1000) {
+                let pieces = ["\u{1}", "\u{2}", "a", "é", "UNIQ_KEY"];
+                let text: String = (0..len).map(|_| *random.pick(&pieces)).collect();
+                let split = text.split('\u{2}').filter_map(|pair| pair.split_once('\u{1}'));
+                let split = split.filter(|(name, value)| !name.is_empty() && !value.is_empty());
+                assert!(pairs_of_text(&text).eq(split.clone()), "{text:?}");
+                assert!(Properties::new(&text).iter().eq(split), "{text:?}");
+            }
+        });
     }
 
     #[test]

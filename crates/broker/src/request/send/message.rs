@@ -51,7 +51,7 @@ impl<'a> Message<'a> {
             priority: None,
         };
         let (mut reserved, mut has_level_or_group) = (false, false);
-        for (name, value) in Properties::new(given).iter() {
+        for (name, value) in properties::pairs_of_text(given) {
             match name {
                 properties::UNIQ_KEY => message.unique_id = Some(value),
                 properties::KEYS => message.has_keys = !value.trim().is_empty(),
@@ -138,6 +138,7 @@ impl<'a> Message<'a> {
         self.properties = editor.encode().into_bytes();
     }
 
+    #[inline]
     pub fn append(&mut self, name: &str, value: &str) {
         properties::append(&mut self.properties, name, value);
     }
