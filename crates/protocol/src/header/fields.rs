@@ -23,6 +23,14 @@ pub(super) enum TextSpan {
 }
 
 impl TextSpan {
+    /// The text of `len` bytes from `at` on, in the header that was read.
+    #[inline]
+    pub(super) fn read(at: usize, len: usize) -> Self {
+        // A header's length has only three bytes.
+        Self::Read { at: at as u32, len: len as u32 }
+    }
+
+    #[inline]
     pub(super) fn text<'a>(self, read: &'a str, own: &'a str) -> &'a str {
         let (text, at, len) = match self {
             Self::Read { at, len } => (read, at as usize, len as usize),
@@ -32,12 +40,14 @@ impl TextSpan {
     }
 
     /// The text from `at` to the end of `own`.
+    #[inline]
     pub(super) fn own_from(at: usize, own: &str) -> Self {
         Self::Own { at: to_u32(at), len: to_u32(own.len() - at) }
     }
 }
 
 /// Converts a position. The text of a frame is much shorter than 4 GiB.
+#[inline]
 fn to_u32(at: usize) -> u32 {
     u32::try_from(at).expect("fields are shorter than four gigabytes")
 }
@@ -83,6 +93,7 @@ impl Fields {
         Some(value.text(&self.read, &self.own).to_owned())
     }
 
+    #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
         let (read, own) = (&*self.read, &*self.own);
         self.spans.iter().map(move |(name, value)| (name.text(read, own), value.text(read, own)))

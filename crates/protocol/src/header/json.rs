@@ -6,12 +6,15 @@
 //! an unknown name. The writer uses the form that the strictest client reads: no blanks, every
 //! value a string, and no nulls.
 
-use bytes::{BufMut, Bytes, BytesMut};
+mod compact;
+
+use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
 
 use super::fields::{Fields, TextSpan};
 use super::{FIELDS_MAX, HeaderError};
 use crate::command::{Command, HeaderCodec, Language};
+use crate::search::first_of;
 
 /// The deepest nesting of a value under an unknown key.
 const DEPTH_MAX: usize = 32;
@@ -19,41 +22,75 @@ const DEPTH_MAX: usize = 32;
 /// The first capacity for fields. A send has fourteen, and more than sixteen are rare.
 const FIELDS_EXPECTED: usize = 16;
 
+/// The content of a header. Texts are positions in the header or in `own`.
+struct Parsed {
+    code: i32,
+    language: Language,
+    version: i32,
+    opaque: i32,
+    flag: i32,
+    remark: Option<TextSpan>,
+    spans: Vec<(TextSpan, TextSpan)>,
+    /// The decoded texts of strings with escapes, one after another.
+    own: String,
+}
+
+impl Parsed {
+    fn new() -> Self {
+        Self {
+            code: 0,
+            language: Language::OTHER,
+            version: 0,
+            opaque: 0,
+            flag: 0,
+            remark: None,
+            spans: Vec::new(),
+            own: String::new(),
+        }
+    }
+}
+
+#[inline]
 pub(crate) fn decode(header: Bytes) -> Result<Command, HeaderError> {
     let text = ByteString::try_from(header)
         .map_err(|error| HeaderError::NotUtf8 { at: error.valid_up_to() })?;
-    let mut scan = Scanner { text: &text, bytes: text.as_ref(), at: 0, own: String::new() };
-    let mut spans = Vec::new();
-    let mut command = Command {
-        code: 0,
-        language: Language::OTHER,
-        version: 0,
-        opaque: 0,
-        flag: 0,
-        remark: None,
-        fields: Fields::new(),
-        body: Bytes::new(),
-        codec: HeaderCodec::Json,
-    };
+    let mut parsed = Parsed::new();
+    if compact::read(&text, &mut parsed).is_none() {
+        parsed = read_any(&text)?;
+    }
+    Ok(to_command(text, parsed))
+}
 
+#[inline]
+fn to_command(text: ByteString, parsed: Parsed) -> Command {
+    let Parsed { code, language, version, opaque, flag, remark, spans, own } = parsed;
+    let remark = remark.map(|remark| remark.text(&text, &own).into());
+    let fields = if spans.is_empty() { Fields::new() } else { Fields { read: text, own, spans } };
+    let (body, codec) = (Bytes::new(), HeaderCodec::Json);
+    Command { code, language, version, opaque, flag, remark, fields, body, codec }
+}
+
+/// The full reader. It reads every valid header, and says what is wrong with the others.
+fn read_any(text: &str) -> Result<Parsed, HeaderError> {
+    let mut scan = Scanner { text, bytes: text.as_bytes(), at: 0, own: String::new() };
+    let mut parsed = Parsed::new();
     scan.object(|scan, key| {
         match scan.text_of(key) {
-            "code" => scan.integer_into("code", &mut command.code)?,
-            "version" => scan.integer_into("version", &mut command.version)?,
-            "opaque" => scan.integer_into("opaque", &mut command.opaque)?,
-            "flag" => scan.integer_into("flag", &mut command.flag)?,
+            "code" => scan.integer_into("code", &mut parsed.code)?,
+            "version" => scan.integer_into("version", &mut parsed.version)?,
+            "opaque" => scan.integer_into("opaque", &mut parsed.opaque)?,
+            "flag" => scan.integer_into("flag", &mut parsed.flag)?,
             "language" => {
                 if let Some(language) = scan.scalar()? {
-                    command.language = language_of(scan.text_of(language));
+                    parsed.language = language_of(scan.text_of(language));
                 }
             }
-            "remark" => {
-                command.remark = scan.scalar()?.map(|remark| scan.text_of(remark).into());
-            }
+            "remark" => parsed.remark = scan.scalar()?,
             "extFields" => {
                 if scan.null()? {
                     return Ok(());
                 }
+                let spans = &mut parsed.spans;
                 scan.object(|scan, name| {
                     let Some(value) = scan.scalar()? else { return Ok(()) };
                     if spans.len() == FIELDS_MAX {
@@ -74,11 +111,7 @@ pub(crate) fn decode(header: Bytes) -> Result<Command, HeaderError> {
     if scan.at < scan.bytes.len() {
         return Err(scan.expected("the end"));
     }
-    let own = scan.own;
-    if !spans.is_empty() {
-        command.fields = Fields { read: text, own, spans };
-    }
-    Ok(command)
+    Ok(Parsed { own: scan.own, ..parsed })
 }
 
 fn language_of(text: &str) -> Language {
@@ -88,30 +121,47 @@ fn language_of(text: &str) -> Language {
     }
 }
 
-const ONES: u64 = 0x0101_0101_0101_0101;
-const HIGHS: u64 = 0x8080_8080_8080_8080;
-
-/// Sets the highest bit of each byte that is zero. Only the result for the first zero byte is
-/// reliable.
-fn zeros(word: u64) -> u64 {
-    word.wrapping_sub(ONES) & !word & HIGHS
+/// The number of bytes before the next quote or backslash.
+#[inline]
+fn string_end(bytes: &[u8]) -> Option<usize> {
+    first_of([b'"', b'\\'], bytes)
 }
 
-/// The number of bytes before the next quote or backslash. Compares eight bytes at a time, because
-/// properties are long.
-#[inline]
-fn plain_len(bytes: &[u8]) -> Option<usize> {
-    let mut at = 0;
-    while let Some(chunk) = bytes[at..].first_chunk::<8>() {
-        let word = u64::from_le_bytes(*chunk);
-        let found = zeros(word ^ (ONES * b'"' as u64)) | zeros(word ^ (ONES * b'\\' as u64));
-        if found != 0 {
-            return Some(at + found.trailing_zeros() as usize / 8);
-        }
-        at += 8;
+/// Decodes the string that starts at `start` and has its first escape at `escape`, and adds it to
+/// `own`. Also returns the position after the string.
+#[inline(never)]
+fn unescape(
+    text: &str,
+    start: usize,
+    escape: usize,
+    own: &mut String,
+) -> Result<(TextSpan, usize), HeaderError> {
+    let bytes = text.as_bytes();
+    // Decoded text is never longer than the escaped text. 256 more bytes fit the properties of
+    // most messages, and do not reserve much memory for a hostile header.
+    own.reserve((bytes.len() - start).min(escape - start + 256));
+    let own_start = own.len();
+    let (mut plain, mut end) = (start, escape);
+    loop {
+        own.push_str(&text[plain..end]);
+        plain = match &bytes[end..] {
+            [b'"', ..] => return Ok((TextSpan::own_from(own_start, own), end + 1)),
+            // These two are the separators of message properties.
+            [_, b'u', b'0', b'0', b'0', digit @ (b'1' | b'2'), ..] => {
+                own.push(char::from(digit - b'0'));
+                end + 6
+            }
+            _ => {
+                let mut scan = Scanner { text, bytes, at: end + 1, own: String::new() };
+                own.push(scan.escape()?);
+                scan.at
+            }
+        };
+        let Some(len) = string_end(&bytes[plain..]) else {
+            return Err(HeaderError::Json { at: bytes.len(), expected: "`\"`" });
+        };
+        end = plain + len;
     }
-    let rest = bytes[at..].iter().position(|&byte| byte == b'"' || byte == b'\\')?;
-    Some(at + rest)
 }
 
 struct Scanner<'a> {
@@ -131,13 +181,6 @@ impl<'a> Scanner<'a> {
     #[inline]
     fn text_of(&self, span: TextSpan) -> &str {
         span.text(self.text, &self.own)
-    }
-
-    /// The text of `len` bytes from `at` on.
-    #[inline]
-    fn read(&self, at: usize, len: usize) -> TextSpan {
-        // A header's length has only three bytes.
-        TextSpan::Read { at: at as u32, len: len as u32 }
     }
 
     #[inline]
@@ -206,12 +249,16 @@ impl<'a> Scanner<'a> {
         }
         self.at += 1;
         let start = self.at;
-        match plain_len(&self.bytes[start..]) {
+        match string_end(&self.bytes[start..]) {
             Some(len) if self.bytes[start + len] == b'"' => {
                 self.at += len + 1;
-                Ok(self.read(start, len))
+                Ok(TextSpan::read(start, len))
             }
-            Some(len) => self.unescape(start, start + len),
+            Some(len) => {
+                let (span, end) = unescape(self.text, start, start + len, &mut self.own)?;
+                self.at = end;
+                Ok(span)
+            }
             None => {
                 self.at = self.bytes.len();
                 Err(self.expected("`\"`"))
@@ -219,41 +266,20 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Reads the string that starts at `start` and has its first escape at `escape`.
-    #[inline(never)]
-    fn unescape(&mut self, start: usize, escape: usize) -> Result<TextSpan, HeaderError> {
-        // Decoded text is never longer than the escaped text. 256 more bytes fit the properties of
-        // most messages, and do not reserve much memory for a hostile header.
-        self.own.reserve((self.bytes.len() - start).min(escape - start + 256));
-        let own_start = self.own.len();
-        self.own.push_str(&self.text[start..escape]);
-        self.at = escape;
-        loop {
-            let plain = self.at;
-            let rest = &self.bytes[plain..];
-            let Some(len) = plain_len(rest) else {
-                self.at = self.bytes.len();
-                return Err(self.expected("`\"`"));
-            };
-            self.own.push_str(&self.text[plain..plain + len]);
-            self.at = plain + len + 1;
-            if rest[len] == b'"' {
-                return Ok(TextSpan::own_from(own_start, &self.own));
-            }
-            let escaped = self.peek().ok_or_else(|| self.expected("an escape"))?;
-            self.at += 1;
-            let scalar = match escaped {
-                b'"' | b'\\' | b'/' => char::from(escaped),
-                b'n' => '\n',
-                b't' => '\t',
-                b'r' => '\r',
-                b'b' => '\u{8}',
-                b'f' => '\u{c}',
-                b'u' => self.unicode_escape()?,
-                _ => return Err(self.expected("an escape")),
-            };
-            self.own.push(scalar);
-        }
+    /// Reads the rest of an escape, after its backslash.
+    fn escape(&mut self) -> Result<char, HeaderError> {
+        let escaped = self.peek().ok_or_else(|| self.expected("an escape"))?;
+        self.at += 1;
+        Ok(match escaped {
+            b'"' | b'\\' | b'/' => char::from(escaped),
+            b'n' => '\n',
+            b't' => '\t',
+            b'r' => '\r',
+            b'b' => '\u{8}',
+            b'f' => '\u{c}',
+            b'u' => self.unicode_escape()?,
+            _ => return Err(self.expected("an escape")),
+        })
     }
 
     /// Reads the digits after `\u`. Half of a surrogate pair becomes U+FFFD.
@@ -276,18 +302,6 @@ impl<'a> Scanner<'a> {
     }
 
     fn hex4(&mut self) -> Result<u32, HeaderError> {
-        // These two are the separators of message properties.
-        match self.bytes[self.at..].first_chunk::<4>() {
-            Some(b"0001") => {
-                self.at += 4;
-                return Ok(1);
-            }
-            Some(b"0002") => {
-                self.at += 4;
-                return Ok(2);
-            }
-            _ => {}
-        }
         let mut unit = 0;
         for _ in 0..4 {
             let digit = self.peek().and_then(|byte| char::from(byte).to_digit(16));
@@ -314,7 +328,7 @@ impl<'a> Scanner<'a> {
             _ => {
                 let start = self.at;
                 self.skip(0)?;
-                Ok(Some(self.read(start, self.at - start)))
+                Ok(Some(TextSpan::read(start, self.at - start)))
             }
         }
     }
@@ -371,84 +385,82 @@ impl<'a> Scanner<'a> {
 }
 
 pub(crate) fn encode(command: &Command, out: &mut BytesMut) {
-    let fields_len: usize = command.fields.iter().map(|(k, v)| k.len() + v.len() + 6).sum();
-    let remark_len = command.remark.as_ref().map_or(0, |remark| remark.len());
-    out.reserve(160 + fields_len + remark_len);
+    let Fields { read, own, spans } = &command.fields;
+    out.reserve(160 + own.len() + 6 * spans.len());
 
-    out.put_slice(b"{\"code\":");
+    out.extend_from_slice(b"{\"code\":");
     put_integer(out, command.code);
-    if !command.fields.is_empty() {
-        out.put_slice(b",\"extFields\":{");
+    if !spans.is_empty() {
+        // One look at all texts costs less than a look at each.
+        let is_plain = read.is_empty() && !needs_escapes(own);
+        let put = |out: &mut BytesMut, text: &str| match is_plain {
+            true => out.extend_from_slice(text.as_bytes()),
+            false => put_text(out, text),
+        };
+        out.extend_from_slice(b",\"extFields\":{\"");
         for (at, (name, value)) in command.fields.iter().enumerate() {
             if at > 0 {
-                out.put_u8(b',');
+                out.extend_from_slice(b"\",\"");
             }
-            put_string(out, name);
-            out.put_u8(b':');
-            put_string(out, value);
+            put(out, name);
+            out.extend_from_slice(b"\":\"");
+            put(out, value);
         }
-        out.put_u8(b'}');
+        out.extend_from_slice(b"\"}");
     }
-    out.put_slice(b",\"flag\":");
+    out.extend_from_slice(b",\"flag\":");
     put_integer(out, command.flag);
-    out.put_slice(b",\"language\":\"");
-    out.put_slice(command.language.name().as_bytes());
-    out.put_slice(b"\",\"opaque\":");
+    out.extend_from_slice(b",\"language\":\"");
+    out.extend_from_slice(command.language.name().as_bytes());
+    out.extend_from_slice(b"\",\"opaque\":");
     put_integer(out, command.opaque);
     if let Some(remark) = &command.remark {
-        out.put_slice(b",\"remark\":");
-        put_string(out, remark);
+        out.extend_from_slice(b",\"remark\":\"");
+        put_text(out, remark);
+        out.extend_from_slice(b"\"");
     }
-    out.put_slice(b",\"serializeTypeCurrentRPC\":\"JSON\",\"version\":");
+    out.extend_from_slice(b",\"serializeTypeCurrentRPC\":\"JSON\",\"version\":");
     put_integer(out, command.version);
-    out.put_u8(b'}');
+    out.extend_from_slice(b"}");
 }
 
-fn put_integer(out: &mut BytesMut, number: i32) {
-    out.put_slice(itoa::Buffer::new().format(number).as_bytes());
-}
-
-/// The number of bytes before the next one that must be escaped in a JSON string.
 #[inline]
-fn unescaped_len(bytes: &[u8]) -> Option<usize> {
-    let is_escaped = |byte: u8| byte < b' ' || byte == b'"' || byte == b'\\';
-    let mut at = 0;
-    while let Some(chunk) = bytes[at..].first_chunk::<8>() {
-        let word = u64::from_le_bytes(*chunk);
-        // Only the result for the first byte found is reliable, as in `zeros`.
-        let controls = word.wrapping_sub(ONES * b' ' as u64) & !word & HIGHS;
-        let found =
-            controls | zeros(word ^ (ONES * b'"' as u64)) | zeros(word ^ (ONES * b'\\' as u64));
-        if found != 0 {
-            return Some(at + found.trailing_zeros() as usize / 8);
-        }
-        at += 8;
+fn put_integer(out: &mut BytesMut, number: i32) {
+    match number {
+        0..=9 => out.extend_from_slice(&[b'0' + number as u8]),
+        _ => out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes()),
     }
-    let rest = bytes[at..].iter().position(|&byte| is_escaped(byte))?;
-    Some(at + rest)
 }
 
-fn put_string(out: &mut BytesMut, text: &str) {
+fn is_escaped(byte: u8) -> bool {
+    (byte < b' ') | (byte == b'"') | (byte == b'\\')
+}
+
+/// Does not stop at the first find, so that the compiler can check many bytes at a time.
+fn needs_escapes(text: &str) -> bool {
+    text.bytes().fold(false, |found, byte| found | is_escaped(byte))
+}
+
+/// Writes the content of a string, without the quotes around it.
+fn put_text(out: &mut BytesMut, text: &str) {
     const HEX: &[u8; 16] = b"0123456789abcdef";
-    out.put_u8(b'"');
     let mut rest = text.as_bytes();
-    while let Some(at) = unescaped_len(rest) {
-        out.put_slice(&rest[..at]);
+    while let Some(at) = rest.iter().position(|byte| is_escaped(*byte)) {
+        out.extend_from_slice(&rest[..at]);
         match rest[at] {
-            byte @ (b'"' | b'\\') => out.put_slice(&[b'\\', byte]),
-            b'\n' => out.put_slice(b"\\n"),
-            b'\r' => out.put_slice(b"\\r"),
-            b'\t' => out.put_slice(b"\\t"),
+            byte @ (b'"' | b'\\') => out.extend_from_slice(&[b'\\', byte]),
+            b'\n' => out.extend_from_slice(b"\\n"),
+            b'\r' => out.extend_from_slice(b"\\r"),
+            b'\t' => out.extend_from_slice(b"\\t"),
             byte => {
                 let hex = [HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]];
-                out.put_slice(b"\\u00");
-                out.put_slice(&hex);
+                out.extend_from_slice(b"\\u00");
+                out.extend_from_slice(&hex);
             }
         }
         rest = &rest[at + 1..];
     }
-    out.put_slice(rest);
-    out.put_u8(b'"');
+    out.extend_from_slice(rest);
 }
 
 #[cfg(test)]

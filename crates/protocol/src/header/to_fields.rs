@@ -47,6 +47,7 @@ struct MapWriter<'a> {
 impl Fields {
     /// Writes the value of a field. Its name is already at the end of `own` and starts at `name`.
     /// If there is no value, the name is removed again.
+    #[inline(always)]
     fn finish<T: ?Sized + Serialize>(&mut self, name: usize, value: &T) -> Result<(), NotFlat> {
         let end = self.own.len();
         if value.serialize(Text(&mut self.own))? {
@@ -177,6 +178,8 @@ impl SerializeStruct for FieldsWriter<'_> {
     type Ok = ();
     type Error = NotFlat;
 
+    // Inlined, so that the name is copied as a constant.
+    #[inline(always)]
     fn serialize_field<T: ?Sized + Serialize>(
         &mut self,
         name: &'static str,
@@ -225,6 +228,7 @@ macro_rules! integers {
 }
 
 impl Text<'_> {
+    #[inline]
     fn write(self, text: &str) -> Result<bool, NotFlat> {
         self.0.push_str(text);
         Ok(true)
@@ -245,6 +249,7 @@ impl ser::Serializer for Text<'_> {
         serialize_u8 u8, serialize_u16 u16, serialize_u32 u32, serialize_u64 u64
     }
 
+    #[inline]
     fn serialize_bool(self, value: bool) -> Result<Self::Ok, NotFlat> {
         self.write(if value { "true" } else { "false" })
     }
@@ -261,10 +266,12 @@ impl ser::Serializer for Text<'_> {
         self.write(&value.to_string())
     }
 
+    #[inline]
     fn serialize_str(self, value: &str) -> Result<Self::Ok, NotFlat> {
         self.write(value)
     }
 
+    #[inline]
     fn serialize_none(self) -> Result<Self::Ok, NotFlat> {
         Ok(false)
     }
