@@ -8,6 +8,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
+use skua_protocol::by_name;
 use skua_protocol::sync::lock;
 
 /// More shards make changes of a large table cheaper, and cost readers nothing.
@@ -20,14 +21,15 @@ type Slot<V> = (ArcSwap<Shard<V>>, Mutex<()>);
 
 pub struct SwapMap<V> {
     shards: Box<[Slot<V>]>,
-    hasher: RandomState,
+    /// Random, so that other processes choose other shards.
+    seed: u64,
 }
 
 impl<V> Default for SwapMap<V> {
     fn default() -> Self {
         Self {
             shards: (0..SHARDS).map(|_| (ArcSwap::default(), Mutex::new(()))).collect(),
-            hasher: RandomState::new(),
+            seed: RandomState::new().hash_one(0),
         }
     }
 }
@@ -35,15 +37,15 @@ impl<V> Default for SwapMap<V> {
 impl<V> SwapMap<V> {
     fn shard(&self, name: &str) -> &Slot<V> {
         // The remainder is always less than the number of shards.
-        &self.shards[self.hasher.hash_one(name) as usize % SHARDS]
+        &self.shards[by_name::mix(self.seed, name) as usize % SHARDS]
     }
 
     pub fn get(&self, name: &str) -> Option<Arc<V>> {
-        self.shard(name).0.load().get(name).cloned()
+        by_name::find(&self.shard(name).0.load(), name).cloned()
     }
 
     pub fn contains(&self, name: &str) -> bool {
-        self.shard(name).0.load().contains_key(name)
+        by_name::find(&self.shard(name).0.load(), name).is_some()
     }
 
     /// Sets the value of `name`, and returns the old one.

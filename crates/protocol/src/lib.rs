@@ -8,6 +8,7 @@
 mod named;
 
 pub mod body;
+pub mod by_name;
 pub mod command;
 pub mod frame;
 pub mod header;

@@ -176,7 +176,7 @@ pub fn shown(name: &str) -> String {
 
 /// The topics that belong to the system on this broker; users may neither change nor delete them.
 #[derive(Clone, Debug)]
-pub struct SystemTopics(BTreeSet<String>);
+pub struct SystemTopics(Vec<String>);
 
 impl SystemTopics {
     /// `trace_topic` is the configured name of the trace topic if the broker keeps one.
@@ -203,11 +203,12 @@ impl SystemTopics {
         let mut all: BTreeSet<String> = fixed.into_iter().map(str::to_owned).collect();
         all.extend(made);
         all.extend(trace_topic.map(str::to_owned));
-        Self(all)
+        Self(all.into_iter().collect())
     }
 
     pub fn contains(&self, topic: &str) -> bool {
-        topic.starts_with(SYSTEM_TOPIC_PREFIX) || self.0.contains(topic)
+        // A list is faster than a tree here, because most names differ in length.
+        topic.starts_with(SYSTEM_TOPIC_PREFIX) || self.iter().any(|name| name == topic)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &str> {

@@ -161,34 +161,24 @@ impl Store {
             self.encode_sent(record, buffer)?;
             ends.push(buffer.len());
         }
+        // Usually all messages of a batch go to the same queue.
+        let runs = || {
+            records.chunk_by(|a, b| {
+                (a.queue_id, a.topic, a.sys_flag) == (b.queue_id, b.topic, b.sys_flag)
+            })
+        };
         loop {
-            let mut queues: Vec<Option<Arc<Queue>>> = Vec::with_capacity(records.len());
-            for record in records {
-                // Usually all messages of a batch go to the same queue.
-                let same = queues.last().and_then(Option::as_ref).filter(|queue| {
-                    queue.id() == record.queue_id
-                        && queue.topic() == record.topic
-                        && has_place(record.sys_flag)
-                });
-                let queue = match same {
-                    Some(queue) => Some(Arc::clone(queue)),
-                    None => self.queue_for(record)?,
-                };
-                queues.push(queue);
-            }
+            let queues: Vec<_> =
+                runs().map(|run| self.queue_for(&run[0])).collect::<Result<_, _>>()?;
+            let mut parts = Vec::with_capacity(records.len());
             let mut start = 0;
-            let parts: Vec<_> = (ends.iter().zip(&queues))
-                .map(|(end, queue)| {
+            for (run, queue) in runs().zip(&queues) {
+                for end in &ends[parts.len()..][..run.len()] {
                     let bytes = std::mem::replace(&mut start, *end)..*end;
-                    AppendPart {
-                        bytes,
-                        queue: queue.as_deref(),
-                        messages: 1,
-                        expected: None,
-                        more: &[],
-                    }
-                })
-                .collect();
+                    let queue = queue.as_deref();
+                    parts.push(AppendPart { bytes, queue, messages: 1, expected: None, more: &[] });
+                }
+            }
             let mut offsets = Vec::with_capacity(parts.len());
             let assigned = |physical, queue| offsets.push((physical, queue));
             match self.log.append(buffer, &parts, now, assigned)? {

@@ -13,7 +13,8 @@ const ZEROS_LEAST: usize = 8;
 
 /// Returns the length of the longest run of zero bytes in `properties` if it is not allowed.
 pub(crate) fn forbidden_zeros(properties: &[u8]) -> Option<usize> {
-    if !properties.contains(&0) {
+    // The search does not stop at the first zero, so that the compiler checks many bytes at a time.
+    if properties.iter().fold(u8::MAX, |least, byte| least.min(*byte)) > 0 {
         return None;
     }
     let last = properties.iter().rev().take_while(|byte| **byte == 0).count();

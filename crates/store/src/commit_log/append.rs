@@ -8,6 +8,7 @@ use skua_protocol::record::{MAGIC_END_OF_FILE, seal, stamp};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueOffset};
 
+use super::window::ActiveWindow;
 use super::{CommitLog, END_OF_FILE_LEN, Tail};
 use crate::consume_queue::Queue;
 use crate::disk::{DiskError, DiskResult};
@@ -130,6 +131,13 @@ impl CommitLog {
     /// Returns the offset for the next `len` bytes and maps windows for them. Ends the active file
     /// if the bytes do not fit. On an error nothing has changed.
     fn make_room(&self, tail: &mut Tail, len: u64) -> Result<u64, DiskError> {
+        // A window lies within one file, so most appends need not look for the file.
+        if let Some(ActiveWindow { range, .. }) = tail.windows.front()
+            && range.start <= tail.end
+            && tail.end + len + END_OF_FILE_LEN <= range.end
+        {
+            return Ok(tail.end);
+        }
         let Some(base) = self.file_of(tail.end) else {
             self.cover(tail, tail.end, tail.end + len)?;
             return Ok(tail.end);

@@ -22,13 +22,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
-use skua_protocol::QueueId;
 use skua_protocol::properties::INNER_BASE;
 use skua_protocol::record::{
     FLAG_INNER_BATCH, FLAG_TRANSACTION_MASK, FLAG_TRANSACTION_PREPARED, FLAG_TRANSACTION_ROLLBACK,
     Record,
 };
 use skua_protocol::sync::{lock, read_lock, write_lock};
+use skua_protocol::{QueueId, by_name};
 
 use crate::commit_log::CommitLog;
 use crate::disk::{Disk, DiskError, DiskResult, FileSystem};
@@ -37,7 +37,6 @@ use crate::handles::Handles;
 use crate::multi_dispatch::is_lmq;
 use crate::options::StoreOptions;
 use queue::merge;
-use recent::mix;
 
 pub(crate) use batch::{BATCH_ENTRY_LEN, BatchSlot, inner_messages};
 pub use entry::Entry;
@@ -210,13 +209,13 @@ impl Queues {
     }
 
     fn shard(&self, topic: &str) -> &RwLock<Topics> {
-        &self.shards[mix(topic) as usize % SHARDS]
+        &self.shards[by_name::mix(0, topic) as usize % SHARDS]
     }
 
     /// Returns the queue, which may not be loaded yet.
     fn known(&self, topic: &str, id: QueueId) -> Arc<Queue> {
         let shard = self.shard(topic);
-        if let Some(queues) = read_lock(shard).get(topic)
+        if let Some(queues) = by_name::find(&read_lock(shard), topic)
             && let Ok(at) = queues.binary_search_by_key(&id, |queue| queue.id)
         {
             return Arc::clone(&queues[at]);
@@ -334,7 +333,7 @@ impl Queues {
     /// Returns the queue if it is loaded.
     pub(crate) fn get_loaded(&self, topic: &str, id: QueueId) -> Option<Arc<Queue>> {
         let topics = read_lock(self.shard(topic));
-        let queues = topics.get(topic)?;
+        let queues = by_name::find(&topics, topic)?;
         let at = queues.binary_search_by_key(&id, |queue| queue.id).ok()?;
         queues[at].is_loaded().then(|| Arc::clone(&queues[at]))
     }
@@ -505,7 +504,7 @@ pub(crate) fn has_place(sys_flag: i32) -> bool {
 
 /// Returns true if the topic can be the name of a directory.
 pub fn is_storable_topic(topic: &str) -> bool {
-    !topic.is_empty() && topic != "." && topic != ".." && !topic.contains(['/', '\0'])
+    !matches!(topic, "" | "." | "..") && !topic.bytes().any(|byte| matches!(byte, b'/' | 0))
 }
 
 /// The folder of a topic in `parent`. Names come from clients, so every such path is made here. A

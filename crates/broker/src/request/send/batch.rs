@@ -90,7 +90,8 @@ impl Send<'_> {
         self.count(topic, &topic.config.topic_name, put);
 
         let host = self.broker.identity.store_host;
-        let mut ids = String::new();
+        let mut ids =
+            String::with_capacity(receipts.len() * (offset_id(host, first.end).len() + 1));
         for receipt in &receipts {
             if !ids.is_empty() {
                 ids.push(',');
