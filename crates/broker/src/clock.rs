@@ -19,6 +19,14 @@ pub(crate) fn earlier(a: Option<Millis>, b: Option<Millis>) -> Option<Millis> {
     }
 }
 
+/// Sets a time that most requests leave as it is. A write would take the memory away from the
+/// caches of all other processors.
+pub(crate) fn store_if_changed(time: &AtomicI64, now: Millis) {
+    if time.load(Ordering::Relaxed) != now.0 {
+        time.store(now.0, Ordering::Relaxed);
+    }
+}
+
 pub struct Clock {
     pub started: Millis,
     latest: AtomicI64,
@@ -62,7 +70,7 @@ impl Clock {
     }
 
     pub fn set(&self, now: Millis) {
-        self.latest.store(now.0, Ordering::Relaxed);
+        store_if_changed(&self.latest, now);
     }
 
     /// Runs the timed work at `at` or earlier.

@@ -9,7 +9,7 @@ use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, properties};
 
 use super::Broker;
-use crate::clock::NO_TICK;
+use crate::clock::{NO_TICK, store_if_changed};
 use crate::pop::record::Entry;
 use crate::stats::{
     Counters, GroupStats, Item, MESSAGE_BYTES, TICK_MS, TRANSACTION_SECONDS, Traffic,
@@ -209,7 +209,7 @@ impl Broker {
 
     /// Something was counted, so samples are due from now on.
     fn counted_at(&self, now: Millis) {
-        self.clock.last_counted.store(now.0, Ordering::Relaxed);
+        store_if_changed(&self.clock.last_counted, now);
         if self.clock.next_tick.load(Ordering::Relaxed) != NO_TICK {
             return;
         }

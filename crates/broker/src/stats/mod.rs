@@ -15,24 +15,21 @@ pub use item::{Item, TICK_MS};
 pub use latency::Latencies;
 pub use topic::{GroupStats, TopicStats};
 
-/// Events per second over about the last `W` milliseconds. Has the counts of the current and the
-/// last window, so an event costs one atomic addition, and there is no timer.
+/// The growth of a total per second, over about the last `W` milliseconds. An event changes only
+/// the total, and there is no timer.
 #[derive(Default)]
-pub struct RateOver<const W: i64> {
+struct RateOver<const W: i64> {
     window: AtomicI64,
-    current: AtomicU64,
+    /// The total when the current window began.
+    start: AtomicU64,
+    /// The events of the last window.
     previous: AtomicU64,
 }
 
 impl<const W: i64> RateOver<W> {
-    pub fn add(&self, events: u64, now: Millis) {
-        self.roll(now);
-        self.current.fetch_add(events, Ordering::Relaxed);
-    }
-
     /// Begins a new window if it is time. Meanwhile, another thread may count some events in the
-    /// wrong window. The error does not matter for a rate that people read.
-    fn roll(&self, now: Millis) {
+    /// wrong window. That does not matter for a rate that people read.
+    fn roll(&self, total: &AtomicU64, now: Millis) {
         let window = now.0.div_euclid(W);
         let before = self.window.load(Ordering::Relaxed);
         if before == window {
@@ -40,18 +37,19 @@ impl<const W: i64> RateOver<W> {
         }
         let order = Ordering::Relaxed;
         if self.window.compare_exchange(before, window, order, order).is_ok() {
-            let ended = self.current.swap(0, Ordering::Relaxed);
-            let previous = if before + 1 == window { ended } else { 0 };
-            self.previous.store(previous, Ordering::Relaxed);
+            let total = total.load(order);
+            let ended = total.saturating_sub(self.start.swap(total, order));
+            self.previous.store(if before + 1 == window { ended } else { 0 }, order);
         }
     }
 
     /// The last window counts in proportion to the part that is still within `W`.
-    pub fn per_second(&self, now: Millis) -> f64 {
-        self.roll(now);
+    fn per_second(&self, total: &AtomicU64, now: Millis) -> f64 {
+        self.roll(total, now);
+        let order = Ordering::Relaxed;
         let left = (W - now.0.rem_euclid(W)) as f64 / W as f64;
-        let previous = self.previous.load(Ordering::Relaxed) as f64;
-        let current = self.current.load(Ordering::Relaxed) as f64;
+        let previous = self.previous.load(order) as f64;
+        let current = total.load(order).saturating_sub(self.start.load(order)) as f64;
         (previous * left + current) * 1000.0 / W as f64
     }
 }
@@ -67,10 +65,10 @@ pub struct Counter {
 
 impl Counter {
     pub fn add(&self, events: u64, now: Millis) {
+        self.ten_seconds.roll(&self.total, now);
+        self.minute.roll(&self.total, now);
+        self.ten_minutes.roll(&self.total, now);
         self.total.fetch_add(events, Ordering::Relaxed);
-        self.ten_seconds.add(events, now);
-        self.minute.add(events, now);
-        self.ten_minutes.add(events, now);
     }
 
     pub fn total(&self) -> u64 {
@@ -79,9 +77,9 @@ impl Counter {
 
     pub fn rates(&self, now: Millis) -> [f64; 3] {
         [
-            self.ten_seconds.per_second(now),
-            self.minute.per_second(now),
-            self.ten_minutes.per_second(now),
+            self.ten_seconds.per_second(&self.total, now),
+            self.minute.per_second(&self.total, now),
+            self.ten_minutes.per_second(&self.total, now),
         ]
     }
 }
@@ -189,20 +187,20 @@ mod tests {
 
     #[test]
     fn a_steady_rate_is_shown_as_it_is() {
-        let rate = RateOver::<60_000>::default();
+        let rate = Counter::default();
         for second in 0..180 {
             rate.add(5, Millis(second * 1000));
         }
-        let shown = rate.per_second(Millis(179_500));
+        let shown = rate.rates(Millis(179_500))[1];
         assert!((shown - 5.0).abs() < 0.1, "{shown}");
     }
 
     #[test]
     fn a_rate_falls_to_nothing_when_events_stop() {
-        let rate = RateOver::<60_000>::default();
+        let rate = Counter::default();
         rate.add(600, Millis(0));
-        assert!(rate.per_second(Millis(59_999)) > 0.0);
-        assert_eq!(rate.per_second(Millis(180_000)), 0.0);
+        assert!(rate.rates(Millis(59_999))[1] > 0.0);
+        assert_eq!(rate.rates(Millis(180_000))[1], 0.0);
     }
 
     #[test]
