@@ -231,7 +231,8 @@ impl<W: LongPoll> LongPolls<W> {
         true
     }
 
-    /// Wakes the pulls that may want this message. Call this after the message can be read.
+    /// Wakes the pulls that may want this message. Call this after the message can be read, and
+    /// after a `SeqCst` fence.
     pub fn arrived(
         &self,
         topic: &str,
@@ -240,7 +241,6 @@ impl<W: LongPoll> LongPolls<W> {
         tags_code: i64,
         record: &dyn Fn() -> Option<Bytes>,
     ) {
-        fence(Ordering::SeqCst);
         if self.parked.load(Ordering::SeqCst) == 0 {
             return;
         }

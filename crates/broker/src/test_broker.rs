@@ -235,9 +235,9 @@ impl TestBroker {
         let listener = arrivals.clone();
         let store =
             Store::open(options, Arc::new(disk.clone()), now).expect("nothing fails on this disk");
-        store.on_arrival(Box::new(move |arrival| {
+        store.on_arrival(Box::new(move |arrivals| {
             if let Some(broker) = listener.get() {
-                broker.on_arrival(arrival);
+                broker.on_arrival(arrivals);
             }
         }));
         let store = Arc::new(store);

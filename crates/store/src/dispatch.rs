@@ -9,12 +9,12 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 use crate::commit_log::CommitLog;
 use crate::consume_queue::{
-    BatchSlot, ExtensionUnit, Queue, Queues, RecentQueues, Slot, has_place, inner_messages,
+    BatchSlot, ExtensionUnit, Queues, RecentQueues, Slot, has_place, inner_messages,
     is_storable_topic,
 };
 use crate::disk::DiskError;
 use crate::error::ReadError;
-use crate::index::Keys;
+use crate::index::{KeyProperties, Keys};
 use crate::multi_dispatch::MultiDispatch;
 use crate::options::deliver_time;
 use crate::torn;
@@ -118,7 +118,8 @@ pub(crate) struct Dispatcher {
 
 #[derive(Debug)]
 struct PendingEntry {
-    queue: Arc<Queue>,
+    /// The index of the queue in `Dispatcher::recent`.
+    queue: usize,
     queue_offset: u64,
     slot: Slot,
     store_timestamp: Millis,
@@ -180,13 +181,14 @@ impl Dispatcher {
         queues: &Queues,
         end: u64,
         trust: Trust,
-        arrived: &dyn Fn(&Arrival<'_>),
+        arrived: &dyn Fn(&[Arrival<'_>]),
     ) -> Result<(usize, Stop), DispatchError> {
         let (mut position, mut timestamp) = (self.position, self.timestamp);
         let mut stop = Stop::Done;
         let mut count = 0;
         let mut least = 8;
         self.batch.clear();
+        self.recent.trim();
         if let Some(keys) = &mut self.keys {
             keys.begin(position);
         }
@@ -287,9 +289,10 @@ impl Dispatcher {
             match check(&rest[..size], walked.position, trust) {
                 Ok(record) => {
                     if walked.position < self.limit {
-                        self.take(&record, walked.position, queues)?;
+                        let properties = KeyProperties::of(&record);
+                        self.take(&record, properties.tag, walked.position, queues)?;
                         if let Some(keys) = &mut self.keys {
-                            keys.note(&record, walked.position);
+                            keys.note(&record, properties, walked.position);
                         }
                         self.limit_timestamp = record.store_timestamp();
                     }
@@ -310,6 +313,7 @@ impl Dispatcher {
     fn take(
         &mut self,
         record: &Record<'_>,
+        tag: Option<&str>,
         position: u64,
         queues: &Queues,
     ) -> Result<(), DiskError> {
@@ -323,7 +327,10 @@ impl Dispatcher {
             return Ok(());
         };
         let queue_id = QueueId(queue_id);
-        let tags_code = tags_code(record, &self.delay_levels);
+        let tags_code = match record.topic() {
+            SCHEDULE_TOPIC => tags_code(record, &self.delay_levels),
+            _ => tag.map_or(0, record::tags_code),
+        };
         if queues.was_deleted(record.topic(), position) {
             return Ok(());
         }
@@ -364,40 +371,42 @@ impl Dispatcher {
     fn deliver(
         &mut self,
         queues: &Queues,
-        arrived: &dyn Fn(&Arrival<'_>),
+        arrived: &dyn Fn(&[Arrival<'_>]),
     ) -> Result<(), DiskError> {
-        self.batch.sort_by_key(|pending| pending.queue.owner());
+        let recent = &self.recent;
+        self.batch.sort_by_key(|pending| recent[pending.queue].owner());
         let in_row = |a: &PendingEntry, b: &PendingEntry| {
-            a.queue.owner() == b.queue.owner()
-                && (a.queue_offset.checked_add(1) == Some(b.queue_offset) || a.queue.is_batch())
+            let queue = &recent[a.queue];
+            queue.owner() == recent[b.queue].owner()
+                && (a.queue_offset.checked_add(1) == Some(b.queue_offset) || queue.is_batch())
         };
+        let mut arrivals = Vec::new();
         for row in self.batch.chunk_by(in_row) {
-            if row[0].queue.is_batch() {
+            let queue = &recent[row[0].queue];
+            if queue.is_batch() {
                 let slots: Vec<_> = row.iter().map(PendingEntry::batch).collect();
-                queues.put_batches(&row[0].queue, &slots)?;
+                queues.put_batches(queue, &slots)?;
             } else {
                 self.slots.clear();
                 self.slots.extend(row.iter().map(|pending| pending.slot));
-                let units: Vec<_> = if queues.extends(&row[0].queue) {
+                let units: Vec<_> = if queues.extends(queue) {
                     row.iter().map(PendingEntry::unit).collect()
                 } else {
                     Vec::new()
                 };
-                queues.put_with(&row[0].queue, row[0].queue_offset, &self.slots, &units)?;
+                queues.put_with(queue, row[0].queue_offset, &self.slots, &units)?;
             }
-            for pending in row {
-                arrived(&Arrival {
-                    topic: pending.queue.topic(),
-                    queue_id: pending.queue.id(),
-                    queue_offset: QueueOffset(
-                        pending.queue_offset + u64::from(pending.messages) - 1,
-                    ),
-                    tags_code: pending.slot.tags_code,
-                    store_timestamp: pending.store_timestamp,
-                    physical_offset: PhysicalOffset(pending.slot.physical_offset),
-                    size: pending.slot.size as u32,
-                });
-            }
+            arrivals.clear();
+            arrivals.extend(row.iter().map(|pending| Arrival {
+                topic: queue.topic(),
+                queue_id: queue.id(),
+                queue_offset: QueueOffset(pending.queue_offset + u64::from(pending.messages) - 1),
+                tags_code: pending.slot.tags_code,
+                store_timestamp: pending.store_timestamp,
+                physical_offset: PhysicalOffset(pending.slot.physical_offset),
+                size: pending.slot.size as u32,
+            }));
+            arrived(&arrivals);
         }
         self.batch.clear();
         Ok(())

@@ -40,8 +40,8 @@ const FILES_INTERVAL_MS: u64 = 1000;
 /// Name of a file in the store's root that exists while another store's log is being imported.
 pub const IMPORT_MARK: &str = "import-unfinished";
 
-/// Called for every message that becomes readable in its queue.
-pub type OnArrival = Box<dyn Fn(&Arrival<'_>) + Send + Sync>;
+/// Called with messages of one queue that have become readable.
+pub type OnArrival = Box<dyn Fn(&[Arrival<'_>]) + Send + Sync>;
 /// Called for every delivered timer message with its topic, queue and record size in bytes.
 pub type OnTimerDelivery = Box<dyn Fn(&str, QueueId, u32) + Send + Sync>;
 
@@ -257,7 +257,7 @@ impl Store {
         self.config_files.clone()
     }
 
-    /// Calls `tell` for every message that becomes readable in its queue from now on. `tell` runs
+    /// Gives `tell` every message that becomes readable in its queue from now on. `tell` runs
     /// on the thread that dispatches; it must not wait or delete topics. Only the first call has an
     /// effect.
     pub fn on_arrival(&self, tell: OnArrival) {

@@ -195,9 +195,10 @@ fn arrivals_are_told_once_each_in_order() {
     let store = open(&SimDisk::new(1));
     let told: Arc<Mutex<Vec<_>>> = Arc::default();
     let tell = Arc::clone(&told);
-    store.on_arrival(Box::new(move |arrival| {
-        let at = (arrival.topic.to_owned(), arrival.queue_id.0, arrival.queue_offset.0);
-        tell.lock().expect("no panic").push(at);
+    store.on_arrival(Box::new(move |arrivals| {
+        let places =
+            arrivals.iter().map(|it| (it.topic.to_owned(), it.queue_id.0, it.queue_offset.0));
+        tell.lock().expect("no panic").extend(places);
     }));
     for number in 0..10 {
         store.append(&message("TopicA", number % 2, b"x"), NOW).expect("stored");
@@ -346,8 +347,8 @@ fn what_senders_dispatch_themselves_needs_no_dispatch_thread_to_notice() {
         Store::open(StoreOptions::new(dir.path()), Arc::new(RealDisk), clock()).expect("it opens");
     let arrived = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&arrived);
-    store.on_arrival(Box::new(move |_| {
-        count.fetch_add(1, Ordering::SeqCst);
+    store.on_arrival(Box::new(move |arrivals| {
+        count.fetch_add(arrivals.len(), Ordering::SeqCst);
     }));
     std::thread::scope(|threads| {
         let dispatch = threads.spawn(|| store.run_dispatch());
@@ -394,8 +395,8 @@ fn many_senders_on_a_real_disk_with_all_threads_running() {
     let store = Store::open(options.clone(), Arc::new(RealDisk), clock()).expect("it opens");
     let arrived = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&arrived);
-    store.on_arrival(Box::new(move |_| {
-        count.fetch_add(1, Ordering::SeqCst);
+    store.on_arrival(Box::new(move |arrivals| {
+        count.fetch_add(arrivals.len(), Ordering::SeqCst);
     }));
     std::thread::scope(|threads| {
         let loops = [

@@ -1,7 +1,7 @@
 //! Work without a request: new messages, deadlines, saving, and the shutdown.
 
 use std::cell::{Cell, OnceCell};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, TryLockError};
 
 use skua_protocol::Millis;
@@ -23,9 +23,9 @@ impl Broker {
     /// which part of the log the broker still needs. Call this once, before the store dispatches.
     pub fn follow_store(self: &Arc<Self>) {
         let broker = Arc::downgrade(self);
-        self.store.on_arrival(Box::new(move |arrival| {
+        self.store.on_arrival(Box::new(move |arrivals| {
             if let Some(broker) = broker.upgrade() {
-                broker.on_arrival(arrival);
+                broker.on_arrival(arrivals);
             }
         }));
         let broker = Arc::downgrade(self);
@@ -38,8 +38,15 @@ impl Broker {
         self.store.keep_needed(Box::new(move || broker.upgrade()?.needed_from()));
     }
 
-    /// Handles a message that can be read now. The store's dispatch calls this.
-    pub fn on_arrival(&self, arrival: &Arrival<'_>) {
+    /// Handles messages that can be read now. The store's dispatch calls this.
+    pub fn on_arrival(&self, arrivals: &[Arrival<'_>]) {
+        // A request that starts to wait has a fence, too. So it finds these messages, or it is
+        // found here.
+        fence(Ordering::SeqCst);
+        arrivals.iter().for_each(|arrival| self.message_arrived(arrival));
+    }
+
+    fn message_arrived(&self, arrival: &Arrival<'_>) {
         let read = OnceCell::new();
         let looks = Cell::new(0);
         let record = || {

@@ -218,7 +218,8 @@ impl<W: LongPoll> Polls<W> {
         out
     }
 
-    /// Wakes polls for a new message. Call this after the message can be read.
+    /// Wakes polls for a new message. Call this after the message can be read, and
+    /// after a `SeqCst` fence.
     pub fn arrived(
         &self,
         topic: &str,
@@ -226,7 +227,6 @@ impl<W: LongPoll> Polls<W> {
         tags_code: i64,
         record: &dyn Fn() -> Option<Bytes>,
     ) {
-        fence(Ordering::SeqCst);
         if self.parked.load(Ordering::SeqCst) == 0 {
             return;
         }

@@ -213,9 +213,9 @@ fn start(disk: &SimDisk) -> (Arc<Broker>, Arc<Store>) {
     let arrivals: Arc<OnceLock<Arc<Broker>>> = Arc::default();
     let listener = arrivals.clone();
     let store = Store::open(options, Arc::new(disk.clone()), NOW).expect("the store opens");
-    store.on_arrival(Box::new(move |arrival| {
+    store.on_arrival(Box::new(move |arrivals| {
         if let Some(broker) = listener.get() {
-            broker.on_arrival(arrival);
+            broker.on_arrival(arrivals);
         }
     }));
     let store = Arc::new(store);

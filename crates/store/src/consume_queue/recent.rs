@@ -1,56 +1,53 @@
 //! A cache of the queues that dispatch used last, because dispatch needs a queue for every record.
 
+use std::ops::Index;
 use std::sync::Arc;
 
 use skua_protocol::QueueId;
+use skua_protocol::by_name::mix;
 
 use super::{Queue, Queues};
 use crate::disk::DiskResult;
 
-/// Number of cached queues. The name of a queue decides its only possible position.
+/// Number of queues that can be found. The name of a queue decides its only possible place.
 const PLACES: usize = 512;
 
+/// Gives out numbers instead of queues, because a clone of a queue costs two atomic writes.
 #[derive(Default)]
 pub(crate) struct RecentQueues {
-    places: Vec<Option<Arc<Queue>>>,
+    queues: Vec<Arc<Queue>>,
+    /// Positions in `queues`. A place may point to another queue, or after the end.
+    places: Vec<usize>,
 }
 
 impl RecentQueues {
-    /// Like [`Queues::get`].
-    pub(crate) fn get(
-        &mut self,
-        queues: &Queues,
-        topic: &str,
-        id: QueueId,
-    ) -> DiskResult<Arc<Queue>> {
+    /// Like [`Queues::get`], but returns an index for this cache. The index is valid until
+    /// [`trim`](Self::trim).
+    pub(crate) fn get(&mut self, queues: &Queues, topic: &str, id: QueueId) -> DiskResult<usize> {
         if self.places.is_empty() {
-            self.places.resize(PLACES, None);
+            self.places.resize(PLACES, 0);
         }
-        let at = (mix(topic) as usize).wrapping_add(id.0 as usize) % PLACES;
-        if let Some(queue) = &self.places[at]
-            && queue.id() == id
-            && queue.topic() == topic
-            && !queue.is_deleted()
-        {
-            return Ok(Arc::clone(queue));
+        let place = &mut self.places[(mix(0, topic) as usize).wrapping_add(id.0 as usize) % PLACES];
+        let is_wanted = |it: &Arc<Queue>| it.id() == id && it.topic() == topic && !it.is_deleted();
+        if !self.queues.get(*place).is_some_and(is_wanted) {
+            self.queues.push(queues.get(topic, id)?);
+            *place = self.queues.len() - 1;
         }
-        let queue = queues.get(topic, id)?;
-        self.places[at] = Some(Arc::clone(&queue));
-        Ok(queue)
+        Ok(*place)
+    }
+
+    /// Empties the cache if most of its queues have lost their place.
+    pub(crate) fn trim(&mut self) {
+        if self.queues.len() > 4 * PLACES {
+            self.queues = Vec::new();
+        }
     }
 }
 
-/// Returns a hash of a name. Names with equal hashes can be constructed, but they only make a
-/// lookup slightly slower.
-pub(super) fn mix(name: &str) -> u64 {
-    // 2^64 divided by the golden ratio (Knuth, The Art of Computer Programming 3, 6.4).
-    const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
-    let (words, rest) = name.as_bytes().as_chunks::<8>();
-    let mut last = [0; 8];
-    last[..rest.len()].copy_from_slice(rest);
-    let words = words.iter().chain([&last]);
-    words.fold(name.len() as u64, |mixed, word| {
-        let mixed = (mixed ^ u64::from_le_bytes(*word)).wrapping_mul(FACTOR);
-        mixed ^ (mixed >> 32)
-    })
+impl Index<usize> for RecentQueues {
+    type Output = Arc<Queue>;
+
+    fn index(&self, index: usize) -> &Arc<Queue> {
+        &self.queues[index]
+    }
 }

@@ -81,7 +81,10 @@ impl Batch {
     ) -> DiskResult<()> {
         let slots = self.entries.iter().map(|entry| layout.slot_of(entry.hash));
         let mut order: Vec<_> = slots.zip(0..).collect();
-        order.sort_unstable();
+        // One comparison of 64 bits is faster than two of 32.
+        order.sort_unstable_by_key(|(slot, at): &(u32, u32)| {
+            u64::from(*slot) << 32 | u64::from(*at)
+        });
         let mut used_slots = header.used_slots;
         let mut buffer = Vec::new();
         for run in runs(&order, |entry| entry.0) {

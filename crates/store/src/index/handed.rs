@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use skua_protocol::record::Record;
 
-use super::follow::hashes_to_index;
+use super::follow::{KeyProperties, hashes_to_index};
 
 /// Maximum number of waiting keys. The others are read from the log later.
 const KEYS_MAX: usize = 32 * 1024;
@@ -37,9 +37,10 @@ impl Keys {
     }
 
     /// Adds the keys of the record at `offset`.
-    pub(crate) fn note(&mut self, record: &Record<'_>, offset: u64) {
+    pub(crate) fn note(&mut self, record: &Record<'_>, properties: KeyProperties<'_>, offset: u64) {
         let time = u64::try_from(record.store_timestamp().0).unwrap_or(0);
-        self.keys.extend(hashes_to_index(record).map(|hash| Key { offset, time, hash }));
+        hashes_to_index(record, properties)
+            .for_each(|hash| self.keys.push(Key { offset, time, hash }));
     }
 
     /// Marks all records before `end` as included.

@@ -34,7 +34,7 @@ use crate::recovery::LastRun;
 use batch::Batch;
 use layout::{Header, IndexEntry, Layout, entry_hash, hash_on, name_at};
 
-pub(crate) use follow::key_hashes;
+pub(crate) use follow::{KeyProperties, key_hashes};
 pub(crate) use handed::Keys;
 pub use query::{Found, KeyKind, KeyQuery};
 

@@ -51,14 +51,14 @@ impl Store {
         if dispatcher.position >= end {
             return Ok(0);
         }
-        let tell = |arrival: &Arrival<'_>| {
-            if arrival.topic == TIMER_TOPIC
+        let tell = |arrivals: &[Arrival<'_>]| {
+            if arrivals.first().is_some_and(|first| first.topic == TIMER_TOPIC)
                 && let Some(timer) = &self.timer
             {
                 timer.wanted.wake();
             }
             if let Some(tell) = self.on_arrival.get() {
-                tell(arrival);
+                tell(arrivals);
             }
         };
         let round = dispatcher.round(&self.log, &self.queues, end, Trust::Own, &tell);
