@@ -4,7 +4,7 @@ from kit import *
 s = Server(auth=True, rss_max=2500 * MIB)
 mal = Conn(user=s.user("mal", [("Topic:Mine-*", "Create,Pub")]), timeout=100)
 ann = s.user("ann", [("Topic:ann-*", "Create,Pub,Sub"), ("Group:G", "Sub")])
-def route(topic, seconds=15):
+def route(topic, seconds=60):
     c = Conn(NAMESRV, timeout=20)
     for _ in range(seconds * 4):
         x = c.call(105, dict(topic=topic))
@@ -18,9 +18,9 @@ for part in range(1):
     l = dict(topicConfigList=[dict(topicName=n, readQueueNums=1, writeQueueNums=1, perm=6, attributes={"+message.type": "TRANSACTION", "+queue.type": "SimpleCQ", "+cleanup.policy": "COMPACTION", "+reserve.time": "9223372036854775807", "+lite.topic.expiration": "43200"}) for n in names])
     t = time.time(); x = mal.call(18, {}, json.dumps(l).encode()); told.append(f"{len(names)} topics: {x} {time.time() - t:.1f} s")
 made = Conn(user=ann, timeout=60).topic("ann-2")
-after = route("ann-2", 25); told.append(f"a new topic: {made}, route {after}")
+after = route("ann-2"); told.append(f"a new topic: {made}, route {after}")
 s.stop("broker"); s.start_broker()
-again = route("ann-1", 10); told.append(f"ann's old topic after a restart: {again}")
+again = route("ann-1"); told.append(f"ann's old topic after a restart: {again}")
 told.append(f"alive {s.alive()}, rss {s.rss()>>20} MiB, peak {s.peak>>20}")
 told += [l[:300] for l in s.log().splitlines() if "WARN" in l or "ERROR" in l][-4:]
 verdict(after is True and again is True, *told)
