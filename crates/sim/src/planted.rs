@@ -112,7 +112,7 @@ impl Planted {
 
 fn add_one(command: &mut Command, field: &str) {
     if let Some(number) = command.fields.get(field).and_then(|text| text.parse::<i64>().ok()) {
-        command.fields.set(field, (number + 1).to_string());
+        command.fields.set(field, number.saturating_add(1).to_string());
     }
 }
 
@@ -125,7 +125,7 @@ fn add_one_to_values(text: &str, from: usize) -> String {
         out.push_str(before);
         let digits = after.bytes().take_while(u8::is_ascii_digit).count();
         match after[..digits].parse::<i64>() {
-            Ok(number) => out.push_str(&(number + 1).to_string()),
+            Ok(number) => out.push_str(&number.saturating_add(1).to_string()),
             Err(_) => out.push_str(&after[..digits]),
         }
         rest = &after[digits..];
