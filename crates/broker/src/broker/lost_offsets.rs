@@ -17,7 +17,8 @@ use crate::table_change::Loss;
 /// How long a client may commit offsets from before the loss. A client that is silent for longer
 /// has lost its queues to other clients (`channelExpiredTimeout`).
 const OLD_COMMITS_MS: i64 = 120_000;
-/// A quiet queue may have lost this many messages, however long it needs to get them again.
+/// Offsets up to this many messages after a loss always count as old, because a quiet queue grows
+/// slowly.
 const NEAR_MESSAGES: i64 = 1000;
 
 /// Whether `offset` is from after the loss: the message before it was stored after the loss, or
@@ -112,7 +113,7 @@ impl Broker {
         let first = || self.store.min_offset(topic, queue).map_or(0, |first| first.0 as i64);
         let (next, how) = match consumed.or_else(|| is_push.then(first)) {
             Some(consumed) => (consumed.clamp(0, end), ReadStatus::OffsetReset),
-            // Nobody knows how far it has consumed, so it must drop nothing.
+            // The consumer's progress is unknown, so the answer must not make it drop messages.
             None if waits => (end, ReadStatus::NoMatchedMessage),
             None => (end, ReadStatus::OffsetReset),
         };
