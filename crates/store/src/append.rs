@@ -62,16 +62,32 @@ impl Store {
         APPENDED.set(self.appended().0);
     }
 
+    /// Runs appends that the answer does not wait for, so [`note_appends`] does not see them. Their
+    /// records are in the page cache afterwards.
+    pub fn unawaited<T>(
+        &self,
+        append: impl FnOnce() -> Result<T, AppendError>,
+    ) -> Result<T, AppendError> {
+        let stored = note_appends(append).0?;
+        self.end.write()?;
+        Ok(stored)
+    }
+
     /// Stores a message. It is then in the page cache, so it survives a crash of the process.
     /// [`flushed`](Self::flushed) returns when it also survives a power cut.
     pub fn append(&self, record: &NewRecord<'_>, now: Millis) -> Result<Receipt, AppendError> {
         let receipt = self.append_only(record, now)?;
+        self.end.write()?;
         self.wake_for_append();
         Ok(receipt)
     }
 
     /// Like [`append`](Self::append), but wakes no other thread. The caller must call
     /// [`dispatch_here`](Self::dispatch_here) soon, after it has sent its answers.
+    ///
+    /// With [`WriteBy::Call`](crate::WriteBy::Call), the message may not be in the page cache before
+    /// that call. So an answer must wait for the flush, or the caller uses
+    /// [`unawaited`](Self::unawaited).
     pub fn append_only(&self, record: &NewRecord<'_>, now: Millis) -> Result<Receipt, AppendError> {
         let mut receipt = None;
         let mut stored = |stored| receipt = Some(stored);
@@ -92,6 +108,7 @@ impl Store {
         now: Millis,
     ) -> Result<Vec<Receipt>, AppendError> {
         let receipts = self.append_batch_only(records, now)?;
+        self.end.write()?;
         self.wake_for_append();
         Ok(receipts)
     }

@@ -4,7 +4,8 @@
 //! The thread that stores a message appends it, under one short lock. It fills in the offsets,
 //! copies the record into a mapped window of the active file and advances the `appended` offset.
 //! Readers see everything before that offset, in the windows at the end of the log or in the files.
-//! The windows bound the memory, whatever the file size is.
+//! The windows bound the memory, whatever the file size is. `write.rs` has the ways in which a
+//! record reaches its file.
 
 mod append;
 mod blocks;
@@ -17,6 +18,7 @@ mod replica;
 mod sums;
 mod truncate;
 mod window;
+mod write;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -81,6 +83,8 @@ pub(crate) struct CommitLog {
     prepared: Mutex<Option<Prepared>>,
     /// End of the log: everything before it can be read.
     appended: AtomicU64,
+    /// The offset of the first byte in `Tail::gathered`; `u64::MAX` if it is empty.
+    gathered_from: AtomicU64,
     /// Store time of the last record.
     last_timestamp: AtomicU64,
     refusing: AtomicBool,
@@ -99,6 +103,8 @@ struct Tail {
     end: u64,
     /// Windows that contain `end` or come after it, ascending.
     windows: VecDeque<ActiveWindow>,
+    /// The records before `end` that are not in the file yet. They belong into the first window.
+    gathered: Vec<u8>,
     /// When the log reaches this offset, the files thread must prepare the next window.
     wake_at: u64,
     closed: bool,
@@ -152,12 +158,14 @@ impl CommitLog {
             tail: Mutex::new(Tail {
                 end: 0,
                 windows: VecDeque::new(),
+                gathered: Vec::new(),
                 wake_at: u64::MAX,
                 closed: false,
                 epoch: (options.confirmed.is_none() && !options.is_copy).then(Epoch::default),
             }),
             prepared: Mutex::default(),
             appended: AtomicU64::new(0),
+            gathered_from: AtomicU64::new(u64::MAX),
             last_timestamp: AtomicU64::new(0),
             refusing: AtomicBool::new(false),
             failure: OnceLock::new(),
@@ -321,6 +329,7 @@ impl CommitLog {
 
     /// Makes the bytes `from..to` durable.
     pub(crate) fn sync(&self, from: u64, to: u64) -> DiskResult<()> {
+        self.write_before(to)?;
         for base in self.files() {
             if base < to && from < base + self.file_size {
                 self.file(base)?.sync()?;

@@ -1,9 +1,10 @@
 //! The end of the commit log: what is written, what is durable, what readers may see, and who is
 //! told when the log grows.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, Once, OnceLock};
 
 use skua_protocol::sync::lock;
 
@@ -24,6 +25,7 @@ pub(crate) struct LogEnd {
     pub shows_unflushed: bool,
     /// Path of the file that exists from a disk error until everything is durable again.
     pub failed_path: PathBuf,
+    failure_noted: Once,
     /// Held during a flush of the log.
     flushing: Mutex<()>,
     /// Wakes the dispatch thread when readers may see more.
@@ -50,6 +52,7 @@ impl LogEnd {
             shows_unflushed: shows_unflushed || gate.is_in_group(),
             gate,
             failed_path,
+            failure_noted: Once::new(),
             flushing: Mutex::default(),
             dispatch_wanted: Signal::default(),
             on_round: OnceLock::new(),
@@ -73,19 +76,13 @@ impl LogEnd {
     /// Makes the whole log durable, then wakes everyone who waited for that.
     pub fn flush(&self) -> DiskResult<()> {
         let flushing = lock(&self.flushing);
-        if let Some(Failure(cause)) = self.log.failure() {
-            return Err(DiskError::clone(&cause));
-        }
         let end = self.log.appended();
         let flushed = self.mark.get();
-        let sync_log = || if flushed < end { self.log.sync(flushed, end) } else { Ok(()) };
-        let sync_rest = || self.on_flush.get().map_or(Ok(()), |also| also());
-        // Stop the writes before the next thread tries to sync, because a second sync succeeds
-        // without saving the lost pages. A file that could not be opened has lost nothing.
-        sync_log().and_then(|()| sync_rest()).inspect_err(|cause| {
-            if !cause.wants_descriptors() {
-                self.fail(cause.clone());
+        self.sync(&flushing, || {
+            if flushed < end {
+                self.log.sync(flushed, end)?;
             }
+            self.on_flush.get().map_or(Ok(()), |also| also())
         })?;
         if flushed >= end {
             return Ok(());
@@ -99,22 +96,60 @@ impl LogEnd {
         Ok(())
     }
 
+    /// Makes the zeros in `range` durable, which is after the end of the log.
+    pub fn sync_zeros(&self, range: Range<u64>) -> DiskResult<()> {
+        self.sync(&lock(&self.flushing), || self.log.sync(range.start, range.end))
+    }
+
+    /// Runs `sync`, unless the disk has failed. An error stops the writes before the next thread
+    /// gets the lock, because a second sync succeeds without saving the lost pages.
+    fn sync(
+        &self,
+        _flushing: &MutexGuard<'_, ()>,
+        sync: impl FnOnce() -> DiskResult<()>,
+    ) -> DiskResult<()> {
+        let result = match self.log.failure() {
+            Some(Failure(cause)) => Err(DiskError::clone(&cause)),
+            None => sync(),
+        };
+        // A file that could not be opened has lost nothing.
+        result.inspect_err(|cause| {
+            if !cause.wants_descriptors() {
+                self.fail(cause.clone());
+            }
+        })
+    }
+
+    /// Writes the records that the log has gathered. They then survive a crash of the process.
+    pub fn write(&self) -> Result<(), Failure> {
+        self.log.write_before(self.log.appended()).map_err(|cause| self.fail(cause))
+    }
+
+    /// Like [`write`](Self::write), but leaves the records to the thread that is appending now, or
+    /// to the flush. So a stalled write stops only one thread.
+    pub fn try_write(&self) {
+        if let Err(cause) = self.log.try_write() {
+            self.fail(cause);
+        }
+    }
+
     /// Keeps flushes from running while the guard exists.
     pub fn pause_flushing(&self) -> MutexGuard<'_, ()> {
         lock(&self.flushing)
     }
 
     /// Stops all writes after a disk error. Everyone who waits for a flush gets the error.
-    pub fn fail(&self, cause: DiskError) {
-        if self.log.failure().is_none() {
+    pub fn fail(&self, cause: DiskError) -> Failure {
+        self.failure_noted.call_once(|| {
             // If this file cannot be written either, nothing more can be done here.
             let _ = self.disk.write_whole(&self.failed_path, b"");
             if let Some(dir) = self.failed_path.parent() {
                 let _ = self.disk.sync_dir(dir);
             }
-        }
+        });
         let failure = self.log.fail(cause);
-        self.mark.end(FlushError::Failed(failure));
+        self.mark.end(FlushError::Failed(failure.clone()));
+        failure
     }
 
     /// Calls `on_round` if the log has grown since the last call.

@@ -452,7 +452,7 @@ impl Store {
     /// Returns when to call this again if appends do not wake the thread earlier.
     pub fn files_due(&self, now: Millis) -> Millis {
         if self.failure().is_none()
-            && let Err(cause) = self.log.prepare()
+            && let Err(cause) = self.log.prepare(&|zeros| self.end.sync_zeros(zeros))
         {
             // The next append that needs the file tries again and reports the error.
             tracing::warn!(%cause, "the next file of the commit log cannot be prepared");
@@ -466,7 +466,9 @@ impl Store {
     pub fn run_files(&self, clock: impl Fn() -> Millis) {
         while !self.is_closing() {
             let next = self.files_due(clock());
-            let asked = || self.is_closing() || self.log.is_window_wanted();
+            // After a disk error no window is prepared, so the wish for one would stay for ever.
+            let is_wanted = || self.log.is_window_wanted() && self.failure().is_none();
+            let asked = || self.is_closing() || is_wanted();
             self.log.files_wanted.sleep(until(next, clock()), asked);
         }
     }

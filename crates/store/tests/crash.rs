@@ -1,7 +1,6 @@
 //! Runs random work with a crash in the middle of any disk call, recovers, and compares the result
 //! with a model. `SEED=n` runs one seed; `SEEDS=n` runs n seeds, starting at `FROM=n`, on
-//! `THREADS=n` threads. A long run: `SEEDS=1000000 cargo test --release -p skua-store --test crash
-//! -- --nocapture`.
+//! `THREADS=n` threads.
 
 mod common;
 
@@ -17,7 +16,9 @@ use skua_protocol::record::{FLAG_INNER_BATCH, FLAG_NEED_UNWRAP, NewRecord, encod
 use skua_protocol::{Millis, QueueId};
 use skua_seeds::Random;
 use skua_store::disk::{Crash, Faults, SimDisk};
-use skua_store::{AppendError, Disk, Receipt, RetentionRules, Store, StoreOptions, WriteBy};
+use skua_store::{
+    AppendError, Disk, FileSize, Receipt, RetentionRules, Store, StoreOptions, WriteBy,
+};
 
 const SEEDS: u64 = 10_000;
 const TOPICS: [&str; 4] = ["TopicA", "TopicB", "%RETRY%group", BATCH_TOPIC];
@@ -42,6 +43,7 @@ struct Model {
     now: i64,
     /// Each sender waits until its message is durable.
     sync_flush: bool,
+    body_len_max: u64,
 }
 
 fn inner_batch(bodies: &[Vec<u8>]) -> Vec<u8> {
@@ -58,13 +60,27 @@ impl Model {
             .map(|_| {
                 self.number += 1;
                 let mut body = format!("{}:", self.number).into_bytes();
-                body.resize(body.len() + random.below(700) as usize, b'x');
+                body.resize(body.len() + random.below(self.body_len_max) as usize, b'x');
                 body
             })
             .collect()
     }
 
-    fn append(&mut self, store: &Store, disk: &SimDisk, random: &mut Random) {
+    /// Stores messages as a connection does: some appends, and then the end of the round.
+    fn round(&mut self, store: &Store, disk: &SimDisk, random: &mut Random) {
+        for _ in 0..1 + random.below(3) {
+            self.append(store, disk, random, true);
+        }
+        // Other threads work before the round ends, and a crash may come.
+        if random.one_in(2) {
+            store.dispatch_here();
+            if store.failure().is_none() && !disk.is_down() {
+                self.answered = store.appended().0;
+            }
+        }
+    }
+
+    fn append(&mut self, store: &Store, disk: &SimDisk, random: &mut Random, in_round: bool) {
         let (topic, queue) = (random.below(4) as usize, random.below(3) as u32);
         let count = if random.below(4) == 0 { 1 + random.below(4) } else { 1 };
         let bodies = self.bodies(random, count);
@@ -89,6 +105,8 @@ impl Model {
         let now = Millis(self.now);
         let was_down = disk.is_down();
         let receipts: Result<Vec<Receipt>, AppendError> = match &records[..] {
+            [one] if in_round => store.append_only(one, now).map(|receipt| vec![receipt]),
+            all if in_round => store.append_batch_only(all, now),
             [one] => store.append(one, now).map(|receipt| vec![receipt]),
             all => store.append_batch(all, now),
         };
@@ -101,7 +119,7 @@ impl Model {
             }
             return;
         };
-        if self.sync_flush {
+        if self.sync_flush && !in_round {
             let end = receipts.last().expect("something was stored").end;
             let mut flushed = pin!(store.flushed(end));
             let mut context = Context::from_waker(Waker::noop());
@@ -122,7 +140,9 @@ impl Model {
             let offset = receipt.queue_offset.0 + first;
             assert_eq!(offset, stored.len() as u64, "offsets are dense");
             stored.push(Stored { body, end: receipt.end.0 });
-            if !disk.is_down() {
+            // With `SYNC_FLUSH`, the answers of a round wait for the flush.
+            let waits = self.sync_flush && in_round;
+            if !disk.is_down() && !waits {
                 self.answered = receipt.end.0;
             }
         }
@@ -132,7 +152,8 @@ impl Model {
         self.now += random.below(300) as i64;
         disk.set_time(Millis(self.now));
         match random.below(21) {
-            0..12 => self.append(store, disk, random),
+            0..9 => self.append(store, disk, random, false),
+            9..12 => self.round(store, disk, random),
             12..15 => {
                 store.dispatch();
             }
@@ -172,7 +193,7 @@ impl Model {
     fn check(&mut self, store: &Store, crash: Option<Crash>) {
         let must = match crash {
             Some(Crash::Power) => self.flushed,
-            Some(Crash::Process) | None => self.answered,
+            Some(Crash::Process) | None => self.answered.max(self.flushed),
         };
         let end = store.appended().0;
         assert!(end >= must, "the log ends at {end}, {must} was promised");
@@ -227,14 +248,27 @@ fn options(seed: u64) -> StoreOptions {
     // When the store closes, it syncs either the queues' file system or their files.
     let sync_at_once_from =
         if seed.is_multiple_of(3) { usize::MAX } else { 1 + (seed % 5) as usize };
+    let small = match has_windows(seed) {
+        true => StoreOptions {
+            commit_log_file_size: FileSize::Exactly(300_000),
+            hot_windows: 1,
+            ..small_options()
+        },
+        false => small_options(),
+    };
     StoreOptions {
         retention,
         batch_topics,
         consume_queue_ext,
         sync_at_once_from,
         write_by: if seed.is_multiple_of(4) { WriteBy::Call } else { WriteBy::Mapping },
-        ..small_options()
+        ..small
     }
+}
+
+/// In these seeds a file has several windows, and many messages are large. They take more time.
+fn has_windows(seed: u64) -> bool {
+    seed % 64 < 2
 }
 
 fn open(disk: &SimDisk, seed: u64, now: i64) -> Store {
@@ -252,7 +286,8 @@ fn run(seed: u64) -> u64 {
     let mut random = Random(seed);
     let disk = SimDisk::new(seed);
     let sync_flush = seed.is_multiple_of(4);
-    let mut model = Model { now: NOW.0, sync_flush, ..Model::default() };
+    let body_len_max = if has_windows(seed) { 6000 << random.below(4) } else { 700 };
+    let mut model = Model { now: NOW.0, sync_flush, body_len_max, ..Model::default() };
     let mut deleted = 0;
     for _life in 0..4 {
         let mut store = Some(open(&disk, seed, model.now));

@@ -1,15 +1,91 @@
-//! Where records are stored and how files end, for any mix of sizes.
+//! When records reach their files, and how files end for any mix of sizes.
 
 mod common;
 
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
-use common::{NOW, dispatch_all, message, messages};
+use common::{NOW, dispatch_all, message, messages, small_options};
 use proptest::prelude::*;
+use skua_protocol::PhysicalOffset;
 use skua_protocol::record::MAGIC_END_OF_FILE;
-use skua_store::disk::{Disk, SimDisk};
-use skua_store::{AppendError, FileSize, Store, StoreOptions};
+use skua_store::disk::{Crash, Disk, Faults, SimDisk};
+use skua_store::{AppendError, FileSize, Receipt, Store, StoreOptions, WriteBy};
+
+/// Opens a store with files of 1 MiB, whose windows have 64 KiB.
+fn open_with(disk: &SimDisk, write_by: WriteBy) -> Store {
+    let commit_log_file_size = FileSize::Exactly(1 << 20);
+    let options = StoreOptions { commit_log_file_size, write_by, ..small_options() };
+    Store::open(options, Arc::new(disk.clone()), NOW).expect("the store opens")
+}
+
+/// Returns the end of the log that a start would find after this crash.
+fn end_after(disk: &SimDisk, crash: Crash) -> PhysicalOffset {
+    let disk = disk.copy();
+    disk.reboot(crash);
+    open_with(&disk, WriteBy::Call).appended()
+}
+
+#[test]
+fn one_call_writes_the_records_of_a_round() {
+    let disk = SimDisk::new(1);
+    let store = open_with(&disk, WriteBy::Call);
+    store.append(&message("TopicA", 0, b"first"), NOW).expect("stored");
+    disk.set_faults(Faults { write_fails_in: Some(1), ..Faults::default() });
+    for _ in 0..20 {
+        store.append_only(&message("TopicA", 0, b"body"), NOW).expect("stored");
+    }
+    store.flush_now().expect("one write is enough");
+    assert_eq!(end_after(&disk, Crash::Power), store.appended());
+}
+
+#[test]
+fn gathered_records_are_written_for_whoever_needs_them() {
+    let record = message("TopicA", 0, b"body");
+    type Need<'a> = &'a dyn Fn(&Store, Receipt);
+    let needs: [Need<'_>; 4] = [
+        &|store, _| store.dispatch_here(),
+        &|store, _| assert!(store.append(&record, NOW).is_ok()),
+        &|store, _| assert!(store.unawaited(|| store.append_only(&record, NOW)).is_ok()),
+        &|store, at| {
+            let found = store.appended_record_at(at.physical_offset, None);
+            assert!(found.expect("readable").is_some());
+        },
+    ];
+    for need in needs {
+        let disk = SimDisk::new(1);
+        let store = open_with(&disk, WriteBy::Call);
+        let receipt = store.append_only(&record, NOW).expect("stored");
+        assert_eq!(end_after(&disk, Crash::Process).0, 0);
+        need(&store, receipt);
+        assert_eq!(end_after(&disk, Crash::Process), store.appended());
+    }
+}
+
+#[test]
+fn senders_hear_that_the_write_of_their_round_has_failed() {
+    let disk = SimDisk::new(1);
+    let store = open_with(&disk, WriteBy::Call);
+    let receipt = store.append_only(&message("TopicA", 0, b"body"), NOW).expect("stored");
+    disk.set_faults(Faults { write_fails_in: Some(0), ..Faults::default() });
+    store.dispatch_here();
+    let flushed = pin!(store.flushed(receipt.end)).poll(&mut Context::from_waker(Waker::noop()));
+    assert!(matches!(flushed, Poll::Ready(Err(_))), "{flushed:?}");
+    assert!(store.append_only(&message("TopicA", 0, b"body"), NOW).is_err());
+}
+
+#[test]
+fn a_failed_sync_of_zeros_stops_all_writes() {
+    let disk = SimDisk::new(1);
+    let store = open_with(&disk, WriteBy::Call);
+    let receipt = store.append(&message("TopicA", 0, &[7; 40_000]), NOW).expect("stored");
+    disk.set_faults(Faults { sync_fails_in: Some(0), ..Faults::default() });
+    store.files_due(NOW);
+    assert!(store.flush_now().is_err(), "that sync has also lost the record");
+    assert!(store.flushed_offset() < receipt.end);
+}
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]

@@ -19,7 +19,7 @@ use skua_protocol::record::{
 use skua_protocol::request::{SendAnswer, SendHeader};
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
-use skua_store::{AppendError, Receipt, note_appends};
+use skua_store::{AppendError, Receipt};
 
 use super::call::Call;
 use super::recall;
@@ -418,7 +418,7 @@ impl Send<'_> {
             true => store.append_only(record, self.now),
             false => store.append(record, self.now),
         };
-        if waits { append() } else { note_appends(append).0 }
+        if waits { append() } else { store.unawaited(append) }
     }
 
     /// Returns the dead letter topic if the message is a retry beyond the limit. Failed messages of

@@ -2,21 +2,19 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{Ordering, compiler_fence};
+use std::sync::atomic::Ordering;
 
 use skua_protocol::record::{MAGIC_END_OF_FILE, seal, stamp};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueOffset};
 
 use super::window::ActiveWindow;
+use super::write::put;
 use super::{CommitLog, END_OF_FILE_LEN, Tail};
 use crate::consume_queue::Queue;
-use crate::disk::{DiskError, DiskResult};
+use crate::disk::DiskError;
 use crate::error::AppendError;
 use crate::gate::Epoch;
-
-/// Size and magic of a record. While they are zero, readers see no record.
-pub(super) const HEAD_LEN: usize = 8;
 
 /// One record of an append: its bytes in the buffer, and its queue.
 #[derive(Debug)]
@@ -112,15 +110,7 @@ impl CommitLog {
                 }
                 assigned(physical_offset, queue_offset);
             }
-            put_whole(tail, first, buffer).map_err(|cause| self.fail(cause))?;
-            tail.end = first + len;
-            publish(tail);
-            self.appended.store(tail.end, Ordering::SeqCst);
-            wake = tail.end >= tail.wake_at;
-            if wake {
-                tail.wake_at = u64::MAX;
-                self.window_wanted.store(true, Ordering::SeqCst);
-            }
+            wake = self.add(tail, first, buffer).map_err(|cause| self.fail(cause))?;
         }
         if wake {
             self.files_wanted.wake();
@@ -153,54 +143,17 @@ impl CommitLog {
         let mut filler = [0; END_OF_FILE_LEN as usize];
         filler[..4].copy_from_slice(&(remaining as u32).to_be_bytes());
         filler[4..].copy_from_slice(&MAGIC_END_OF_FILE.to_be_bytes());
+        // The file must have no gap before the filler if the process dies now.
+        self.write_tail(tail)?;
         put(tail, tail.end, &filler)?;
         Ok(next)
     }
 
     /// A full disk is temporary. Any other disk error stops all writes.
     fn no_room(&self, cause: DiskError) -> AppendError {
-        if cause.is_temporary() { AppendError::NoSpace(cause) } else { self.fail(cause).into() }
-    }
-}
-
-/// Writes one or more records through the mapped windows.
-pub(super) fn put_whole(tail: &mut Tail, at: u64, bytes: &[u8]) -> DiskResult<()> {
-    if tail.windows.back().is_some_and(|window| window.writer.writes_by_call()) {
-        // If the process dies during the call, recovery finds a torn record, as after a power cut.
-        return put(tail, at, bytes);
-    }
-    // Write the size and magic last. If the process dies earlier, readers find no record there.
-    let (head, rest) = bytes.split_at(bytes.len().min(HEAD_LEN));
-    put(tail, at + head.len() as u64, rest)?;
-    compiler_fence(Ordering::Release);
-    put(tail, at, head)
-}
-
-/// Writes `bytes` at offset `at` through the mapped windows.
-fn put(tail: &mut Tail, mut at: u64, mut bytes: &[u8]) -> DiskResult<()> {
-    for window in &mut tail.windows {
-        if bytes.is_empty() {
-            break;
+        match cause.is_temporary() && self.failure().is_none() {
+            true => AppendError::NoSpace(cause),
+            false => self.fail(cause).into(),
         }
-        if window.range.contains(&at) {
-            let step = bytes.len().min((window.range.end - at) as usize);
-            window.writer.write((at - window.range.start) as usize, &bytes[..step])?;
-            at += step as u64;
-            bytes = &bytes[step..];
-        }
-    }
-    assert!(bytes.is_empty(), "an append covers its bytes with windows first");
-    Ok(())
-}
-
-/// Makes everything before the end visible to readers, and drops the writers of full windows.
-pub(super) fn publish(tail: &mut Tail) {
-    while let Some(window) = tail.windows.front_mut() {
-        if tail.end < window.range.end {
-            window.writer.publish((tail.end.saturating_sub(window.range.start)) as usize);
-            break;
-        }
-        window.writer.publish((window.range.end - window.range.start) as usize);
-        tail.windows.pop_front();
     }
 }

@@ -262,7 +262,7 @@ impl CommitLog {
     }
 
     /// Returns where the mapped windows begin.
-    fn cold_end(&self) -> u64 {
+    pub(super) fn cold_end(&self) -> u64 {
         match self.hot.load().first() {
             Some(window) => window.range.start,
             None => self.appended(),

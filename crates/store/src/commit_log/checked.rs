@@ -40,6 +40,7 @@ impl CommitLog {
         into: &mut [u8],
         wait: Wait,
     ) -> DiskResult<()> {
+        self.write_before(at + into.len() as u64)?;
         if at < self.summed() {
             let mut read = self.read_blocks(base, at..at + into.len() as u64, wait)?;
             if read.damaged.is_empty() {
@@ -64,6 +65,7 @@ impl CommitLog {
     }
 
     fn read_blocks(&self, base: u64, range: Range<u64>, wait: Wait) -> DiskResult<ReadBlocks> {
+        self.write_before(range.end)?;
         let sums = self.sums.get(base, range.clone(), wait)?;
         let start = sums.first().map_or(range.start, |(at, _)| *at);
         let end = (start + sums.len() as u64 * SUM_BLOCK).min(base + self.file_size);

@@ -19,7 +19,7 @@ const READ_AHEAD_LEN: u64 = 2 << 20;
 impl CommitLog {
     /// Tells the kernel that the log will be read from `from` on.
     pub(crate) fn will_need(&self, from: u64) {
-        if !self.read_ahead.load(Ordering::Relaxed) {
+        if !self.read_ahead.load(Ordering::Relaxed) || from >= self.cold_end() {
             return;
         }
         let Some(base) = self.file_of(from) else { return };

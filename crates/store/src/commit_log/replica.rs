@@ -7,7 +7,6 @@ use bytes::Bytes;
 use skua_protocol::Millis;
 use skua_protocol::sync::{lock, write_lock};
 
-use super::append::{publish, put_whole};
 use super::{CommitLog, LOG};
 use crate::disk::{DiskResult, Wait};
 use crate::error::{ReadError, ReplicateError};
@@ -43,15 +42,7 @@ impl CommitLog {
             if let Some(newest) = newest {
                 self.last_timestamp.fetch_max(newest.0.max(0) as u64, Ordering::Relaxed);
             }
-            put_whole(tail, at, bytes).map_err(|cause| self.fail(cause))?;
-            tail.end = to;
-            publish(tail);
-            self.appended.store(to, Ordering::SeqCst);
-            wake = to >= tail.wake_at;
-            if wake {
-                tail.wake_at = u64::MAX;
-                self.window_wanted.store(true, Ordering::SeqCst);
-            }
+            wake = self.add(tail, at, bytes).map_err(|cause| self.fail(cause))?;
         }
         if wake {
             self.files_wanted.wake();

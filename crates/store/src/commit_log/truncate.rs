@@ -35,7 +35,7 @@ impl CommitLog {
     pub(crate) fn restart_log(&self, at: u64) -> DiskResult<()> {
         let _rewriting = lock(&self.rewriting);
         self.forget_sums(0..u64::MAX)?;
-        let mut tail = lock(&self.tail);
+        let mut tail = self.written_tail()?;
         let _making = lock(&self.making);
         let mut prepared = lock(&self.prepared);
         prepared.take();
@@ -68,7 +68,7 @@ impl CommitLog {
     pub(crate) fn truncate(&self, to: u64) -> DiskResult<()> {
         let _rewriting = lock(&self.rewriting);
         self.forget_sums(to..u64::MAX)?;
-        let mut tail = lock(&self.tail);
+        let mut tail = self.written_tail()?;
         // Nobody may create a file or a window in the meantime.
         let _making = lock(&self.making);
         let mut prepared = lock(&self.prepared);

@@ -35,6 +35,12 @@ pub(super) struct HotWindow {
 /// Zeros written per call. The kernel then uses one folio of this size, which needs few page faults
 /// and does not slow down a flush that finds it half written.
 const PAGES_AT_ONCE: usize = 128 << 10;
+/// With `SYNC_FLUSH`, this many zeros are synced at a time. Otherwise one flush of records would
+/// have to wait for the zeros of a whole window.
+const SYNCED_AT_ONCE: u64 = 256 << 10;
+
+/// Makes a range of the log durable.
+type SyncZeros<'a> = &'a dyn Fn(Range<u64>) -> DiskResult<()>;
 
 impl CommitLog {
     /// Returns the first offset of the file and the range of the window that contain `offset`.
@@ -122,7 +128,7 @@ impl CommitLog {
 
     /// Prepares the next window if the active one is half full, and the next file if the active one
     /// is half full.
-    pub(crate) fn prepare(&self) -> DiskResult<()> {
+    pub(crate) fn prepare(&self, sync: SyncZeros<'_>) -> DiskResult<()> {
         self.window_wanted.store(false, Ordering::SeqCst);
         let end = self.appended();
         let Some((base, active)) = self.window_range(end) else {
@@ -136,7 +142,7 @@ impl CommitLog {
             return Ok(());
         }
         let next = active.end;
-        if !self.make_pages(next)? {
+        if !self.make_pages(next, sync)? {
             return Ok(());
         }
         let mut prepared = lock(&self.prepared);
@@ -160,9 +166,11 @@ impl CommitLog {
     ///
     /// The first access to a mapped page would otherwise make the kernel read ahead (2 MiB and
     /// more), and a virtual machine then often has to request that memory from its host. Writing
-    /// zeros costs a fifth (`docs/inside/performance.md`). Also, the file system then has less metadata to
-    /// change when a record is flushed.
-    fn make_pages(&self, next: u64) -> DiskResult<bool> {
+    /// zeros costs a fifth (`docs/inside/performance.md`).
+    ///
+    /// With `SYNC_FLUSH` the zeros are also synced. The flush of a record then takes half the time,
+    /// because the file system has no metadata to change.
+    fn make_pages(&self, next: u64, sync: SyncZeros<'_>) -> DiskResult<bool> {
         let Some((base, range)) = self.window_range(next) else { return Ok(false) };
         {
             let mut prepared = lock(&self.prepared);
@@ -174,7 +182,7 @@ impl CommitLog {
             *prepared = Some(Prepared::Begun(next));
         }
         let zeros = vec![0; PAGES_AT_ONCE];
-        let mut at = next;
+        let (mut at, mut synced) = (next, next);
         while at < range.end {
             // Hold the lock for each write. An append then either finds the window finished, or
             // takes it over, which ends this loop.
@@ -189,7 +197,12 @@ impl CommitLog {
                 *prepared = None;
                 return Err(cause);
             }
+            drop(prepared);
             at += len;
+            if self.write_by == WriteBy::Call && (at - synced >= SYNCED_AT_ONCE || at == range.end)
+            {
+                sync(std::mem::replace(&mut synced, at)..at)?;
+            }
         }
         Ok(true)
     }

@@ -269,8 +269,8 @@ pub enum WriteBy {
     /// Through mapped pages. This is the cheapest way to write. A flush, however, makes each mapped
     /// page read-only again and interrupts all processors for that.
     Mapping,
-    /// Through a system call for each write; pages are mapped only for readers. This is cheaper if
-    /// each append is flushed (`docs/inside/performance.md`).
+    /// Through system calls; pages are mapped only for readers. This is cheaper if each append is
+    /// flushed (`docs/inside/performance.md`). One call writes many small records.
     Call,
 }
 

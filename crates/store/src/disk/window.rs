@@ -189,11 +189,6 @@ impl WindowWriter {
         &self.window
     }
 
-    /// Returns true if each write is a system call.
-    pub fn writes_by_call(&self) -> bool {
-        self.beside
-    }
-
     /// Writes `bytes` at position `at`. After a disk error, the content at that position is
     /// unknown.
     ///
@@ -269,7 +264,6 @@ mod tests {
             Ok(())
         };
         let mut writer = WindowWriter::beside_map(map, 2, Box::new(hook));
-        assert!(writer.writes_by_call());
         writer.write(2, b"abc").expect("written");
         assert_eq!(writer.reader().bytes(2..5), None);
         writer.publish(5);

@@ -29,6 +29,7 @@ impl Store {
     /// records costs more. The dispatch thread does the rest if it is already at work or if there
     /// are many records.
     pub fn dispatch_here(&self) {
+        self.end.try_write();
         self.end.tell_round();
         self.wake_flush_for_append();
         for _ in 0..ROUNDS_HERE {

@@ -8,6 +8,7 @@ use skua_protocol::sync::lock;
 use super::{Store, until};
 use crate::checkpoint::{Checkpoint, Marks};
 use crate::disk::{DiskError, DiskResult};
+use crate::error::Failure;
 use crate::flush::FlushState;
 
 impl Store {
@@ -25,7 +26,9 @@ impl Store {
             let mut clock = lock(&self.flush_clock);
             (clock.due(now, state), clock.next())
         };
-        if self.failure().is_some() {
+        if let Some(Failure(cause)) = self.failure() {
+            // Another thread may have found the error. Waiters and the next start must know it too.
+            self.fail(DiskError::clone(&cause));
             return next;
         }
         let mut result = Ok(());

@@ -268,6 +268,13 @@ fn a_reset_of_offsets_which_is_marked_for_pops() {
 }
 
 #[test]
+fn a_message_whose_answer_does_not_wait_survives_a_crash_of_the_process() {
+    let test = broker("");
+    test.send("T", 0, "WAIT\u{1}false\u{2}", "x");
+    assert_eq!(test.crash().stored("T", 0).len(), 1);
+}
+
+#[test]
 fn answers_that_promise_nothing_do_not_wait() {
     let mut test = broker("");
     let one_way = Command::request(&test.message("T", 0, "")).with_body("x").one_way();

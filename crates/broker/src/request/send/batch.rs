@@ -12,7 +12,6 @@ use skua_protocol::record::{
 };
 use skua_protocol::request::{SendAnswer, SendHeader};
 use skua_protocol::service::Outcome;
-use skua_store::note_appends;
 
 use super::{Send, Stop, trace_text, waits};
 use crate::error::RequestError;
@@ -39,15 +38,20 @@ impl Send<'_> {
         }
         self.check_size(settings, self.request.body.len(), 0)?;
         let given = Properties::new(header.properties.unwrap_or_default());
-        if given.get(properties::DELAY).and_then(|level| level.parse().ok()).unwrap_or(0) > 0 {
+        let [level, half, wait, unique_id, timed @ ..] = given.get_each([
+            properties::DELAY,
+            properties::TRAN_MSG,
+            properties::WAIT,
+            properties::UNIQ_KEY,
+            properties::TIMER_DELAY_SEC,
+            properties::TIMER_DELAY_MS,
+            properties::TIMER_DELIVER_MS,
+        ]);
+        let level: i32 = level.and_then(|level| level.parse().ok()).unwrap_or(0);
+        if level > 0 || timed.iter().any(Option::is_some) {
             return Err(RequestError::DelayedBatch.into());
         }
-        let timed =
-            [properties::TIMER_DELAY_SEC, properties::TIMER_DELAY_MS, properties::TIMER_DELIVER_MS];
-        if timed.into_iter().any(|name| given.get(name).is_some()) {
-            return Err(RequestError::DelayedBatch.into());
-        }
-        if given.get(properties::TRAN_MSG).is_some_and(|half| half.eq_ignore_ascii_case("true")) {
+        if half.is_some_and(|half| half.eq_ignore_ascii_case("true")) {
             return Err(RequestError::HalfBatch.into());
         }
         let mut sys_flag = header.sys_flag & !FLAG_INNER_BATCH;
@@ -55,7 +59,7 @@ impl Send<'_> {
             sys_flag |= FLAG_MULTI_TAGS;
         }
         if topic.config.has_batch_queues()
-            && let Some(unique_id) = given.get(properties::UNIQ_KEY)
+            && let Some(unique_id) = unique_id
         {
             let sys_flag = sys_flag | FLAG_INNER_BATCH | FLAG_NEED_UNWRAP;
             return self.send_inner_batch(settings, header, topic, (queue, sys_flag), unique_id);
@@ -78,9 +82,9 @@ impl Send<'_> {
             true => store.append_batch_only(&records, self.now),
             false => store.append_batch(&records, self.now),
         };
-        let receipts = match waits(given.get(properties::WAIT)) {
+        let receipts = match waits(wait) {
             true => append()?,
-            false => note_appends(append).0?,
+            false => store.unawaited(append)?,
         };
         let Some(first) = receipts.first() else {
             return Err(RequestError::EmptyBody.into());
@@ -102,7 +106,7 @@ impl Send<'_> {
             msg_id: &ids,
             queue_id: queue,
             queue_offset: first.queue_offset.0 as i64,
-            transaction_id: given.get(properties::UNIQ_KEY),
+            transaction_id: unique_id,
             ..self.answer(settings)
         };
         Ok(Outcome::Reply(Command::success().with_header(&answer)))
