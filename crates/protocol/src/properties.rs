@@ -144,6 +144,19 @@ impl<'a> Properties<'a> {
         values
     }
 
+    /// The encoded properties without those that have one of `names`. More can be added with
+    /// [`append`].
+    pub fn without(self, names: &[&str]) -> Vec<u8> {
+        let mut kept = Vec::with_capacity(self.0.len() + 1);
+        for (name, value) in pair_ranges(self.0) {
+            if names.iter().all(|gone| gone.as_bytes() != &self.0[name.clone()]) {
+                kept.extend_from_slice(&self.0[name.start..value.end]);
+                kept.push(VALUE_END);
+            }
+        }
+        kept
+    }
+
     /// The index keys of [`KEYS`].
     pub fn keys(self) -> impl Iterator<Item = &'a str> {
         index_keys(self.get(KEYS).unwrap_or_default())
@@ -317,6 +330,12 @@ mod tests {
         let text: String = (0..500_000).map(|n| format!("{n:x}\u{1}v\u{2}")).collect();
         let editor = PropertiesEditor::from(Properties::new(&text));
         assert_eq!(editor.encode(), text);
+    }
+
+    #[test]
+    fn a_removed_name_is_gone_however_often_it_came() {
+        let properties = Properties::new("a\u{1}1\u{2}b\u{1}2\u{2}junk\u{2}a\u{1}3\u{2}c\u{1}4");
+        assert_eq!(properties.without(&["a", "x"]), b"b\x012\x02c\x014\x02");
     }
 
     #[test]

@@ -75,12 +75,14 @@ impl ReadBuffer {
         SCRATCH.with_borrow_mut(|scratch| {
             let start = self.bytes.len();
             let end = frame_len.max(start + READ_LEN).min(SCRATCH_LEN);
-            let mut target = ReadBuf::new(&mut scratch[start..end]);
+            let mut target = ReadBuf::new(&mut scratch[..end - start]);
             ready!(Pin::new(socket).poll_read(cx, &mut target))?;
             let n = target.filled().len();
             if n > 0 {
-                scratch[..start].copy_from_slice(&self.bytes);
-                self.bytes = BytesMut::from(&scratch[..start + n]);
+                let mut bytes = BytesMut::with_capacity(start + n);
+                bytes.extend_from_slice(&self.bytes);
+                bytes.extend_from_slice(target.filled());
+                self.bytes = bytes;
                 self.shared = false;
             }
             Poll::Ready(Ok(n))

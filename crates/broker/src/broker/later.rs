@@ -43,10 +43,9 @@ pub(crate) fn by_timer(
     queue: i32,
     now: Millis,
 ) -> Result<Option<DelayTarget>, RequestError> {
-    let asked =
-        [(TIMER_DELAY_SEC, 1000, now.0), (TIMER_DELAY_MS, 1, now.0), (TIMER_DELIVER_MS, 1, 0)];
-    let asked =
-        asked.into_iter().find_map(|(name, unit_ms, from)| Some((given.get(name)?, unit_ms, from)));
+    let [seconds, millis, at] = given.get_each([TIMER_DELAY_SEC, TIMER_DELAY_MS, TIMER_DELIVER_MS]);
+    let asked = [(seconds, 1000, now.0), (millis, 1, now.0), (at, 1, 0)];
+    let asked = asked.into_iter().find_map(|(value, unit_ms, from)| Some((value?, unit_ms, from)));
     let Some((value, unit_ms, from)) = asked else { return Ok(None) };
     // The timer delivers this message now.
     if topic == TIMER_TOPIC || given.get(TIMER_OUT_MS).is_some() {

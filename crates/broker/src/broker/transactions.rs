@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use arc_swap::ArcSwapOption;
 use skua_config::Settings;
 use skua_protocol::names::{HALF_TOPIC, OP_HALF_TOPIC, TRANSACTION_GROUP};
+use skua_protocol::properties::{REAL_QID, REAL_TOPIC};
 use skua_protocol::record::{FLAG_TRANSACTION_COMMIT, FLAG_TRANSACTION_MASK, NewRecord, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, properties};
@@ -173,7 +174,7 @@ impl Transactions {
         let (mut unread, first) = lock(&queue).open(end, HALVES_READ_MAX);
         let queues = StoredQueues { broker };
         for half in first.into_iter().filter_map(|at| queues.half_message(at).ok().flatten()) {
-            let topic = half.record().properties().get(properties::REAL_TOPIC).unwrap_or_default();
+            let topic = half.record().properties().get(REAL_TOPIC).unwrap_or_default();
             *counts.entry(topic.to_owned()).or_default() += 1;
             unread -= 1;
         }
@@ -381,7 +382,7 @@ pub(super) fn for_each_open(
     let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE).map_or(0, |end| end.0);
     for offset in queue.open(end, usize::MAX).1 {
         if let Some(half) = queues.half_message(offset)?
-            && queue.state_of(offset, half.identity()) == HalfState::Open(offset)
+            && queue.state_of(offset, || half.identity()) == HalfState::Open(offset)
         {
             each(half);
         }
@@ -448,8 +449,9 @@ fn settle(
     append: Append,
     now: Millis,
 ) -> Result<Ended, WorkError> {
-    let offset = half.record().queue_offset().max(0) as u64;
-    let HalfState::Open(live) = queue.state_of(offset, half.identity()) else {
+    let record = half.record();
+    let offset = record.queue_offset().max(0) as u64;
+    let HalfState::Open(live) = queue.state_of(offset, || half.identity()) else {
         if is_awaited {
             // The record that settled the transaction may be very new.
             write_ops(broker, &mut queue, now)?;
@@ -464,10 +466,10 @@ fn settle(
     let is_committed = broker.escaped.has(|| Key::committed(half.identity()));
     let decision = if is_committed { Decision::Commit } else { decision };
     if decision == Decision::Commit && !broker.escaped.has(|| Key::ended(half.identity())) {
-        deliver(broker, &half.record(), append, now)?;
+        deliver(broker, &record, append, now)?;
     }
     queue.settle(live);
-    broker.count_transaction(&half.record(), decision == Decision::Commit, now);
+    broker.count_transaction(&record, decision == Decision::Commit, now);
     if decision == Decision::RollBack && is_awaited {
         // A commit leaves a message in the log. Only the op message says that a transaction was
         // rolled back.
@@ -487,32 +489,32 @@ fn deliver(
     append: Append,
     now: Millis,
 ) -> Result<(), WorkError> {
-    let mut message = stored::editor(half);
-    let topic = message.remove(properties::REAL_TOPIC).unwrap_or_default();
-    let queue = message.remove(properties::REAL_QID).unwrap_or_default();
-    let level = message.get(properties::DELAY).and_then(|level| level.parse().ok()).unwrap_or(0);
-    let mut queue_id = queue.parse().unwrap_or(0);
-    let mut stored_topic = topic.as_str();
+    let given = half.properties();
+    let [topic, queue, level] = given.get_each([REAL_TOPIC, REAL_QID, properties::DELAY]);
+    let topic = topic.unwrap_or_default();
+    let [mut queue_id, level] =
+        [queue, level].map(|it| it.and_then(|it| it.parse().ok()).unwrap_or(0));
+    // The checksum belongs to the old record.
+    let mut encoded = given.without(&[properties::CRC32, REAL_TOPIC, REAL_QID]);
+    let mut stored_topic = topic;
     let waits = if level > 0 {
-        Some(later::by_level(broker, broker.delay.level(level), &topic, queue_id))
+        Some(later::by_level(broker, broker.delay.level(level), topic, queue_id))
     } else {
-        let (given, settings) = (half.properties(), broker.settings());
-        later::by_timer(broker, &settings, given, &topic, queue_id, now)
+        later::by_timer(broker, &broker.settings(), given, topic, queue_id, now)
             .map_err(|error| WorkError::Later(error.to_string()))?
     };
     if let Some(waits) = &waits {
         (stored_topic, queue_id) = (waits.topic, waits.queue);
         for (name, value) in &waits.added {
-            message.set(name, value);
+            properties::append(&mut encoded, name, value);
         }
     }
-    let encoded = message.encode();
     let record = NewRecord {
         topic: stored_topic,
         queue_id: crate::topic_table::queue_id(queue_id),
         sys_flag: half.sys_flag() & !FLAG_TRANSACTION_MASK | FLAG_TRANSACTION_COMMIT,
         prepared_transaction_offset: half.physical_offset(),
-        properties: encoded.as_bytes(),
+        properties: &encoded,
         ..NewRecord::copy_of(half)
     };
     let receipt = append(&broker.store, &record, now)?;

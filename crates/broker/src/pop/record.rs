@@ -193,7 +193,9 @@ pub struct Stored {
 impl Entry {
     /// `None` for a broken or unknown record.
     pub fn read(record: &Record<'_>) -> Option<Stored> {
-        let entry = match record.tags()? {
+        let names = [properties::TAGS, properties::TIMER_ENQUEUE_MS, properties::TIMER_OUT_MS];
+        let [tag, enqueued, out] = record.properties().get_each(names);
+        let entry = match tag? {
             CHECK_POINT_TAG => {
                 let check_point: CheckPoint = json::from_slice(record.body()).ok()?;
                 (!check_point.topic.is_empty() && !check_point.group.is_empty())
@@ -202,9 +204,7 @@ impl Entry {
             ACK_TAG | BATCH_ACK_TAG => json::from_slice(record.body()).ok().map(Self::Ack),
             _ => None,
         };
-        let from_timer = record.properties().get(properties::TIMER_ENQUEUE_MS).is_some()
-            || record.properties().get(properties::TIMER_OUT_MS).is_some();
-        Some(Stored { entry: entry?, from_timer })
+        Some(Stored { entry: entry?, from_timer: enqueued.or(out).is_some() })
     }
 
     /// The body and the properties of the entry's record.

@@ -100,7 +100,11 @@ impl EndRequest {
     ) -> Result<HalfMessage, RequestError> {
         let half = bytes.and_then(HalfMessage::of).ok_or_else(missing)?;
         let (header, record) = (&self.header, half.record());
-        let unique_id = record.properties().get(properties::UNIQ_KEY);
+        let [unique_id, immunity, group] = record.properties().get_each([
+            properties::UNIQ_KEY,
+            properties::CHECK_IMMUNITY_TIME_IN_SECONDS,
+            properties::PGROUP,
+        ]);
         let ids = [&header.transaction_id, &header.msg_id].into_iter().flatten();
         let mut ids = ids.filter(|id| !id.is_empty()).peekable();
         if ids.peek().is_some() && !ids.any(|id| message_id::fits(id, unique_id, self.half_at)) {
@@ -108,8 +112,7 @@ impl EndRequest {
             return Err(missing());
         }
         if header.from_transaction_check != Some(true)
-            && let Some(immunity) =
-                record.properties().get(properties::CHECK_IMMUNITY_TIME_IN_SECONDS)
+            && let Some(immunity) = immunity
         {
             let timeout_ms = broker.settings().broker.transaction_time_out;
             let immunity_ms = immunity.parse::<i64>().unwrap_or(0).saturating_mul(1000);
@@ -118,7 +121,7 @@ impl EndRequest {
                 return Err(RequestError::TransactionTooLate { limit_ms });
             }
         }
-        if record.properties().get(properties::PGROUP) != Some(&*header.producer_group) {
+        if group != Some(&*header.producer_group) {
             return Err(RequestError::Transaction("The producer group wrong"));
         }
         if record.queue_offset() != header.tran_state_table_offset {

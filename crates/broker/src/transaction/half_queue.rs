@@ -216,8 +216,9 @@ impl HalfQueue {
 
     // ---- settling
 
-    pub fn state_of(&self, offset: u64, identity: Identity) -> HalfState {
-        let live = match self.copies.get(&identity) {
+    /// `identity` is called only if there are copies, because it computes a hash.
+    pub fn state_of(&self, offset: u64, identity: impl FnOnce() -> Identity) -> HalfState {
+        let live = match self.has_copies().then(identity).and_then(|it| self.copies.get(&it)) {
             Some(&copy) if copy > offset => copy,
             _ => offset,
         };

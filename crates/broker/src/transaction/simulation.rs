@@ -295,7 +295,7 @@ impl World {
         // A crash may have removed the half message, and another one may have its offset.
         let Some(half) = self.log.half_at(offset).filter(|half| half.id == id) else { return };
         let mut queue = lock(&self.queue);
-        let HalfState::Open(live) = queue.state_of(offset, half.half.identity) else { return };
+        let HalfState::Open(live) = queue.state_of(offset, || half.half.identity) else { return };
         if commit {
             let made = Record::Final { id, half_place: half.place };
             if self.log.append(made).is_err() {

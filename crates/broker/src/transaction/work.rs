@@ -104,7 +104,7 @@ pub fn load<Q: Queues>(
         for (offset, message) in chunk.messages {
             let half = queues.half(&message);
             queue.found_half(offset, &half);
-            if queue.state_of(offset, half.identity) != HalfState::Settled {
+            if queue.state_of(offset, || half.identity) != HalfState::Settled {
                 first.get_or_insert(message);
             }
         }
@@ -116,7 +116,7 @@ pub fn load<Q: Queues>(
     // After a crash, and after every stop of Java's broker, some op messages are missing.
     if let Some(first) = first {
         for committed in queues.committed_since(&first)? {
-            let state_of = queue.state_of(committed.half_offset, committed.identity);
+            let state_of = queue.state_of(committed.half_offset, || committed.identity);
             if let HalfState::Open(offset) = state_of {
                 queue.settle(offset);
             }
@@ -220,7 +220,7 @@ fn work_on<Q: Queues>(
     rules: &Rules,
 ) -> Result<Turn, Q::Error> {
     let half = queues.half(message);
-    if queue.state_of(offset, half.identity) == HalfState::Open(offset)
+    if queue.state_of(offset, || half.identity) == HalfState::Open(offset)
         && queues.adopt_decision(message, now)
     {
         queue.settle(offset);

@@ -58,8 +58,8 @@ impl HalfMessage {
 /// Copies have the same values here. If a client sends the same message again, at least its time
 /// differs.
 fn identity(record: &Record<'_>) -> Identity {
-    let [id, group, keys] = [properties::UNIQ_KEY, properties::PGROUP, properties::KEYS]
-        .map(|name| record.properties().get(name));
+    let [id, group, keys] =
+        record.properties().get_each([properties::UNIQ_KEY, properties::PGROUP, properties::KEYS]);
     let offset = if id.is_none() { record.physical_offset() } else { -1 };
     let host = record.born_host();
     let ip = match host.ip() {
@@ -73,7 +73,7 @@ fn identity(record: &Record<'_>) -> Identity {
 }
 
 /// The message's properties without the checksum, which belongs to the old record.
-pub fn editor(record: &Record<'_>) -> PropertiesEditor {
+fn editor(record: &Record<'_>) -> PropertiesEditor {
     let mut editor = PropertiesEditor::from(record.properties());
     editor.remove(properties::CRC32);
     editor
