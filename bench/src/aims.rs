@@ -1,12 +1,12 @@
 //! The aims for Skua, as ratios to the floor or to Java or as plain figures, and how far they are
-//! reached.
+//! reached. If even the second floor misses an aim, an aim against the second floor replaces it.
 
 use std::path::Path;
 use std::{fs, io};
 
 use serde::Serialize;
 
-use crate::figures::Competitor::{self, Floor, Java, Skua};
+use crate::figures::Competitor::{self, Floor, Java, SecondFloor, Skua};
 use crate::figures::{FIRST, Figures, IDLE_MEMORY, Row};
 use crate::numbers::{number, precise};
 use crate::work::{Setup, WORKS};
@@ -15,12 +15,15 @@ use crate::work::{Setup, WORKS};
 const LOADED_MEMORY: &str = "memory without files, under load";
 /// "As fast as with one topic", with room for the variation between runs.
 const AS_GOOD: f64 = 0.9;
+/// The share of the second floor's rate that Skua must reach.
+const OF_SECOND_FLOOR: f64 = 0.6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Measure {
     Rate,
     P50,
     P999,
+    Longest,
     Cpu,
     /// The figure of the row.
     Value,
@@ -37,6 +40,8 @@ enum Need {
     LeastOf(f64, &'static str, &'static str),
     /// At most this many times the figure of another competitor.
     Most(f64, Competitor),
+    /// At most this many times Skua's figure in another work.
+    MostOf(f64, &'static str, &'static str),
     /// At most this.
     Within(f64),
 }
@@ -52,32 +57,41 @@ const fn aim(work: &'static str, measure: Measure, need: Need) -> Aim {
 }
 
 const ONE_TOPIC: &str = "send 1 KiB, 256 in flight";
+const MANY_TOPICS: &str = "send 1 KiB to 64 topics, 256 in flight";
+const BATCHES: &str = "send batches of 32 × 100 B, 16 in flight";
+const WITH_SLAVE: &str = "asynchronous slave, 64 in flight";
+const WITH_FAR_SLAVE: &str = "asynchronous slave, 2 ms link, 1024 in flight";
 
 const AIMS: &[Aim] = {
-    use Measure::{Cpu, LoadedMemory, Once, P50, P999, Rate, Value};
-    use Need::{Least, LeastOf, Most, Within};
+    use Measure::{Cpu, LoadedMemory, Longest, Once, P50, P999, Rate, Value};
+    use Need::{Least, LeastOf, Most, MostOf, Within};
     &[
         aim("send 1 KiB, 1 in flight", Rate, Least(0.8, Floor)),
         aim("send 1 KiB, 1 in flight", P999, Most(2.0, Floor)),
-        aim("send 1 KiB, 16 in flight", Rate, Least(5.0, Java)),
-        aim("send 1 KiB, 16 in flight", Cpu, Most(0.1, Java)),
-        aim(ONE_TOPIC, Rate, Least(6.0, Java)),
-        aim(ONE_TOPIC, Rate, Least(0.5, Floor)),
-        aim(ONE_TOPIC, Cpu, Within(3.0)),
-        aim("send 100 B, 256 in flight", Rate, Least(6.0, Java)),
+        aim("send 1 KiB, 16 in flight", Rate, Least(0.95, Floor)),
+        aim("send 1 KiB, 16 in flight", Longest, Most(3.0, Floor)),
+        aim(ONE_TOPIC, Rate, Least(8.0, Java)),
+        aim(ONE_TOPIC, Rate, Least(OF_SECOND_FLOOR, SecondFloor)),
+        aim(ONE_TOPIC, Cpu, Within(2.5)),
+        aim(ONE_TOPIC, Longest, Most(3.0, Floor)),
         aim("send 4 KiB, 256 in flight", Rate, Least(5.0, Java)),
-        aim("send batches of 32 × 100 B, 16 in flight", Rate, Least(4.0, Java)),
-        aim(
-            "send 1 KiB to 64 topics, 256 in flight",
-            Rate,
-            LeastOf(AS_GOOD, ONE_TOPIC, "one topic"),
-        ),
-        aim("synchronous flush, 16 in flight", Rate, Least(5.0, Java)),
+        aim("send 4 KiB, 256 in flight", Longest, Most(3.0, Floor)),
+        aim("send 64 KiB, 64 in flight", Rate, Least(5.0, Java)),
+        aim("send 64 KiB, 64 in flight", Longest, Most(3.0, Floor)),
+        aim(BATCHES, Rate, Least(5.0, Java)),
+        aim(BATCHES, Cpu, Within(0.35)),
+        aim(BATCHES, Longest, Most(3.0, Floor)),
+        aim(MANY_TOPICS, Rate, LeastOf(AS_GOOD, ONE_TOPIC, "one topic")),
+        aim(MANY_TOPICS, Longest, Most(3.0, Floor)),
+        aim("synchronous flush, 16 in flight", Rate, Least(0.9, Floor)),
+        aim("synchronous flush, 16 in flight", P999, Most(2.0, Floor)),
         aim("synchronous flush, 256 in flight", Rate, LeastOf(0.8, ONE_TOPIC, "asynchronous")),
-        aim("catch up 1 KiB, 8 pulls", Rate, Least(0.7, Floor)),
-        aim("catch up 1 KiB, 8 pulls", Cpu, Most(0.25, Java)),
-        aim("catch up 100 B, 8 pulls", Rate, Least(0.7, Floor)),
-        aim("catch up 100 B, 8 pulls", Cpu, Most(0.25, Java)),
+        aim("synchronous flush, 256 in flight", P999, Most(2.0, Floor)),
+        aim("catch up 1 KiB, 8 pulls", Rate, Least(3.0, Java)),
+        aim("catch up 1 KiB, 8 pulls", Cpu, Most(0.2, Java)),
+        aim("filter 1 % by SQL, gone over", Rate, Least(4.0, Java)),
+        aim("POP and acknowledge, 16 at once", Rate, Least(4.0, Java)),
+        aim("transactions, 256 in flight", Rate, Least(4.0, Java)),
         aim("end to end at 1,000/s", P50, Within(0.15)),
         aim("end to end at 1,000/s", P999, Within(1.0)),
         aim("end to end at 1,000/s", Cpu, Most(0.1, Java)),
@@ -88,12 +102,15 @@ const AIMS: &[Aim] = {
         aim("each of 10,000 idle connections", Value, Within(4.0)),
         aim(FIRST, Once, Within(50.0)),
         aim("first acknowledgement after kill -9, 2 GiB", Value, Within(200.0)),
+        // 1.1 times the CPU time for each copy. A group has three copies, and a pair has two.
+        aim("double write, 64 in flight", Cpu, MostOf(1.1, WITH_SLAVE, "asynchronous")),
+        aim("Raft, 64 in flight", Cpu, MostOf(1.65, WITH_SLAVE, "asynchronous")),
         aim(
-            "double write, 64 in flight",
+            "double write, 2 ms link, 1024 in flight",
             Rate,
-            LeastOf(0.9, "asynchronous slave, 64 in flight", "asynchronous"),
+            LeastOf(0.9, WITH_FAR_SLAVE, "asynchronous"),
         ),
-        aim("Raft, 64 in flight", Rate, LeastOf(0.9, "double write, 64 in flight", "double write")),
+        aim("Raft, 2 ms link, 1024 in flight", Rate, LeastOf(0.9, WITH_FAR_SLAVE, "asynchronous")),
     ]
 };
 
@@ -105,6 +122,7 @@ pub struct Outcome {
     pub measure: &'static str,
     pub unit: &'static str,
     pub floor: Option<f64>,
+    pub second_floor: Option<f64>,
     pub java: Option<f64>,
     pub skua: f64,
     /// The aim as text, long and short.
@@ -135,19 +153,46 @@ pub fn write(figures: &Figures, file: &Path) -> io::Result<()> {
     fs::rename(new, file)
 }
 
+/// Returns true if an aim needs the figures of this work.
+pub fn needs(work: &str) -> bool {
+    AIMS.iter().any(|aim| match aim.need {
+        Need::LeastOf(_, other, _) | Need::MostOf(_, other, _) if other == work => true,
+        _ => aim.work == work,
+    })
+}
+
 /// The outcomes of all aims for which there are figures.
 pub fn outcomes(figures: &Figures) -> Vec<Outcome> {
-    AIMS.iter().filter_map(|aim| aim.outcome(figures)).collect()
+    let mut outcomes: Vec<Outcome> = AIMS.iter().filter_map(|aim| aim.result(figures)).collect();
+    outcomes.dedup_by(|a, b| (a.work, a.measure, &a.aim) == (b.work, b.measure, &b.aim));
+    outcomes
 }
 
 impl Aim {
-    fn outcome(&self, figures: &Figures) -> Option<Outcome> {
+    /// Skua's outcome for this aim, or for the one that replaces it.
+    fn result(&self, figures: &Figures) -> Option<Outcome> {
+        if self.outcome(figures, SecondFloor).is_none_or(|of_floor| of_floor.met) {
+            return self.outcome(figures, Skua);
+        }
+        let need = match self.need {
+            Need::Least(times, Floor) => Need::Least(times, SecondFloor),
+            Need::Most(times, Floor) => Need::Most(times, SecondFloor),
+            Need::Least(..) | Need::LeastOf(..) => Need::Least(OF_SECOND_FLOOR, SecondFloor),
+            // The reciprocal of that share.
+            Need::Most(..) | Need::MostOf(..) | Need::Within(_) => Need::Most(1.67, SecondFloor),
+        };
+        Self { need, ..*self }.outcome(figures, Skua)
+    }
+
+    /// The outcome for `server`. The field `skua` has its figure.
+    fn outcome(&self, figures: &Figures, server: Competitor) -> Option<Outcome> {
         let of = |competitor| self.measure.of(figures, self.work, competitor);
-        let (floor, java, skua) = (of(Floor), of(Java), of(Skua)?);
+        let (floor, java, skua) = (of(Floor), of(Java), of(server)?);
         let unit = self.unit();
         let (compared, needed, at_least) = match self.need {
             Need::Least(times, other) => (of(other)?, times, true),
             Need::LeastOf(share, work, _) => (self.measure.of(figures, work, Skua)?, share, true),
+            Need::MostOf(times, work, _) => (self.measure.of(figures, work, Skua)?, times, false),
             Need::Most(times, other) => (of(other)?, times, false),
             Need::Within(most) => (1.0, most, false),
         };
@@ -156,7 +201,9 @@ impl Aim {
             Need::Least(_, other) | Need::Most(_, other) => {
                 (format!("× {}", other.name()), format!("× {}", other.name()))
             }
-            Need::LeastOf(_, work, short) => (format!("× {work}"), format!("× {short}")),
+            Need::LeastOf(_, work, short) | Need::MostOf(_, work, short) => {
+                (format!("× {work}"), format!("× {short}"))
+            }
             Need::Within(_) => (unit.to_owned(), unit.trim_end_matches(" a million").to_owned()),
         };
         let aim = format!("{limit} {needed} {whose}");
@@ -170,6 +217,7 @@ impl Aim {
             measure: self.measure.name(),
             unit,
             floor,
+            second_floor: of(SecondFloor),
             java,
             skua,
             aim,
@@ -185,7 +233,7 @@ impl Aim {
     fn unit(&self) -> &'static str {
         match self.measure {
             Measure::Rate => "/s",
-            Measure::P50 | Measure::P999 => "ms",
+            Measure::P50 | Measure::P999 | Measure::Longest => "ms",
             Measure::Cpu => "CPU s a million",
             Measure::LoadedMemory => "MiB",
             Measure::Once => {
@@ -210,6 +258,7 @@ impl Measure {
             Self::Rate => "rate",
             Self::P50 => "p50",
             Self::P999 => "p99.9",
+            Self::Longest => "longest wait",
             Self::Cpu => "CPU",
             Self::Value | Self::Once | Self::LoadedMemory => "",
         }
@@ -222,6 +271,7 @@ impl Measure {
             Self::Rate => above_zero(row?.median(|run| run.per_second)),
             Self::P50 => above_zero(row?.median(|run| run.p50_ms)),
             Self::P999 => above_zero(row?.median(|run| run.p999_ms)),
+            Self::Longest => above_zero(row?.median(|run| run.longest_ms)),
             Self::Cpu => row?.median_of(|run| run.cpu_per_million),
             Self::Value => row?.value(),
             Self::Once => figures.once_of(work, competitor).map(|once| once.value),
@@ -234,7 +284,7 @@ impl Measure {
 fn loaded(figures: &Figures, competitor: Competitor) -> Option<f64> {
     let plain = |row: &&Row| {
         let of = |work: &&crate::work::Work| work.name == row.work && work.setup == Setup::Plain;
-        row.competitor == competitor && competitor != Floor && WORKS.iter().any(|work| of(&work))
+        row.competitor == competitor && !competitor.is_floor() && WORKS.iter().any(|work| of(&work))
     };
     let rows = figures.rows.iter().filter(plain);
     rows.filter_map(|row| row.median_of(|run| run.anonymous_mib)).max_by(f64::total_cmp)
@@ -281,7 +331,7 @@ mod tests {
                 _ => WORKS.iter().any(|work| work.name == aim.work),
             };
             assert!(measured, "{}", aim.work);
-            if let Need::LeastOf(_, other, _) = aim.need {
+            if let Need::LeastOf(_, other, _) | Need::MostOf(_, other, _) = aim.need {
                 assert!(WORKS.iter().any(|work| work.name == other), "{other}");
             }
         }
@@ -297,16 +347,31 @@ mod tests {
         figures.add((ONE_TOPIC, None), Skua, run(380.0, 2.5));
         let found = outcomes(&figures);
         let verdicts: Vec<String> = found.iter().map(Outcome::verdict).collect();
-        assert_eq!(verdicts, ["3.8 of 6", "met: 2.5 of ≤ 3"]);
+        assert_eq!(verdicts, ["3.8 of 8", "met: 2.5 of ≤ 2.5"]);
         assert_eq!([found[0].met, found[1].met], [false, true]);
-        figures.add((ONE_TOPIC, None), Floor, run(700.0, 1.0));
-        assert_eq!(outcomes(&figures)[1].verdict(), "met: 0.54 of 0.5");
+        figures.add((ONE_TOPIC, None), SecondFloor, run(950.0, 1.0));
+        assert_eq!(outcomes(&figures)[1].verdict(), "0.4 of 0.6");
+    }
+
+    #[test]
+    fn an_aim_that_the_second_floor_misses_is_replaced() {
+        let briefs = |second_floor| {
+            let mut figures = Figures::default();
+            for (competitor, per_second) in [(SecondFloor, second_floor), (Java, 1.0), (Skua, 3.0)]
+            {
+                let run = Run { per_second, ..Run::default() };
+                figures.add(("send 4 KiB, 256 in flight", None), competitor, run);
+            }
+            outcomes(&figures).into_iter().map(|outcome| outcome.brief).collect::<Vec<_>>()
+        };
+        assert_eq!(briefs(5.0), ["≥ 5 × Java"]);
+        assert_eq!(briefs(4.9), ["≥ 0.6 × second floor"]);
     }
 
     #[test]
     fn what_is_written_can_be_read() {
         let mut figures = Figures::default();
-        let work = "send 1 KiB, 16 in flight";
+        let work = "send 4 KiB, 256 in flight";
         for (competitor, per_second) in [(Competitor::Java, 10.0), (Competitor::Skua, 60.0)] {
             let run = Run { per_second, generator_busy: Some(0.5), ..Run::default() };
             figures.add((work, None), competitor, run);

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::work::Work;
+use crate::work::{Link, Setup};
 use clap::Parser;
 
 pub const RESULTS: &str = "results.json";
@@ -13,7 +13,7 @@ pub struct Args {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub rounds: u32,
     /// Measured seconds of each run.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=600))]
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=600))]
     pub seconds: u32,
     /// Seconds of load before each measurement.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=600))]
@@ -28,6 +28,9 @@ pub struct Args {
     /// Only works whose name contains one of these.
     #[arg(long)]
     pub only: Vec<String>,
+    /// Only works that an aim needs.
+    #[arg(long)]
+    pub aims: bool,
     /// Without the Java servers.
     #[arg(long)]
     pub without_java: bool,
@@ -70,8 +73,9 @@ impl Args {
         self.only.is_empty() || self.only.iter().any(|text| name.contains(text.as_str()))
     }
 
-    pub fn wants_work(&self, work: &Work) -> bool {
-        (!self.gate || work.gate.is_some()) && self.wants(work.name)
+    /// Java does not run with slow links, because no aim needs its figures there.
+    pub fn wants_java(&self, setup: Setup) -> bool {
+        !self.without_java && setup.link() == Link::Fast
     }
 
     pub fn results(&self) -> PathBuf {

@@ -18,19 +18,26 @@ pub const FIRST: &str = "start to first acknowledgement, empty";
 pub enum Competitor {
     /// A server that answers at once and stores nothing, or a bare loop.
     Floor,
+    /// A server that also reads the header and writes the message to a file.
+    SecondFloor,
     Java,
     Skua,
 }
 
 impl Competitor {
-    pub const ALL: [Self; 3] = [Self::Floor, Self::Java, Self::Skua];
+    pub const ALL: [Self; 4] = [Self::Floor, Self::SecondFloor, Self::Java, Self::Skua];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Floor => "floor",
+            Self::SecondFloor => "second floor",
             Self::Java => "Java",
             Self::Skua => "Skua",
         }
+    }
+
+    pub fn is_floor(self) -> bool {
+        matches!(self, Self::Floor | Self::SecondFloor)
     }
 
     pub fn of(kind: Kind) -> Self {
@@ -49,7 +56,7 @@ pub struct Run {
     pub p50_ms: f64,
     pub p99_ms: f64,
     pub p999_ms: f64,
-    pub p9999_ms: f64,
+    pub longest_ms: f64,
     /// Messages that the server refused.
     pub refused: u64,
     /// CPU seconds of the servers for a million messages.

@@ -7,10 +7,12 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::fs::{FallocateFlags, fallocate};
 use skua_load::meter::Meter;
+
+use crate::figures::Run;
 
 const CHUNK: usize = 256 * 1024;
 /// Length of the file that is written. Its blocks are reserved, like those of a commit log.
@@ -39,25 +41,31 @@ pub fn loopback_copy(measured: Duration) -> io::Result<f64> {
     Ok(rate)
 }
 
-/// Measures how many times per second this many bytes can be written and synced.
-pub fn write_and_sync(folder: &Path, bytes: usize, measured: Duration) -> io::Result<f64> {
+/// Measures how many times per second this many bytes can be written and synced, and how long each
+/// time takes.
+pub fn write_and_sync(folder: &Path, bytes: usize, measured: Duration) -> io::Result<Run> {
     let path = folder.join("floor");
     let file = File::create(&path)?;
     fallocate(&file, FallocateFlags::empty(), 0, FILE_LEN)?;
     file.sync_all()?;
     let bytes = vec![7; bytes];
-    let mut at = 0;
+    let (mut at, mut times) = (0, Vec::new());
     let mut meter = Meter::start();
     while meter.is_within(measured) {
+        let started = Instant::now();
         file.write_all_at(&bytes, at)?;
         file.sync_data()?;
+        times.push(started.elapsed());
         meter.add(1, bytes.len() as u64);
         at += bytes.len() as u64;
         if at + bytes.len() as u64 > FILE_LEN {
             at = 0;
         }
     }
-    let rate = meter.speed().per_second;
+    let per_second = meter.speed().per_second;
     fs::remove_file(path)?;
-    Ok(rate)
+    times.sort();
+    let [p50_ms, p99_ms, p999_ms, longest_ms] = [500, 990, 999, 1000]
+        .map(|per_mille| times[(times.len() - 1) * per_mille / 1000].as_secs_f64() * 1e3);
+    Ok(Run { per_second, p50_ms, p99_ms, p999_ms, longest_ms, ..Run::default() })
 }

@@ -92,7 +92,7 @@ pub fn with_times(run: Run, times: &Value) -> Run {
         p50_ms: number(&times["p50"]),
         p99_ms: number(&times["p99"]),
         p999_ms: number(&times["p999"]),
-        p9999_ms: number(&times["p9999"]),
+        longest_ms: number(&times["max"]),
         ..run
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::aims;
 use crate::args::Args;
 use crate::figures::{Competitor, Figures};
 use crate::work::{Load, Rate, Setup, WORKS, Work};
@@ -18,7 +19,7 @@ pub struct Job {
 pub fn jobs(setup: Setup, args: &Args, figures: &Figures) -> Vec<Job> {
     let mut jobs = Vec::new();
     for round in 0..args.rounds {
-        for work in WORKS.iter().filter(|work| work.setup == setup && args.wants_work(work)) {
+        for work in WORKS.iter().filter(|work| work.setup == setup && is_wanted(work, args)) {
             for competitor in Competitor::ALL {
                 let done = figures.runs(work.name, competitor) > round as usize;
                 let again = !work.once || round == 0;
@@ -31,14 +32,26 @@ pub fn jobs(setup: Setup, args: &Args, figures: &Figures) -> Vec<Job> {
     jobs
 }
 
+fn is_wanted(work: &Work, args: &Args) -> bool {
+    (!args.gate || work.gate.is_some())
+        && (!args.aims || aims::needs(work.name))
+        && args.wants(work.name)
+}
+
 fn takes_part(competitor: Competitor, work: &Work, args: &Args) -> bool {
     match competitor {
+        // The works with one broker have the same floors.
+        Competitor::Floor if work.setup.replicates() => false,
+        Competitor::SecondFloor => {
+            let is_one_broker = matches!(work.setup, Setup::Plain | Setup::SyncFlush);
+            is_one_broker && matches!(work.load, Load::Send { .. }) && !args.gate
+        }
         Competitor::Floor => match work.load {
             Load::Send { .. } | Load::CatchUp { .. } => true,
             Load::EndToEnd { rate } => matches!(rate, Rate::Fixed(_)),
             _ => false,
         },
-        Competitor::Java => !args.without_java,
+        Competitor::Java => args.wants_java(work.setup),
         Competitor::Skua => true,
     }
 }
@@ -47,9 +60,9 @@ fn takes_part(competitor: Competitor, work: &Work, args: &Args) -> bool {
 pub fn start(setup: Setup, args: &Args) -> Duration {
     let skua = 2.0;
     let java = match setup {
-        _ if args.without_java => 0.0,
+        _ if !args.wants_java(setup) => 0.0,
         Setup::Fresh => 15.0,
-        Setup::Raft => 40.0 + f64::from(args.java_warm_up),
+        Setup::Raft(_) => 40.0 + f64::from(args.java_warm_up),
         Setup::NameServer => 5.0 + f64::from(args.java_warm_up),
         _ => 20.0 + f64::from(args.java_warm_up),
     };
@@ -84,14 +97,13 @@ impl Job {
         };
         let turn = match self.work.setup {
             _ if self.competitor == Competitor::Floor => 0.2,
-            Setup::Raft => 2.5,
+            Setup::Raft(_) => 2.5,
             _ => 0.5,
         };
         // The time to fill memory if each page comes from the host.
         let touch = match self.competitor {
-            Competitor::Java | Competitor::Skua if self.work.load.fills_memory() => {
-                f64::from(args.touch) / 700.0
-            }
+            Competitor::Floor => 0.0,
+            _ if self.work.load.fills_memory() => f64::from(args.touch) / 700.0,
             _ => 0.0,
         };
         Duration::from_secs_f64(seconds + turn + touch)
@@ -116,7 +128,7 @@ pub fn list(args: &Args) {
         if !jobs.is_empty() {
             println!("{}, {} to start", setup.name(), minutes(start(setup, args)));
         }
-        for work in WORKS.iter().filter(|work| work.setup == setup && args.wants_work(work)) {
+        for work in WORKS.iter().filter(|work| work.setup == setup && is_wanted(work, args)) {
             let of_work = |job: &&Job| job.work.name == work.name;
             let time: Duration = jobs.iter().filter(of_work).map(|job| job.estimate(args)).sum();
             println!("  {}: {}", work.name, minutes(time));
@@ -141,10 +153,9 @@ mod tests {
     use crate::figures::Run;
 
     #[test]
-    fn the_whole_table_takes_at_most_fifty_minutes() {
-        let args = Args::parse_from(["skua-bench", "--rounds", "2", "--seconds", "3"]);
-        let time = left(&args, &Figures::default());
-        assert!((1800..=3000).contains(&time.as_secs()), "{}", minutes(time));
+    fn the_whole_table_takes_about_seventy_minutes() {
+        let time = left(&Args::parse_from(["skua-bench"]), &Figures::default());
+        assert!((60..=80).contains(&(time.as_secs() / 60)), "{}", minutes(time));
     }
 
     #[test]
@@ -152,7 +163,7 @@ mod tests {
         let args = Args::parse_from(["skua-bench", "--rounds", "2", "--only", "16 in flight"]);
         let mut figures = Figures::default();
         let all = jobs(Setup::SyncFlush, &args, &figures);
-        assert_eq!(all.len(), 6);
+        assert_eq!(all.len(), 8);
         let first = all[0].work.name;
         figures.add((first, None), Competitor::Floor, Run::default());
         figures.add((first, None), Competitor::Java, Run::default());
@@ -160,8 +171,9 @@ mod tests {
             .iter()
             .map(|job| (job.round, job.competitor))
             .collect();
-        use Competitor::{Floor, Java, Skua};
-        assert_eq!(left, [(0, Skua), (1, Floor), (1, Java), (1, Skua)]);
+        use Competitor::{Floor, Java, SecondFloor, Skua};
+        let second_round = [Floor, SecondFloor, Java, Skua].map(|competitor| (1, competitor));
+        assert_eq!(left, [&[(0, SecondFloor), (0, Skua)], &second_round[..]].concat());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use skua_interop::{
-    Broker, Kind, Namesrv, Process, Scene, Tuning, grpc_of, skua, wait_until, wire,
+    Broker, Kind, Namesrv, Process, Relay, Scene, Tuning, grpc_of, skua, wait_until, wire,
 };
 use skua_load::memory;
 use skua_load::usage::status_kib;
@@ -37,6 +37,7 @@ pub struct Group {
     pub brokers: Vec<Broker>,
     /// Messages a second that the broker accepts while a consumer gets them all, once measured.
     pub capacity: Option<f64>,
+    _relays: Vec<Relay>,
     _scene: Scene,
 }
 
@@ -46,6 +47,8 @@ pub struct Echo {
     pub addr: String,
     /// A folder on the disk of the servers' stores.
     pub scene: Scene,
+    /// True for the second floor.
+    pub stores: bool,
 }
 
 impl Drop for Echo {
@@ -59,7 +62,7 @@ impl Drop for Echo {
 impl Servers {
     pub fn start(setup: Setup, args: &Args, figures: &mut Figures) -> Self {
         let kinds: &[Kind] =
-            if args.without_java { &[Kind::Skua] } else { &[Kind::Java, Kind::Skua] };
+            if !args.wants_java(setup) { &[Kind::Skua] } else { &[Kind::Java, Kind::Skua] };
         let mut groups: Vec<Group> = Vec::new();
         for kind in kinds {
             eprintln!("{}: {kind:?} starts", setup.name());
@@ -68,7 +71,7 @@ impl Servers {
             group.freeze();
             groups.push(group);
         }
-        Self { floor: Echo::start(), groups }
+        Self { floor: Echo::start(None), groups }
     }
 
     /// Runs one work, or returns `None` if this server does not take part in it.
@@ -76,6 +79,12 @@ impl Servers {
         let started = Instant::now();
         let (run, pids) = if competitor == Competitor::Floor {
             (self.floor.run(work, args)?, vec![self.floor.id()])
+        } else if competitor == Competitor::SecondFloor {
+            memory::touch(&args.ground(), args.touch.into()).expect("space on the disk");
+            let run = Echo::start(Some(work.setup)).run(work, args);
+            // The disk must have freed its files before the next server is measured.
+            rustix::fs::sync();
+            return run;
         } else {
             let group =
                 self.groups.iter_mut().find(|group| Competitor::of(group.kind) == competitor)?;
@@ -104,9 +113,10 @@ impl Group {
             _ => Tuning::default(),
         };
         let namesrv = Namesrv::start_tuned(&scene, kind, &tuning);
-        let ground = Ground { scene: &scene, kind, namesrv: &namesrv.addr };
+        let mut ground = Ground { scene: &scene, kind, namesrv: &namesrv.addr, relays: Vec::new() };
         let brokers = ground.start(setup, figures);
-        let group = Self { kind, setup, namesrv, brokers, capacity: None, _scene: scene };
+        let _relays = ground.relays;
+        let group = Self { kind, setup, namesrv, brokers, capacity: None, _relays, _scene: scene };
         group.wait_ready();
         if setup == Setup::Plain {
             let competitor = Competitor::of(kind);
@@ -151,7 +161,7 @@ impl Group {
     pub fn thaw(&self) {
         self.processes().for_each(Process::thaw);
         self.wait_ready();
-        if self.setup == Setup::Raft {
+        if matches!(self.setup, Setup::Raft(_)) {
             thread::sleep(SETTLED);
             self.wait_ready();
         }
@@ -205,14 +215,19 @@ fn mib(pids: &[u32], key: &str) -> f64 {
 }
 
 impl Echo {
-    fn start() -> Self {
-        let mut command = skua();
+    /// With a setup, the server writes messages to the disk, and flushes as that setup does.
+    fn start(stores: Option<Setup>) -> Self {
+        let (mut command, scene) = (skua(), Scene::new());
         command.args(["bench", "echo"]).stdout(Stdio::piped());
+        if let Some(setup) = stores {
+            command.arg("--store").arg(scene.path());
+            command.args((setup == Setup::SyncFlush).then_some("--sync"));
+        }
         let mut child = command.spawn().expect("the skua binary runs");
         let mut addr = String::new();
         let output = child.stdout.take().expect("piped");
         BufReader::new(output).read_line(&mut addr).expect("its address");
-        Self { child, addr: addr.trim().to_owned(), scene: Scene::new() }
+        Self { child, addr: addr.trim().to_owned(), scene, stores: stores.is_some() }
     }
 
     pub fn id(&self) -> u32 {

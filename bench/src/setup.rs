@@ -1,14 +1,14 @@
 //! Configures and starts the brokers of a setup.
 
 use std::fs;
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use skua_interop::{Broker, Kind, Scene, Tuning, free_port, grpc_of, wait_until, wire};
+use skua_interop::{Broker, Kind, Relay, Scene, Tuning, free_port, grpc_of, wait_until, wire};
 
 use crate::figures::{Competitor, FIRST, Figures};
-use crate::work::Setup;
+use crate::work::{Link, Setup};
 
 /// Longest wait for servers to be ready.
 pub const PATIENCE: Duration = Duration::from_secs(120);
@@ -17,12 +17,15 @@ pub const JAVA_OPTIONS: &str = "-server -Xms4g -Xmx4g -XX:+UseG1GC -XX:G1HeapReg
 const JAVA_OPTIONS_OF_THREE: &str = "-server -Xms2g -Xmx2g -XX:+UseG1GC -XX:G1HeapRegionSize=16m";
 const RAFT_NODES: usize = 3;
 const RAFT_GROUP: &str = "raft";
+const SLOW_LINK: Duration = Duration::from_millis(2);
 
 /// The folder, the kind and the name server of a group of brokers.
 pub struct Ground<'a> {
     pub scene: &'a Scene,
     pub kind: Kind,
     pub namesrv: &'a str,
+    /// The slow links between the brokers.
+    pub relays: Vec<Relay>,
 }
 
 impl Ground<'_> {
@@ -31,11 +34,25 @@ impl Ground<'_> {
         Broker::start_tuned(self.scene, self.kind, folder, self.namesrv, tuning)
     }
 
-    pub fn start(&self, setup: Setup, figures: &mut Figures) -> Vec<Broker> {
+    /// Returns the address at which other brokers reach `port` of a broker.
+    fn address(&mut self, port: u16, link: Link) -> SocketAddr {
+        let direct = SocketAddr::from(([127, 0, 0, 1], port));
+        if link == Link::Fast {
+            return direct;
+        }
+        // The port stays, because a member of a Raft group listens on the port that the others call.
+        let relay = Relay::start_at(([127, 0, 0, 2], port).into(), direct);
+        relay.delay(SLOW_LINK);
+        let addr = relay.addr;
+        self.relays.push(relay);
+        addr
+    }
+
+    pub fn start(&mut self, setup: Setup, figures: &mut Figures) -> Vec<Broker> {
         match setup {
-            Setup::Raft => self.raft(),
+            Setup::Raft(_) => self.raft(setup),
             Setup::NameServer => Vec::new(),
-            Setup::AsyncReplication | Setup::DoubleWrite => self.pair(setup),
+            Setup::AsyncReplication(_) | Setup::DoubleWrite(_) => self.pair(setup),
             _ => vec![self.single(setup, figures)],
         }
     }
@@ -65,20 +82,24 @@ impl Ground<'_> {
     }
 
     /// Master and slave.
-    fn pair(&self, setup: Setup) -> Vec<Broker> {
+    fn pair(&mut self, setup: Setup) -> Vec<Broker> {
         let mut settings = common(setup);
         match (setup, self.kind) {
-            (Setup::DoubleWrite, Kind::Java) => {
+            (Setup::DoubleWrite(_), Kind::Java) => {
                 // RocketMQ 5 needs this setting for two copies.
                 settings.extend(["brokerRole=SYNC_MASTER", "inSyncReplicas=2"]);
             }
-            (Setup::DoubleWrite, Kind::Skua) => settings.push("brokerRole=SYNC_MASTER"),
+            (Setup::DoubleWrite(_), Kind::Skua) => settings.push("brokerRole=SYNC_MASTER"),
             _ => {}
         }
         let mut master = self.broker("broker-a", settings.clone(), JAVA_OPTIONS);
         master.wait_registered();
         settings.retain(|setting| !setting.contains("Replicas"));
         settings.extend(["brokerRole=SLAVE", "brokerId=1", "brokerName=broker-a"]);
+        if setup.link() == Link::Slow {
+            let port = master.addr.parse::<SocketAddr>().expect("ip:port").port() + 1;
+            settings.push(kept(format!("haMasterAddress={}", self.address(port, Link::Slow))));
+        }
         let mut slave = self.broker("slave", settings, JAVA_OPTIONS);
         slave.wait_registered();
         // The first sends must not wait for the slave to connect.
@@ -91,13 +112,14 @@ impl Ground<'_> {
     }
 
     /// Three nodes that elect their master (`enableDLegerCommitLog`).
-    fn raft(&self) -> Vec<Broker> {
-        let peers: Vec<String> =
-            (0..RAFT_NODES).map(|nth| format!("n{nth}-127.0.0.1:{}", free_port())).collect();
+    fn raft(&mut self, setup: Setup) -> Vec<Broker> {
+        let peers: Vec<String> = (0..RAFT_NODES)
+            .map(|nth| format!("n{nth}-{}", self.address(free_port(), setup.link())))
+            .collect();
         let peers = kept(format!("dLegerPeers={}", peers.join(";")));
         let mut brokers: Vec<Broker> = (0..RAFT_NODES)
             .map(|nth| {
-                let mut settings = common(Setup::Raft);
+                let mut settings = common(setup);
                 settings.extend([
                     kept(format!("brokerName={RAFT_GROUP}")),
                     "enableDLegerCommitLog=true",
@@ -122,12 +144,17 @@ fn common(setup: Setup) -> Vec<&'static str> {
         Setup::Cold => "mappedFileSizeCommitLog=67108864",
         _ => "mappedFileSizeCommitLog=1073741824",
     };
-    vec![
+    let mut settings = vec![
         log_file,
         "sendThreadPoolQueueCapacity=100000",
         "brokerIP2=127.0.0.1",
         "enablePropertyFilter=true",
-    ]
+    ];
+    if setup.link() == Link::Slow {
+        // The relays listen on the same ports of another address.
+        settings.push("bindAddress=127.0.0.1");
+    }
+    settings
 }
 
 /// Leaks a few dozen bytes for each group, because settings must live as long as the program.

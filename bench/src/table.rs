@@ -36,11 +36,12 @@ fn aims_table(figures: &Figures, text: &mut String) {
     }
     let met = outcomes.iter().filter(|outcome| outcome.met).count();
     say(text, &format!("## Aims: {met} of {} met\n", outcomes.len()));
-    head(text, &["work", "floor", "Java 5.5.0", "Skua", "aim", "outcome"]);
+    head(text, &["work", "floor", "second floor", "Java 5.5.0", "Skua", "aim", "outcome"]);
     for outcome in &outcomes {
         let cells = [
             outcome.title(),
             outcome.figure(outcome.floor),
+            outcome.figure(outcome.second_floor),
             outcome.figure(outcome.java),
             outcome.figure(Some(outcome.skua)),
             outcome.aim.clone(),
@@ -59,11 +60,12 @@ fn rates(figures: &Figures, text: &mut String) {
         &[
             "work",
             "floor",
+            "second floor",
             "Java 5.5.0",
             "Skua",
             "Skua : Java",
             "Skua : floor",
-            "generator's share of a core: floor, Java, Skua",
+            "generator's share of a core: floors, Java, Skua",
         ],
     );
     let mut limiting: Vec<&str> = Vec::new();
@@ -76,12 +78,13 @@ fn rates(figures: &Figures, text: &mut String) {
         };
         let busy = Competitor::ALL.map(|of| row(of).and_then(generator));
         // Only with real servers, because with the floor the generator should be busy.
-        if busy[1..].iter().flatten().any(|share| *share > BUSY) {
+        if busy[2..].iter().flatten().any(|share| *share > BUSY) {
             limiting.push(work);
         }
         let cells = [
             work.to_owned(),
             cell(Competitor::Floor),
+            cell(Competitor::SecondFloor),
             cell(Competitor::Java),
             cell(Competitor::Skua),
             ratio(Competitor::Java),
@@ -109,6 +112,7 @@ fn rates(figures: &Figures, text: &mut String) {
         let cells = [
             name.to_owned(),
             none(),
+            none(),
             cell(Competitor::Java),
             cell(Competitor::Skua),
             ratio,
@@ -122,7 +126,7 @@ fn rates(figures: &Figures, text: &mut String) {
 
 /// The highest CPU load of the generator in a run with Java or Skua, and the work.
 pub fn most_busy(figures: &Figures) -> Option<(f64, &str)> {
-    let rows = figures.rows.iter().filter(|row| row.competitor != Competitor::Floor);
+    let rows = figures.rows.iter().filter(|row| !row.competitor.is_floor());
     rows.filter_map(|row| Some((generator(row)?, row.work.as_str())))
         .max_by(|(one, _), (other, _)| one.total_cmp(other))
 }
@@ -142,10 +146,15 @@ fn times(figures: &Figures, text: &mut String) {
     let timed = |row: &Row| row.median(|run| run.p50_ms) > 0.0;
     let cell = |row: &Row| {
         let at = |of: fn(&Run) -> f64| precise(row.median(of));
-        [at(|run| run.p50_ms), at(|run| run.p99_ms), at(|run| run.p999_ms), at(|run| run.p9999_ms)]
-            .join(" / ")
+        [
+            at(|run| run.p50_ms),
+            at(|run| run.p99_ms),
+            at(|run| run.p999_ms),
+            at(|run| run.longest_ms),
+        ]
+        .join(" / ")
     };
-    let title = "\n## Times in milliseconds: p50 / p99 / p99.9 / p99.99\n";
+    let title = "\n## Times in milliseconds: p50 / p99 / p99.9 / longest\n";
     of_each(figures, text, title, |row| timed(row).then(|| cell(row)));
 }
 
@@ -177,7 +186,7 @@ fn of_each(
     tell: impl Fn(&Row) -> Option<String>,
 ) {
     say(text, title);
-    head(text, &["work", "floor", "Java 5.5.0", "Skua"]);
+    head(text, &["work", "floor", "second floor", "Java 5.5.0", "Skua"]);
     for work in figures.works() {
         let cells = Competitor::ALL.map(|competitor| figures.of(work, competitor).and_then(&tell));
         if cells.iter().any(Option::is_some) {
@@ -305,8 +314,8 @@ mod tests {
         }
         figures.add(("send", None), Competitor::Java, run(50.0));
         let text = markdown(&figures);
-        assert!(text.contains("| 200/s (100–300) | 4.00 | – | –, 25 %, 25 % |"), "{text}");
-        assert!(text.contains("| send | – | 1 / 0 / 0 / 0 |"), "{text}");
+        assert!(text.contains("| 200/s (100–300) | 4.00 | – | –, –, 25 %, 25 % |"), "{text}");
+        assert!(text.contains("| send | – | – | 1 / 0 / 0 / 0 |"), "{text}");
         assert!(text.contains("| 4 s a million, 54.0 MiB (11.0) |"), "{text}");
         assert!(text.contains("less than 90 % of a core beside every server"), "{text}");
         figures.add(("send", None), Competitor::Floor, Run { generator_busy: None, ..run(400.0) });

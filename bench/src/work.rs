@@ -1,5 +1,7 @@
 //! The works of the benchmark, and the setups of the servers for them.
 
+use Link::{Fast, Slow};
+
 /// The servers and settings that several works share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setup {
@@ -8,11 +10,11 @@ pub enum Setup {
     /// One broker that answers a send after it is on the disk.
     SyncFlush,
     /// Master and slave; sends do not wait for the slave.
-    AsyncReplication,
+    AsyncReplication(Link),
     /// Master and slave; a send is answered when both have it.
-    DoubleWrite,
+    DoubleWrite(Link),
     /// Three nodes that elect their master; a send is answered when two have it.
-    Raft,
+    Raft(Link),
     /// One broker whose old messages are not in the page cache. It is restarted for each run.
     Cold,
     /// One broker with thousands of topics.
@@ -25,13 +27,24 @@ pub enum Setup {
     NameServer,
 }
 
+/// The connections between brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    Fast,
+    /// Each byte takes 2 ms in each direction.
+    Slow,
+}
+
 impl Setup {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 13] = [
         Self::Plain,
         Self::SyncFlush,
-        Self::AsyncReplication,
-        Self::DoubleWrite,
-        Self::Raft,
+        Self::AsyncReplication(Fast),
+        Self::DoubleWrite(Fast),
+        Self::Raft(Fast),
+        Self::AsyncReplication(Slow),
+        Self::DoubleWrite(Slow),
+        Self::Raft(Slow),
         Self::Cold,
         Self::ManyTopics,
         Self::Fresh,
@@ -39,13 +52,27 @@ impl Setup {
         Self::NameServer,
     ];
 
+    pub fn replicates(self) -> bool {
+        matches!(self, Self::AsyncReplication(_) | Self::DoubleWrite(_) | Self::Raft(_))
+    }
+
+    pub fn link(self) -> Link {
+        match self {
+            Self::AsyncReplication(link) | Self::DoubleWrite(link) | Self::Raft(link) => link,
+            _ => Fast,
+        }
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "one broker, asynchronous flush",
             Self::SyncFlush => "one broker, synchronous flush",
-            Self::AsyncReplication => "master and slave, asynchronous",
-            Self::DoubleWrite => "master and slave, double write",
-            Self::Raft => "three nodes by Raft",
+            Self::AsyncReplication(Fast) => "master and slave, asynchronous",
+            Self::DoubleWrite(Fast) => "master and slave, double write",
+            Self::Raft(Fast) => "three nodes by Raft",
+            Self::AsyncReplication(Slow) => "master and slave, asynchronous, 2 ms link",
+            Self::DoubleWrite(Slow) => "master and slave, double write, 2 ms link",
+            Self::Raft(Slow) => "three nodes by Raft, 2 ms links",
             Self::Cold => "one broker, old messages on the disk",
             Self::ManyTopics => "one broker, thousands of topics",
             Self::Fresh => "one broker, fresh",
@@ -147,6 +174,12 @@ const fn send(
     of(setup, name, Load::Send { size, in_flight, batch, topics })
 }
 
+/// Sends over a slow link. With 64 in flight, the link alone would limit every server to 16,000 a
+/// second.
+const fn slow(setup: Setup, name: &'static str) -> Work {
+    send(setup, name, 1024, 1024, 1, 1)
+}
+
 const fn of(setup: Setup, name: &'static str, load: Load) -> Work {
     Work { name, setup, load, gate: None, unit: None, once: false }
 }
@@ -220,15 +253,18 @@ pub const WORKS: &[Work] = &[
     send(Setup::SyncFlush, "synchronous flush, 1 in flight", 1024, 1, 1, 1),
     send(Setup::SyncFlush, "synchronous flush, 16 in flight", 1024, 16, 1, 1),
     send(Setup::SyncFlush, "synchronous flush, 256 in flight", 1024, 256, 1, 1),
-    send(Setup::AsyncReplication, "asynchronous slave, 1 in flight", 1024, 1, 1, 1),
-    send(Setup::AsyncReplication, "asynchronous slave, 16 in flight", 1024, 16, 1, 1),
-    send(Setup::AsyncReplication, "asynchronous slave, 64 in flight", 1024, 64, 1, 1),
-    send(Setup::DoubleWrite, "double write, 1 in flight", 1024, 1, 1, 1),
-    send(Setup::DoubleWrite, "double write, 16 in flight", 1024, 16, 1, 1),
-    send(Setup::DoubleWrite, "double write, 64 in flight", 1024, 64, 1, 1),
-    send(Setup::Raft, "Raft, 1 in flight", 1024, 1, 1, 1),
-    send(Setup::Raft, "Raft, 16 in flight", 1024, 16, 1, 1),
-    send(Setup::Raft, "Raft, 64 in flight", 1024, 64, 1, 1),
+    send(Setup::AsyncReplication(Fast), "asynchronous slave, 1 in flight", 1024, 1, 1, 1),
+    send(Setup::AsyncReplication(Fast), "asynchronous slave, 16 in flight", 1024, 16, 1, 1),
+    send(Setup::AsyncReplication(Fast), "asynchronous slave, 64 in flight", 1024, 64, 1, 1),
+    send(Setup::DoubleWrite(Fast), "double write, 1 in flight", 1024, 1, 1, 1),
+    send(Setup::DoubleWrite(Fast), "double write, 16 in flight", 1024, 16, 1, 1),
+    send(Setup::DoubleWrite(Fast), "double write, 64 in flight", 1024, 64, 1, 1),
+    send(Setup::Raft(Fast), "Raft, 1 in flight", 1024, 1, 1, 1),
+    send(Setup::Raft(Fast), "Raft, 16 in flight", 1024, 16, 1, 1),
+    send(Setup::Raft(Fast), "Raft, 64 in flight", 1024, 64, 1, 1),
+    slow(Setup::AsyncReplication(Slow), "asynchronous slave, 2 ms link, 1024 in flight"),
+    slow(Setup::DoubleWrite(Slow), "double write, 2 ms link, 1024 in flight"),
+    slow(Setup::Raft(Slow), "Raft, 2 ms link, 1024 in flight"),
     of(Setup::Cold, "catch up cold, 256 queues, 1 pull", Load::Cold { pulls: 1 }),
     of(Setup::Cold, "catch up cold, 256 queues, 16 pulls", Load::Cold { pulls: 16 }),
     of(Setup::Cold, "catch up cold, 256 queues, 256 pulls", Load::Cold { pulls: 256 }),

@@ -9,18 +9,19 @@ use crate::aims::outcomes;
 use crate::figures::Figures;
 use crate::table::most_busy;
 
-const WIDTH: i32 = 980;
+const WIDTH: i32 = 1110;
 const ROW: i32 = 22;
 const BAR: i32 = 12;
 const HEAD: i32 = 116;
 const FOOT: i32 = 20;
 /// Right edges of the columns of figures.
-const FLOOR: i32 = 396;
-const JAVA: i32 = 486;
-const SKUA: i32 = 578;
+const FLOOR: i32 = 416;
+const SECOND_FLOOR: i32 = 506;
+const JAVA: i32 = 596;
+const SKUA: i32 = 688;
 /// Left edges of the other columns.
-const AIM: i32 = 594;
-const WAY: i32 = 726;
+const AIM: i32 = 704;
+const WAY: i32 = 856;
 const WAY_LEN: i32 = 126;
 const VERDICT: i32 = WAY + WAY_LEN + 10;
 /// The right end of the bars. The aim is at 1.
@@ -48,7 +49,8 @@ pub fn draw(figures: &Figures, file: &Path) -> Outcome {
         area.draw(&Text::new(versions, (16, 55), text(12, MUTED)))?;
 
         let names = HEAD - 24;
-        let columns = [(FLOOR, "floor"), (JAVA, "Java"), (SKUA, "Skua")];
+        let columns =
+            [(FLOOR, "floor"), (SECOND_FLOOR, "second floor"), (JAVA, "Java"), (SKUA, "Skua")];
         for (at, name) in columns {
             area.draw(&Text::new(name, (at, names), right(12, MUTED)))?;
         }
@@ -65,9 +67,13 @@ pub fn draw(figures: &Figures, file: &Path) -> Outcome {
             // The name of a work is printed once.
             let title = if same { format!("… {}", outcome.measure) } else { outcome.title() };
             area.draw(&Text::new(title, (16, top), text(13, INK)))?;
-            let values = [(FLOOR, outcome.floor, MUTED), (JAVA, outcome.java, MUTED)];
-            for (at, value, color) in values {
-                area.draw(&Text::new(outcome.figure(value), (at, top), right(12, color)))?;
+            let values = [
+                (FLOOR, outcome.floor),
+                (SECOND_FLOOR, outcome.second_floor),
+                (JAVA, outcome.java),
+            ];
+            for (at, value) in values {
+                area.draw(&Text::new(outcome.figure(value), (at, top), right(12, MUTED)))?;
             }
             area.draw(&Text::new(outcome.figure(Some(outcome.skua)), (SKUA, top), right(12, INK)))?;
             area.draw(&Text::new(outcome.brief.as_str(), (AIM, top), text(12, MUTED)))?;
@@ -98,7 +104,7 @@ mod tests {
     fn each_aim_has_its_verdict_and_dark_colours() {
         let mut figures = Figures::default();
         let run = |per_second| Run { per_second, ..Run::default() };
-        let work = "send 1 KiB, 16 in flight";
+        let work = "send 4 KiB, 256 in flight";
         figures.add((work, None), Competitor::Java, run(100.0));
         figures.add((work, None), Competitor::Skua, run(620.0));
         let file = std::env::temp_dir().join(format!("skua-aims-{}.svg", std::process::id()));

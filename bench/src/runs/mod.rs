@@ -27,12 +27,14 @@ impl Echo {
     pub fn run(&self, work: &Work, args: &Args) -> Option<Run> {
         match work.load {
             // No server that waits for the disk before it answers can be faster.
-            Load::Send { size, in_flight, .. } if work.setup == Setup::SyncFlush => {
+            Load::Send { size, in_flight, .. }
+                if work.setup == Setup::SyncFlush && !self.stores =>
+            {
                 let bytes = (size + AROUND_A_BODY) as usize * in_flight as usize;
                 let measured = Duration::from_secs(args.seconds.into());
                 let syncs = floor::write_and_sync(self.scene.path(), bytes, measured);
-                let per_second = syncs.expect("a file") * f64::from(in_flight);
-                Some(Run { per_second, ..Run::default() })
+                let syncs = syncs.expect("a file");
+                Some(Run { per_second: syncs.per_second * f64::from(in_flight), ..syncs })
             }
             Load::Send { size, in_flight, batch, topics } => {
                 let sends = Sends { size, in_flight, batch, topics, queues: queues_of(topics) };

@@ -57,7 +57,7 @@ impl Group {
         let (run, received) = self.send_delayed("delay", "DELAY=1");
         let Some(received) = received else { return run };
         let mut run = with_times(run, &received["endToEndMs"]);
-        for time in [&mut run.p50_ms, &mut run.p99_ms, &mut run.p999_ms, &mut run.p9999_ms] {
+        for time in [&mut run.p50_ms, &mut run.p99_ms, &mut run.p999_ms, &mut run.longest_ms] {
             *time = (*time - LEVEL_MS).max(0.0);
         }
         run

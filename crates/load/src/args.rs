@@ -1,5 +1,6 @@
 //! The arguments of `skua bench`.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
@@ -32,7 +33,7 @@ pub enum What {
     Store(store::Args),
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Echo {
     /// The address to listen at, which is printed; port 0 takes a free port.
     #[arg(short, long, default_value = "127.0.0.1:0")]
@@ -43,6 +44,13 @@ pub struct Echo {
     /// Use the connections of Skua's own servers, to measure what these cost.
     #[arg(long)]
     pub remoting: bool,
+    /// Also read the header of each send and write the message to a file in this folder: the least
+    /// work of a server that stores messages. The files disappear with their connections.
+    #[arg(long, value_name = "DIR", conflicts_with = "remoting")]
+    pub store: Option<PathBuf>,
+    /// With --store: sync the file before the answers, instead of twice a second.
+    #[arg(long, requires = "store")]
+    pub sync: bool,
 }
 
 #[derive(Debug, clap::Args)]

@@ -3,9 +3,6 @@
 //!
 //! - `FAILOVERS=20`: the time from `kill -9` of the master under load to the next successful send.
 //!   Measures Skua's group, Java's DLedger and both controller modes, each 20 times.
-//! - `RAFT_RATES=5`: sends per second with 1, 16 and 64 requests in flight, for 5 seconds each.
-//!   Measures Skua's group, Skua's replication and Java's DLedger. `ROUNDS=3` prints the median of
-//!   three rounds.
 //!
 //! `OF=Java` measures only those whose name contains `Java`.
 
@@ -25,14 +22,11 @@ const SETTLED: Duration = Duration::from_millis(1500);
 const LIMIT: Duration = Duration::from_secs(300);
 /// Members that do not lead wait this long for the next leader before they refuse a request.
 const ANSWER: Duration = Duration::from_secs(4);
-const SENDERS: [u64; 3] = [1, 16, 64];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     SkuaGroup,
     SkuaController,
-    SkuaAsync,
-    SkuaDouble,
     JavaDledger,
     JavaController,
 }
@@ -42,8 +36,6 @@ impl Mode {
         match self {
             Self::SkuaGroup => "Skua, group of three",
             Self::SkuaController => "Skua, controller, three brokers",
-            Self::SkuaAsync => "Skua, asynchronous slave",
-            Self::SkuaDouble => "Skua, double write",
             Self::JavaDledger => "Java 5.5.0, DLedger of three",
             Self::JavaController => "Java 5.5.0, controller, three brokers",
         }
@@ -86,10 +78,8 @@ impl Side {
         let namesrv = Namesrv::start(&scene, Kind::Skua);
         let peers: Vec<_> = (0..3).map(|n| format!("n{n}-127.0.0.1:{}", free_port())).collect();
         let peers = peers.join(";");
-        let count = if matches!(mode, Mode::SkuaAsync | Mode::SkuaDouble) { 2 } else { 3 };
         let mut brokers = Vec::new();
-        let mut master_ha = 0;
-        for nth in 0..count {
+        for nth in 0..3 {
             let mut settings = vec![
                 "brokerName=group",
                 "brokerIP2=127.0.0.1",
@@ -111,19 +101,10 @@ impl Side {
                     "brokerRole=SLAVE",
                     "allAckInSyncStateSet=true",
                 ]),
-                Mode::SkuaAsync | Mode::SkuaDouble if nth == 1 => {
-                    settings.extend(["brokerId=1", "brokerRole=SLAVE"]);
-                    settings.push(setting(format!("haMasterAddress=127.0.0.1:{master_ha}")));
-                }
-                Mode::SkuaAsync => settings.push("brokerRole=ASYNC_MASTER"),
-                Mode::SkuaDouble => settings.push("brokerRole=SYNC_MASTER"),
             }
             let tuning = Tuning { settings, java_options: Some("-Xms1g -Xmx1g") };
             let name = format!("member-{nth}");
-            let broker = Broker::start_tuned(&scene, kind, &name, &namesrv.addr, tuning);
-            let port = broker.addr.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
-            master_ha = port.expect("given by the test") + 1;
-            brokers.push(broker);
+            brokers.push(Broker::start_tuned(&scene, kind, &name, &namesrv.addr, tuning));
         }
         let side = Self { mode, brokers, namesrv, controllers, scene };
         side.wait_whole(None);
@@ -173,7 +154,6 @@ impl Side {
             Mode::SkuaController | Mode::JavaController => {
                 self.controllers.iter().all(|group| group.wait_in_sync("group", 3) == master)
             }
-            Mode::SkuaAsync | Mode::SkuaDouble => wire::is_followed(master),
         }
     }
 }
@@ -293,54 +273,4 @@ fn from_the_kill_of_a_leader_to_the_next_good_send() {
     );
     println!("|---|---|---|---|");
     rows.iter().for_each(|row| println!("{row}"));
-}
-
-fn rate(side: &Side, senders: u64, seconds: u64) -> (f64, f64, f64) {
-    let master = side.master().expect("a master");
-    let mut command = skua();
-    command.args(["bench", "produce", "--json", "-t", "figures", "-b", &master]);
-    command.args(["-i", &senders.to_string(), "-d", &seconds.to_string()]);
-    let output = command.output().expect("it runs");
-    let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| {
-        panic!("{error}: {}", String::from_utf8_lossy(&output.stderr));
-    });
-    assert_eq!(report["errors"].as_array().map_or(0, Vec::len), 0, "{report}");
-    let number = |value: &Value| value.as_f64().unwrap_or_else(|| panic!("{report}"));
-    let latency = &report["latencyMs"];
-    (number(&report["messagesPerSecond"]), number(&latency["p50"]), number(&latency["p99"]))
-}
-
-#[test]
-#[ignore = "a long measurement; run it with --ignored"]
-fn rates_of_a_group_beside_those_of_replication() {
-    let seconds = number("RAFT_RATES").unwrap_or(5);
-    let rounds = number("ROUNDS").unwrap_or(1);
-    let modes = [Mode::SkuaGroup, Mode::SkuaAsync, Mode::SkuaDouble, Mode::JavaDledger];
-    let modes: Vec<_> = modes.into_iter().filter(|mode| mode.is_wanted()).collect();
-    let mut seen: Vec<[Vec<(f64, f64, f64)>; 3]> =
-        modes.iter().map(|_| Default::default()).collect();
-    for round in 0..rounds {
-        for (mode, seen) in modes.iter().zip(&mut seen) {
-            let side = Side::start(*mode);
-            // The Java compiler needs a warm-up.
-            let warm = if mode.kind() == Kind::Java { 20 } else { 2 };
-            rate(&side, 64, warm.min(seconds * 4));
-            for (senders, seen) in SENDERS.into_iter().zip(seen) {
-                let got = rate(&side, senders, seconds);
-                eprintln!("round {round}, {}, {senders} senders: {got:?}", mode.name());
-                seen.push(got);
-            }
-        }
-    }
-    println!("\nsends of 1 KiB a second (p50, p99 in ms), {seconds} s, median of {rounds}\n");
-    println!("| | 1 sender | 16 senders | 64 senders |");
-    println!("|---|---|---|---|");
-    for (mode, seen) in modes.iter().zip(&mut seen) {
-        let cells = seen.each_mut().map(|runs| {
-            runs.sort_by(|a, b| a.0.total_cmp(&b.0));
-            let (rate, p50, p99) = runs[runs.len() / 2];
-            format!("{rate:.0} ({p50:.2}, {p99:.2})")
-        });
-        println!("| {} | {} |", mode.name(), cells.join(" | "));
-    }
 }

@@ -1,119 +1,24 @@
 //! Measures replication, for Skua and for Java, and prints the results. This needs a quiet machine,
 //! so it runs only with `--ignored`:
 //!
-//! - `RATES_SECONDS=10`: sends per second with 1, 16 and 64 requests in flight, with asynchronous
-//!   replication and double writing, without a delay and with 2 ms each way. Needs network
-//!   namespaces.
 //! - `TAKEOVER_RUNS=5`: the time from `kill -9` of a master until the consumer looks up its route
 //!   again, and from then until it has received the waiting messages from the slave.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
-use skua_interop::{
-    Broker, Client, Driver, Kind, Namesrv, Net, Relay, Scene, Tuning, skua, wait_until, wire,
-};
+use skua_interop::{Broker, Client, Driver, Kind, Namesrv, Relay, Scene, Tuning, wait_until, wire};
 use skua_seeds::number;
 
 const LIMIT: Duration = Duration::from_secs(180);
-const DELAY: Duration = Duration::from_millis(2);
 
-/// Makes a setting from a text that is only known at run time. Its memory is never freed.
-fn setting(text: String) -> &'static str {
-    Box::leak(text.into_boxed_str())
-}
-
-/// The settings for the role of the master. RocketMQ 5 needs more than one for double writing.
-fn of_role(kind: Kind, is_double: bool) -> Vec<&'static str> {
-    match (kind, is_double) {
-        (_, false) => vec!["brokerRole=ASYNC_MASTER"],
-        (Kind::Skua, true) => vec!["brokerRole=SYNC_MASTER"],
-        (Kind::Java, true) => vec!["brokerRole=SYNC_MASTER", "inSyncReplicas=2"],
+/// The settings of a master for double writing. RocketMQ 5 needs more than the role.
+fn double_write(kind: Kind) -> Vec<&'static str> {
+    match kind {
+        Kind::Skua => vec!["brokerRole=SYNC_MASTER"],
+        Kind::Java => vec!["brokerRole=SYNC_MASTER", "inSyncReplicas=2"],
     }
-}
-
-#[test]
-#[ignore = "a long measurement; run it with --ignored"]
-fn rates_with_and_without_delay() {
-    let seconds = number("RATES_SECONDS").unwrap_or(5);
-    let mut rows = BTreeMap::new();
-    for kind in [Kind::Java, Kind::Skua] {
-        for is_double in [false, true] {
-            if !rates(kind, is_double, seconds, &mut rows) {
-                skua_interop::untested("no network namespaces here: no rate was measured");
-                return;
-            }
-        }
-    }
-    println!("\n| mode | delay each way | senders | Java a second | Skua a second | times |");
-    println!("|---|---|---|---|---|---|");
-    for ((is_double, delay, senders), of) in rows {
-        let [java, skua] = of;
-        let (mode, times) = (mode(is_double), skua / java);
-        println!("| {mode} | {delay:?} | {senders} | {java:.0} | {skua:.0} | {times:.1} |");
-    }
-}
-
-/// Sends per second of Java and of Skua, by double writing, delay and number of senders.
-type Rows = BTreeMap<(bool, Duration, u32), [f64; 2]>;
-
-fn mode(is_double: bool) -> &'static str {
-    if is_double { "double write" } else { "asynchronous" }
-}
-
-/// Returns false if this machine allows no network namespaces.
-fn rates(kind: Kind, is_double: bool, seconds: u64, rows: &mut Rows) -> bool {
-    let Some(mut net) = Net::start() else { return false };
-    let scene = Scene::new();
-    let (names, master_node, slave_node) = (net.node(), net.node(), net.node());
-    let namesrv = Namesrv::start_at(&scene, Kind::Skua, "namesrv", &names.host());
-    // The slave connects to this relay instead of the master.
-    let relay = {
-        let at: SocketAddr = (net.here(), 10_912).into();
-        Relay::start_at(at, (master_node.ip, 10_912).into())
-    };
-    let member = |node: &skua_interop::Node, folder: &str, own: Vec<&'static str>| {
-        let mut settings = vec![
-            setting(format!("brokerIP1={}", node.ip)),
-            setting(format!("brokerIP2={}", net.here())),
-            "haListenPort=10912",
-            "mappedFileSizeCommitLog=268435456",
-        ];
-        settings.extend(own);
-        let tuning = Tuning { settings, java_options: Some("-Xms1g -Xmx1g") };
-        let host = node.host();
-        let mut broker = Broker::start_at(&scene, kind, folder, &namesrv.addr, tuning, host);
-        broker.wait_registered();
-        broker
-    };
-    let master = member(&master_node, "broker-a", of_role(kind, is_double));
-    let own = vec!["brokerName=broker-a", "brokerId=1", "brokerRole=SLAVE"];
-    let _slave = member(&slave_node, "slave", own);
-    wait_until("the topic", LIMIT, || wire::send(&master.addr, "Rates").then_some(()));
-    wait_until("the slave", LIMIT, || wire::is_followed(&master.addr).then_some(()));
-    for delay in [Duration::ZERO, DELAY] {
-        relay.delay(delay);
-        for senders in [1, 16, 64] {
-            let mut command = skua();
-            command.args(["bench", "produce", "--json", "-t", "Rates", "-b", &master.addr]);
-            command.args(["-i", &senders.to_string(), "-d", &seconds.to_string()]);
-            let output = command.output().expect("it runs");
-            let mode = mode(is_double);
-            let what = format!("{kind:?}, {mode}, {delay:?} each way, {senders} senders");
-            let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-            println!("{what}: {report}");
-            let Some(rate) = report["messagesPerSecond"].as_f64() else {
-                panic!("{what}: {}", String::from_utf8_lossy(&output.stderr));
-            };
-            rows.entry((is_double, delay, senders)).or_default()[usize::from(kind == Kind::Skua)] =
-                rate;
-        }
-    }
-    true
 }
 
 #[test]
@@ -159,7 +64,7 @@ fn takeover(kind: Kind, poll_ms: u64) -> (Duration, Duration) {
         broker.wait_registered();
         broker
     };
-    let mut master = member("broker-a", &of_role(kind, true));
+    let mut master = member("broker-a", &double_write(kind));
     let slave = member("slave", &["brokerName=broker-a", "brokerId=1", "brokerRole=SLAVE"]);
     wait_until("the topic", LIMIT, || wire::send(&master.addr, "taken").then_some(()));
     wait_until("the slave", LIMIT, || wire::is_followed(&master.addr).then_some(()));
