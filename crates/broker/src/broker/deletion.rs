@@ -7,15 +7,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use arc_swap::ArcSwapOption;
 use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
-use skua_protocol::names::TABLES_TOPIC;
+use skua_protocol::names::{RETRY_PREFIX, TABLES_TOPIC};
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::service::Outcome;
-use skua_protocol::sync::lock;
+use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Command, Millis, PhysicalOffset, QueueId, json};
 use skua_store::{ReadLimits, Receipt};
 
@@ -24,6 +24,7 @@ use super::agreement::WAIT_MS;
 use crate::deleted_topics::Deletions;
 use crate::error::RequestError;
 use crate::oneshot::{Receiver, Sender, oneshot};
+use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
 
 /// The queue of [`TABLES_TOPIC`] that has the records.
 pub const QUEUE: QueueId = QueueId(1);
@@ -107,6 +108,51 @@ impl Broker {
         if goes { Err(RequestError::BeingDeleted(group.to_owned())) } else { Ok(()) }
     }
 
+    /// Keeps a master without elections from deleting; `None` if it is deleting now. An elected
+    /// master deletes only in [`run_due`](Self::run_due).
+    pub(super) fn pause_deletions(&self) -> Option<MutexGuard<'_, ()>> {
+        try_lock(&self.deletions.turn)
+    }
+
+    /// The groups whose popped messages come back through this retry topic.
+    pub(crate) fn popping_groups<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a str> {
+        let name = topic.strip_prefix(RETRY_PREFIX).filter(|_| self.tables.topics.contains(topic));
+        let name = name.unwrap_or_default();
+        let groups = name.match_indices('_').map(|(end, _)| &name[..end]);
+        groups.filter(move |group| self.tables.offsets.committed(group, topic, 0).is_some())
+    }
+
+    /// The retry topics that are deleted together with `topics`.
+    pub(crate) fn pop_retry_topics(&self, topics: &BTreeSet<String>) -> Vec<String> {
+        let mut retries = Vec::new();
+        if !self.settings().broker.clear_retry_topic_when_delete_topic {
+            return retries;
+        }
+        for topic in topics {
+            for group in self.tables.offsets.groups_of(topic) {
+                retries.push(retry_topic_v2(topic, &group));
+                // The retry topic of another group can have the same name.
+                let retry = retry_topic_v1(topic, &group);
+                if !self.tables.groups.contains(&format!("{group}_{topic}"))
+                    && self.popping_groups(&retry).all(|popping| popping == group)
+                {
+                    retries.push(retry);
+                }
+            }
+        }
+        retries.retain(|name| self.tables.topics.contains(name));
+        retries
+    }
+
+    /// Adds the retry topics that were created since the request. They have messages of the old
+    /// topics, which consumers of new topics with these names must not get.
+    fn with_new_retry_topics(&self, mut deletion: Deletion) -> Deletion {
+        let known = deletion.topics.iter().filter(|topic| self.tables.topics.contains(topic));
+        let retries = self.pop_retry_topics(&known.cloned().collect());
+        deletion.topics.extend(retries);
+        deletion
+    }
+
     /// Deletes, and answers the request for that. May wait for the disk.
     pub(crate) fn serve_deletion(
         self: &Arc<Self>,
@@ -141,7 +187,8 @@ impl Broker {
         now: Millis,
     ) -> Result<Option<(Receipt, Receiver<()>)>, RequestError> {
         if !self.has_elections() {
-            let (_turn, deletion) = (lock(&self.deletions.turn), Arc::new(deletion));
+            let _turn = lock(&self.deletions.turn);
+            let deletion = Arc::new(self.with_new_retry_topics(deletion));
             self.deletions.at_once.store(Some(deletion.clone()));
             let deleted = self.delete_here(&deletion, now);
             self.deletions.at_once.store(None);
@@ -188,6 +235,7 @@ impl Broker {
                 return Some(first.not_before);
             }
             first.not_before = now.plus(AGAIN_MS);
+            first.deletion = self.with_new_retry_topics(first.deletion.clone());
             (at, first.deletion.clone())
         };
         if let Err(error) = self.finish_deletion(at, &deletion, now) {
@@ -262,7 +310,10 @@ impl Broker {
     fn delete_here(&self, deletion: &Deletion, now: Millis) -> Result<(), RequestError> {
         // The first record must outlive a power cut, and a stalled disk must not stop the work halfway.
         self.store.flush_now()?;
-        for topic in &deletion.topics {
+        // Retry topics go first, because only the offsets of their topics lead to them.
+        let (retries, others): (Vec<_>, Vec<_>) =
+            deletion.topics.iter().partition(|topic| topic.starts_with(RETRY_PREFIX));
+        for topic in retries.into_iter().chain(others) {
             self.delete_topic(topic, now)?;
         }
         for (queue, end) in &deletion.expired {

@@ -295,6 +295,8 @@ impl Broker {
     /// Stores messages again that were due at `time`.
     fn revive_due(&self, queue: i32, time: Millis, now: Millis) -> Option<Millis> {
         let revival = &self.pop.revivals[queue as usize];
+        // A deletion must find every retry topic that has messages of its topic.
+        let Some(_paused) = self.pause_deletions() else { return Some(now.plus(READ_AFTER_MS)) };
         let due = lock(revival).due(time, CHECK_POINTS_AT_A_TIME);
         let more = due.len() == CHECK_POINTS_AT_A_TIME;
         for due in due {

@@ -75,14 +75,6 @@ impl RetryUser {
         broker: &Broker,
         actions: &'static [Action],
     ) -> Result<(), RequestError> {
-        popping_groups(broker, &self.topic).try_for_each(|group| self.check(group, actions))
+        broker.popping_groups(&self.topic).try_for_each(|group| self.check(group, actions))
     }
-}
-
-/// The groups whose popped messages come back through this retry topic.
-pub fn popping_groups<'a>(broker: &'a Broker, topic: &'a str) -> impl Iterator<Item = &'a str> {
-    let name = topic.strip_prefix(RETRY_PREFIX).filter(|_| broker.tables.topics.contains(topic));
-    let name = name.unwrap_or_default();
-    let groups = name.match_indices('_').map(|(end, _)| &name[..end]);
-    groups.filter(move |group| broker.tables.offsets.committed(group, topic, 0).is_some())
 }

@@ -1,5 +1,6 @@
 //! Topics (17, 18, 21, 215, 300, 305, 343 and 351).
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use serde::Serialize;
@@ -15,12 +16,11 @@ use skua_protocol::right::Action;
 use skua_protocol::{Command, json, names};
 
 use super::call::{Answer, Call, Served};
-use super::retries::{RetryUser, popping_groups};
+use super::retries::RetryUser;
 use crate::broker::Broker;
 use crate::broker::deletion::Deletion;
 use crate::client::sender;
 use crate::error::RequestError;
-use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::static_topics::Mapping;
 use crate::topic_table::attributes::{self, MESSAGE_TYPE, MESSAGE_TYPE_MIXED};
 
@@ -148,27 +148,9 @@ fn delete_all(call: &Call<'_>, request: &Command, topics: &[&str]) -> Served {
         check_not_system(call.broker, topic)?;
         check_shared(call, request, topic, &[Action::Delete])?;
     }
-    let topics = topics.iter().flat_map(|topic| with_retry_topics(call.broker, topic)).collect();
+    let mut topics: BTreeSet<_> = topics.iter().map(|topic| (*topic).to_owned()).collect();
+    topics.extend(call.broker.pop_retry_topics(&topics));
     call.broker.serve_deletion(Deletion { topics, ..Deletion::default() }, call.now)
-}
-
-/// A topic, and the retry topics that are deleted with it.
-fn with_retry_topics(broker: &Broker, topic: &str) -> Vec<String> {
-    let mut topics = vec![topic.to_owned()];
-    if broker.settings().broker.clear_retry_topic_when_delete_topic {
-        for group in broker.tables.offsets.groups_of(topic) {
-            topics.push(retry_topic_v2(topic, &group));
-            // The retry topic of another group can have the same name.
-            let retry = retry_topic_v1(topic, &group);
-            if !broker.tables.groups.contains(&format!("{group}_{topic}"))
-                && popping_groups(broker, &retry).all(|popping| popping == group)
-            {
-                topics.push(retry);
-            }
-        }
-        topics.retain(|name| name == topic || broker.tables.topics.contains(name));
-    }
-    topics
 }
 
 /// Java: `TopicConfigAndQueueMapping`.

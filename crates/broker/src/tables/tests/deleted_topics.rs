@@ -123,3 +123,22 @@ fn messages_of_a_deleted_topic_stay_away_when_members_rebuild_their_queues() {
         assert_eq!([0, 1].map(|queue| member.stored("T", queue).len()), [0, 1]);
     }
 }
+
+#[test]
+fn a_retry_topic_that_is_created_during_the_deletion_is_deleted_too() {
+    let (mut leader, _) = members();
+    let pop = || Command::request(&crate::request::pop_tests::request(32));
+    send(&leader, 0, "old");
+    assert_eq!(agreed(&leader, pop()).code, 0);
+
+    let delete = Command::request(&DeleteTopicInBroker { topic: "T".into() });
+    let _deleted = leader.start(&leader.peer, delete).expect_err("the group must agree");
+    leader.pass(20_000);
+    for _ in 0..5 {
+        agree(&leader.store);
+        leader.run_after(10);
+    }
+    assert!(!leader.broker.tables.topics.contains("T"));
+    assert_eq!(agreed(&leader, make_topic("T", 2)).code, 0);
+    assert!(agreed(&leader, pop()).body.is_empty(), "the new topic has no message");
+}
