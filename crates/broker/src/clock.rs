@@ -64,13 +64,21 @@ impl Clock {
         }
     }
 
-    /// The latest time that a request or the timed work gave.
+    /// The time of the latest request, arrival or timed work.
     pub fn now(&self) -> Millis {
         Millis(self.latest.load(Ordering::Relaxed))
     }
 
     pub fn set(&self, now: Millis) {
         store_if_changed(&self.latest, now);
+    }
+
+    /// Asks for the time, because an idle broker may not have got one for many seconds.
+    pub fn catch_up(&self) {
+        let now = self.outside.now();
+        if now > self.now() {
+            self.set(now);
+        }
     }
 
     /// Runs the timed work at `at` or earlier.

@@ -11,6 +11,8 @@ use skua_protocol::{Command, Millis};
 
 /// Functions of the process that runs the broker.
 pub trait Outside: Send + Sync + 'static {
+    /// The time, for events that come without one.
+    fn now(&self) -> Millis;
     /// Registers the [`changes`](crate::Broker::changes) at the name servers soon, whether or not
     /// the future is polled. The future ends when a registration that began after this call is
     /// done, or after a time limit.

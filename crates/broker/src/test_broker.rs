@@ -45,6 +45,7 @@ pub struct TestOutside {
     /// If set, name servers do not answer. The calls that wait are answered when it is removed.
     pub hanging: Mutex<Option<Vec<Sender<()>>>>,
     pub wake: AtomicI64,
+    now: AtomicI64,
     /// Changed keys in the configuration file. The value [`DISK_FULL`] cannot be written.
     pub saved: Mutex<Vec<(String, String)>>,
     /// Other brokers of the cluster, by name or address.
@@ -74,6 +75,10 @@ impl TestOutside {
 }
 
 impl Outside for TestOutside {
+    fn now(&self) -> Millis {
+        Millis(self.now.load(Ordering::SeqCst))
+    }
+
     fn local_text(&self, at: Millis) -> String {
         format!("at {at}")
     }
@@ -217,6 +222,9 @@ impl TestBroker {
         options.may_lack_confirmed = conf.contains(LOSES_POWER);
         options.shows_unflushed = settings.store.flush_disk_type == FlushDiskType::AsyncFlush
             || settings.store.read_un_committed;
+        if settings.store.flush_disk_type == FlushDiskType::SyncFlush {
+            options.write_by = skua_store::WriteBy::Call;
+        }
         options.is_copy = settings.store.broker_role == BrokerRole::Slave;
         options.commit_log_file_size = skua_store::FileSize::Exactly(1 << 18);
         options.consume_queue_file_size = skua_store::FileSize::Exactly(20 * 1000);
@@ -245,6 +253,7 @@ impl TestBroker {
             registrations: AtomicU64::new(0),
             hanging: Mutex::default(),
             wake: AtomicI64::new(i64::MAX),
+            now: AtomicI64::new(now.0),
             saved: Mutex::default(),
             others: Arc::default(),
             master: Mutex::default(),
@@ -306,6 +315,7 @@ impl TestBroker {
     /// Lets time pass, without any timed work.
     pub fn pass(&mut self, ms: i64) {
         self.now = self.now.plus(ms);
+        self.asked.now.store(self.now.0, Ordering::SeqCst);
     }
 
     /// Lets time pass, and does the work that is due.

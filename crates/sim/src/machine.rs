@@ -260,7 +260,7 @@ impl Machine {
             store.become_copy();
             store.set_timer_delivers(false);
         }
-        let outside = Arc::new(SimulatedOutside::default());
+        let outside = Arc::new(SimulatedOutside::new(self.world.clock()));
         let gap_max = u64::try_from(settings.store.ha_max_gap_not_in_sync).unwrap_or(0);
         let replicas = Replicas::new(gap_max);
         let broker = Broker::new(

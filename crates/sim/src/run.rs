@@ -86,6 +86,13 @@ pub fn run(plan: &Plan) -> Outcome {
     }
     for copy in &cluster.machines[1..] {
         let is_whole = cluster.is_copied();
+        if !is_whole {
+            let state = |machine: &Machine| {
+                machine.process().map(|process| (process.store.appended(), process.queue_ends()))
+            };
+            let (first, own) = (state(&cluster.machines[0]), state(copy));
+            history.note(What::Note(format!("ends of log and queues: {first:?} and {own:?}")));
+        }
         history.note(What::Follows { slave: copy.name.clone(), is_whole });
     }
     checker.read(&history.events());

@@ -40,6 +40,8 @@ impl Broker {
 
     /// Handles messages that can be read now. The store's dispatch calls this.
     pub fn on_arrival(&self, arrivals: &[Arrival<'_>]) {
+        // The timer, a flush or other members can end a wait. A pop counts its invisible time from then.
+        self.clock.catch_up();
         // A request that starts to wait has a fence, too. So it finds these messages, or it is
         // found here.
         fence(Ordering::SeqCst);

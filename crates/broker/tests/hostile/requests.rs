@@ -149,6 +149,10 @@ fn now<T: Send + 'static>(value: T) -> BoxFuture<T> {
 struct Alone;
 
 impl Outside for Alone {
+    fn now(&self) -> Millis {
+        Millis(0)
+    }
+
     fn register(&self) -> BoxFuture<()> {
         now(())
     }

@@ -78,7 +78,8 @@ struct Message {
     topic: String,
     kind: Kind,
     first_sent: i64,
-    last_sent: i64,
+    /// How often the producer has sent the message.
+    sends: u32,
     /// All queues that the message was sent to.
     queues: BTreeSet<i32>,
     acknowledged: Option<i64>,
@@ -176,13 +177,13 @@ impl Checker {
                     topic: topic.clone(),
                     kind: *kind,
                     first_sent: at,
-                    last_sent: at,
+                    sends: 0,
                     queues: BTreeSet::new(),
                     acknowledged: None,
                     seen: None,
                     commits: None,
                 });
-                known.last_sent = at;
+                known.sends += 1;
                 known.queues.insert(*queue);
             }
             What::Acknowledged { message, .. } => {
@@ -427,9 +428,8 @@ impl Checker {
         let mut found = Vec::new();
         for &id in &group.first {
             let message = &self.messages[&id];
-            let was_sent_once = message.first_sent == message.last_sent;
-            let (Kind::Plain, Some(acked), Some(&queue), true) =
-                (message.kind, message.acknowledged, message.queues.first(), was_sent_once)
+            let (Kind::Plain, Some(acked), Some(&queue), 1) =
+                (message.kind, message.acknowledged, message.queues.first(), message.sends)
             else {
                 continue;
             };

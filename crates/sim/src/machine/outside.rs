@@ -22,6 +22,7 @@ use crate::wire::{Link, NoAnswer, Route};
 
 /// Simulates what the broker needs from its process ([`Outside`]).
 pub struct SimulatedOutside {
+    clock: Arc<AtomicI64>,
     /// When the broker wants to do timed work, if that is earlier than it has said.
     wake: AtomicI64,
     /// The address of the group's master.
@@ -30,9 +31,10 @@ pub struct SimulatedOutside {
     registrations: Arc<Slot<Vec<Told>>>,
 }
 
-impl Default for SimulatedOutside {
-    fn default() -> Self {
+impl SimulatedOutside {
+    pub fn new(clock: Arc<AtomicI64>) -> Self {
         Self {
+            clock,
             wake: AtomicI64::new(i64::MAX),
             master: Mutex::default(),
             calls: Arc::default(),
@@ -154,6 +156,10 @@ fn now<T: Send + 'static>(value: T) -> BoxFuture<T> {
 }
 
 impl Outside for SimulatedOutside {
+    fn now(&self) -> Millis {
+        Millis(self.clock.load(Ordering::Relaxed))
+    }
+
     fn register(&self) -> BoxFuture<()> {
         let done = Arc::default();
         let told = Told(Arc::clone(&done));

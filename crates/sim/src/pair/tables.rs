@@ -33,6 +33,7 @@ pub async fn copy(slave: Rc<Machine>, process: Rc<Process>, master: String, news
             tables.forget();
             everything = world.now().plus(EVERYTHING_MS);
         }
+        let before = process.marks();
         if connection > 0 && tables.copy(&master, news.versions.get()).await.is_ok() {
             while tables.wait_for().is_some() && world.now() < everything {
                 slave.disk.set_time(world.now());
@@ -49,6 +50,8 @@ pub async fn copy(slave: Rc<Machine>, process: Rc<Process>, master: String, news
                 world.sleep(LOG_LOOK_MS).await;
             }
         }
+        // Saving a table flushes the log, which wakes dispatch in a real broker.
+        process.tell(before, false);
         slave.look_at_disk();
         world.sleep(PAUSE_MS).await;
         world.within(TICK_MS, news.changed.wait()).await;

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
@@ -55,7 +57,7 @@ impl Wake for TaskWaker {
 pub struct World(Rc<Inner>);
 
 struct Inner {
-    now: Cell<i64>,
+    now: Arc<AtomicI64>,
     pace: i64,
     dice: RefCell<Random>,
     tasks: RefCell<BTreeMap<u64, Task>>,
@@ -73,7 +75,7 @@ impl World {
     /// Clients and operators act `pace` times as fast as real ones.
     pub fn new(seed: u64, pace: i64) -> Self {
         Self(Rc::new(Inner {
-            now: Cell::new(START.0),
+            now: Arc::new(START.0.into()),
             pace,
             dice: RefCell::new(Random(seed)),
             tasks: RefCell::default(),
@@ -86,7 +88,12 @@ impl World {
     }
 
     pub fn now(&self) -> Millis {
-        Millis(self.0.now.get())
+        Millis(self.0.now.load(Relaxed))
+    }
+
+    /// The time in milliseconds, for code that must not hold the world.
+    pub fn clock(&self) -> Arc<AtomicI64> {
+        self.0.now.clone()
     }
 
     /// The number of times that a task has run.
@@ -203,13 +210,13 @@ impl World {
             let next = sleeping.first_key_value().map(|(&(at, _), _)| at);
             match next {
                 Some(at) if at <= end.0 => {
-                    self.0.now.set(at.max(self.0.now.get()));
+                    self.0.now.fetch_max(at, Relaxed);
                     while let Some(due) = sleeping.first_entry().filter(|next| next.key().0 == at) {
                         due.remove().wake();
                     }
                 }
                 _ => {
-                    self.0.now.set(end.0.max(self.0.now.get()));
+                    self.0.now.fetch_max(end.0, Relaxed);
                     return;
                 }
             }

@@ -111,6 +111,10 @@ impl OutboundCalls {
 }
 
 impl Outside for OutboundCalls {
+    fn now(&self) -> Millis {
+        clock::now()
+    }
+
     fn local_text(&self, at: Millis) -> String {
         clock::local_text(at)
     }

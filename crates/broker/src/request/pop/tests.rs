@@ -108,6 +108,7 @@ pub fn change(popped: &Popped, invisible_time: i64) -> ChangeMessageInvisibleTim
 
 /// Lets time pass, and does the broker's timed work.
 fn after(test: &mut TestBroker, ms: i64) {
+    test.dispatch();
     test.pass(ms);
     for _ in 0..3 {
         test.dispatch();
@@ -284,6 +285,21 @@ fn waiting_pops_are_woken_by_arrivals_one_each() {
     assert_eq!(answers, [["a"]]);
     test.send("T", 0, "", "b");
     assert_eq!(bodies(&ready(two)), ["b"]);
+}
+
+#[test]
+fn the_invisible_time_of_a_waiting_pop_begins_when_the_timer_delivers() {
+    let mut test = with_topic("");
+    test.send("T", 0, "TIMER_DELAY_SEC\u{1}9\u{2}", "a");
+    test.run_timer();
+    let mut woken = waiting(&test, &test.peer);
+    assert!(poll(&mut woken).is_pending());
+    test.pass(10_000);
+    for _ in 0..20 {
+        test.run_timer();
+    }
+    let answer = ready(woken);
+    assert_eq!((bodies(&answer), header(&answer).pop_time), (vec!["a".to_owned()], test.now.0));
 }
 
 #[test]
