@@ -74,11 +74,10 @@ impl Clock {
     }
 
     /// Asks for the time, because an idle broker may not have got one for many seconds.
-    pub fn catch_up(&self) {
-        let now = self.outside.now();
-        if now > self.now() {
-            self.set(now);
-        }
+    pub fn catch_up(&self) -> Millis {
+        let now = self.outside.now().max(self.now());
+        self.set(now);
+        now
     }
 
     /// Runs the timed work at `at` or earlier.

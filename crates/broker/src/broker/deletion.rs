@@ -128,20 +128,24 @@ impl Broker {
         if !self.settings().broker.clear_retry_topic_when_delete_topic {
             return retries;
         }
-        for topic in topics {
-            for group in self.tables.offsets.groups_of(topic) {
-                retries.push(retry_topic_v2(topic, &group));
-                // The retry topic of another group can have the same name.
-                let retry = retry_topic_v1(topic, &group);
-                if !self.tables.groups.contains(&format!("{group}_{topic}"))
-                    && self.popping_groups(&retry).all(|popping| popping == group)
-                {
-                    retries.push(retry);
-                }
+        for (topic, group) in self.tables.offsets.committed_pairs() {
+            if !topics.contains(&*topic) {
+                continue;
+            }
+            retries.push(retry_topic_v2(&topic, &group));
+            // The retry topic of another group can have the same name.
+            let retry = retry_topic_v1(&topic, &group);
+            if !self.tables.groups.contains(&format!("{group}_{topic}"))
+                && self.popping_groups(&retry).all(|popping| *popping == *group)
+            {
+                retries.push(retry);
             }
         }
-        retries.retain(|name| self.tables.topics.contains(name));
-        retries
+        // An interrupted deletion may have left only the queue.
+        let has_queue = |name: &str| self.store.max_offset(name, QueueId(0)).is_some();
+        let retries =
+            retries.iter().filter(|name| self.tables.topics.contains(name) || has_queue(name));
+        retries.cloned().collect()
     }
 
     /// Adds the retry topics that were created since the request. They have messages of the old
@@ -235,9 +239,11 @@ impl Broker {
                 return Some(first.not_before);
             }
             first.not_before = now.plus(AGAIN_MS);
-            first.deletion = self.with_new_retry_topics(first.deletion.clone());
             (at, first.deletion.clone())
         };
+        // This takes time, so it must not hold the lock that sends need.
+        let deletion = self.with_new_retry_topics(deletion);
+        lock(&self.deletions.all).entry(at).and_modify(|it| it.deletion = deletion.clone());
         if let Err(error) = self.finish_deletion(at, &deletion, now) {
             tracing::warn!(%error, "a deletion is not finished yet");
         } else if let Some(done) = lock(&self.deletions.all).remove(&at).and_then(|it| it.done) {
@@ -338,6 +344,8 @@ impl Broker {
         self.check_may_delete()?;
         self.delete_lites_of(topic, now)?;
         self.tables.topics.remove(topic, now)?;
+        // A running pop could write its check point and its offset after they are removed.
+        self.pop.wait_for_running_pops();
         self.forget_pops_of(topic, now)?;
         self.tell_store_topic_kinds();
         self.static_topics.remove(topic, now)?;

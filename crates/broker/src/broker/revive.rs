@@ -203,6 +203,11 @@ impl Broker {
             *lock(&self.pop.barrier) = Some((end, time));
             next = Some(now.plus(BARRIER_MS));
         } else {
+            // A deletion must find every retry topic that has messages of its topic.
+            let Some(_paused) = self.pause_deletions() else {
+                self.count_pending();
+                return Some(now.plus(READ_AFTER_MS));
+            };
             *lock(&self.pop.barrier) = None;
             for queue in 0..self.pop.revivals.len() as i32 {
                 next = earlier(next, self.revive_due(queue, time, now));
@@ -295,8 +300,6 @@ impl Broker {
     /// Stores messages again that were due at `time`.
     fn revive_due(&self, queue: i32, time: Millis, now: Millis) -> Option<Millis> {
         let revival = &self.pop.revivals[queue as usize];
-        // A deletion must find every retry topic that has messages of its topic.
-        let Some(_paused) = self.pause_deletions() else { return Some(now.plus(READ_AFTER_MS)) };
         let due = lock(revival).due(time, CHECK_POINTS_AT_A_TIME);
         let more = due.len() == CHECK_POINTS_AT_A_TIME;
         for due in due {

@@ -137,6 +137,11 @@ impl PopState {
         stripes.into_iter().map(|stripe| lock(&self.stripes[stripe])).collect()
     }
 
+    /// Returns when every pop has left the queue that it was reading at this call.
+    pub fn wait_for_running_pops(&self) {
+        self.stripes.iter().for_each(|stripe| drop(lock(stripe)));
+    }
+
     /// Locks a queue, so that no other pop uses it; `None` if a pop is using it now.
     pub fn try_lock_queue(
         &self,

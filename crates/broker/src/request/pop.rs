@@ -101,12 +101,15 @@ fn start(
     if let Err(exceeded) = broker.limits.may_get(pop.group_name(), most, now) {
         return refuse(&RequestError::LimitedPull(exceeded));
     }
+    // The invisible time must not include the wait for a thread or for the disk.
+    let now = if may_block { broker.clock.catch_up().max(now) } else { now };
     let attempt = attempt(broker, &pop, may_block, now);
     if attempt.is_final() || !attempt.needs_disk {
         return first_attempt(broker, peer, pop, attempt, now);
     }
     let (broker, peer) = (broker.clone(), peer.clone());
     Outcome::Blocking(Box::new(move || {
+        let now = broker.clock.catch_up().max(now);
         let attempt = self::attempt(&broker, &pop, true, now);
         first_attempt(&broker, &peer, pop, attempt, now)
     }))

@@ -191,6 +191,10 @@ fn from_queue(
         attempt.busy = true;
         return;
     };
+    // The deletion of the topic waits only for pops that hold their lock.
+    if !broker.tables.topics.contains(name) {
+        return;
+    }
     if is_full(broker, name, group, queue) {
         attempt.rest += rest(offset_of(broker, name, group, queue, pop.init_mode));
         return;
