@@ -273,6 +273,10 @@ def cut_power(*brokers):
     for broker in brokers:
         broker.freeze()
     time.sleep(0.01)
+    # SIGSTOP can reach a thread late, but SIGKILL reaches all at once. No thread may go on, because
+    # ext4 can report success for a sync that it has dropped during the shutdown.
+    for broker in brokers:
+        broker.child.kill()
     moment = time.time()
     for broker in brokers:
         broker.disk.cut()

@@ -278,7 +278,9 @@ fn a_slave_whose_disk_is_full_says_so_and_catches_up_when_there_is_space() {
     let namesrv = Namesrv::start(&scene, Kind::Skua);
     let settings = ["brokerRole=SYNC_MASTER", "slaveTimeout=300", "haMaxGapNotInSync=1048576"];
     let master = member(&scene, "broker-a", &namesrv.addr, &settings);
-    let mut slave = member(&scene, "slave", &namesrv.addr, &SLAVE);
+    // Otherwise the slave deletes its oldest files to get space, and the logs are never the same.
+    let settings = [&SLAVE[..], &["cleanFileForciblyEnable=false"]].concat();
+    let mut slave = member(&scene, "slave", &namesrv.addr, &settings);
     wait_followed(&master);
     let body = vec![b'b'; 256 << 10];
     // The answers are first normal, then late, and then report that the slave lags too far.
