@@ -221,6 +221,7 @@ impl Broker {
         self.tables.topics.remove(queue, now)?;
         self.store.delete_topic(queue)?;
         tracing::info!(queue, "lite topic deleted");
+        self.pop.wait_for_running_pops();
         for group in self.tables.offsets.groups_of(queue) {
             self.lite.orders.clear(queue, &group, QUEUE);
         }

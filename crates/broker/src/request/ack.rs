@@ -145,7 +145,8 @@ fn ack_ordered(
     }
     let _guard = broker.pop.lock_queue(topic, group, queue);
     let before = committed();
-    if offset < before {
+    // The deletion of the topic waits only for requests that hold their lock.
+    if offset < before || !broker.tables.topics.contains(topic) {
         return Ok(());
     }
     match broker.tables.orders.ack(topic, group, queue, offset, pop_time) {

@@ -176,12 +176,9 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
     }
     let header: InvokeBrokerToResetOffset = request.header()?;
     let (group, topic) = (&*header.group, &*header.topic);
-    let Some(config) = broker.tables.topics.get(topic) else {
-        return Ok(Command::error(
-            ResponseCode::TopicNotExist,
-            format!("Topic {topic} does not exist"),
-        ));
-    };
+    let no_topic =
+        || Command::error(ResponseCode::TopicNotExist, format!("Topic {topic} does not exist"));
+    let Some(config) = broker.tables.topics.get(topic) else { return Ok(no_topic()) };
     if !broker.tables.groups.contains(group) {
         return Ok(Command::error(
             ResponseCode::SubscriptionGroupNotExist,
@@ -221,6 +218,10 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
     let marked = if let [(queue, _)] = targets[..] { Some(queue) } else { None };
     // A pop between these steps would count as earlier than the reset.
     let guards = broker.pop.lock_queues(topic, group, queues);
+    // The topic may have been deleted during the search.
+    if !broker.tables.topics.contains(topic) {
+        return Ok(no_topic());
+    }
     for (queue_id, offset) in targets {
         broker.tables.offsets.reset(group, topic, queue_id, offset);
         let broker_name = broker.identity.name.clone();

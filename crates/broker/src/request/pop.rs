@@ -101,7 +101,7 @@ fn start(
     if let Err(exceeded) = broker.limits.may_get(pop.group_name(), most, now) {
         return refuse(&RequestError::LimitedPull(exceeded));
     }
-    // The invisible time must not include the wait for a thread or for the disk.
+    // The invisible time must not include the wait for a thread.
     let now = if may_block { broker.clock.catch_up().max(now) } else { now };
     let attempt = attempt(broker, &pop, may_block, now);
     if attempt.is_final() || !attempt.needs_disk {

@@ -387,7 +387,8 @@ pub fn ack(
         return Ok(Command::success());
     }
     let _guard = broker.pop.lock_queue(&queue, group, QUEUE);
-    if is_past() {
+    // The lite topic may have been deleted during the wait for the lock.
+    if is_past() || broker.max_offset(&queue) < max {
         return Ok(Command::success());
     }
     let orders = &broker.lite.orders;

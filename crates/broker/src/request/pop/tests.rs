@@ -1,7 +1,8 @@
 use skua_protocol::ResponseCode;
 use skua_protocol::body::TopicConfig;
 use skua_protocol::record::Message;
-use skua_protocol::request::{AckMessage, ChangeMessageInvisibleTime};
+use skua_protocol::request::{AckMessage, ChangeMessageInvisibleTime, DeleteTopicInBroker};
+use skua_protocol::service::Service;
 
 use super::*;
 use crate::pop::receipt::{ORDERED, Receipt};
@@ -321,6 +322,20 @@ fn waiting_pops_end_at_their_time_and_are_woken_by_what_is_revived() {
 
 fn ordered(most: i32, attempt: &str) -> PopMessage {
     PopMessage { order: Some(true), attempt_id: Some(attempt.into()), ..request(most) }
+}
+
+#[test]
+fn an_ordered_ack_that_waits_for_a_thread_leaves_no_offset_in_a_deleted_topic() {
+    let test = with_topic("");
+    test.send("T", 0, "", "a");
+    let ack = Command::request(&ack(&popped(&test.request(&ordered(1, "one")))[0]));
+    let peer: Arc<dyn Peer> = test.peer.clone();
+    let Outcome::Blocking(work) = test.broker.clone().serve(&peer, ack, test.now) else {
+        panic!("an ordered ack waits for the lock of its queue");
+    };
+    ok(&test.request(&DeleteTopicInBroker { topic: "T".into() }));
+    work();
+    assert_eq!(test.broker.tables.offsets.committed("g", "T", 0), None);
 }
 
 #[test]
