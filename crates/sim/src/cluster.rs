@@ -258,6 +258,12 @@ impl Cluster {
                 return server.start();
             }
             Fault::CutOff => return machine.cut_off(world.paced(world.between(100, 15_000))),
+            Fault::LeadMoves => {
+                return self
+                    .machines
+                    .iter()
+                    .for_each(|from| crate::group::move_lead(from, &machine));
+            }
             Fault::AllLosePower => {
                 self.machines.iter().for_each(|machine| machine.crash(Crash::Power));
                 world.sleep(off_ms).await;
@@ -289,7 +295,7 @@ struct Member {
     running: RefCell<Option<Running>>,
 }
 
-/// The consumer is `Some` if the group uses push consumers.
+/// The consumer is `Some` if the group uses push or pull consumers.
 type Running = (Rc<Client>, Option<Rc<push::PushConsumer>>);
 
 impl Member {
@@ -313,9 +319,11 @@ impl Member {
         let (group, topics) = (self.group.name.clone(), self.topics.clone());
         let fails_one_in = self.group.fails_one_in;
         let consumer = match self.group.mode {
-            ConsumeMode::Push => {
+            mode @ (ConsumeMode::Push | ConsumeMode::Pull) => {
                 let waits_ms = client.world.paced(self.group.waits_ms);
-                let habits = push::Habits { group, topics, fails_one_in, waits_ms, work_ms: 5 };
+                let is_pull = mode == ConsumeMode::Pull;
+                let habits =
+                    push::Habits { group, topics, is_pull, fails_one_in, waits_ms, work_ms: 5 };
                 Some(push::PushConsumer::start(&client, &habits))
             }
             ConsumeMode::Pop => {

@@ -30,6 +30,9 @@ const AGAIN_MS: i64 = 20;
 /// The most milliseconds between two questions of clients to a name server.
 const ROUTE_MS: i64 = 3000;
 
+/// The most milliseconds that a leader waits for running requests before it moves the lead.
+const IDLE_MS: i64 = 1000;
+
 /// Data that the machines of a group share.
 pub struct Peers {
     machines: RefCell<Vec<Weak<Machine>>>,
@@ -296,6 +299,43 @@ async fn take_roles(machine: Rc<Machine>, process: Rc<Process>, member: Rc<Membe
             }
         }
     }
+}
+
+/// Moves the lead like `skua raft transfer`, if `from` leads.
+pub fn move_lead(from: &Rc<Machine>, to: &Machine) {
+    let Some(process) = from.process().filter(|process| process.broker.is_master()) else { return };
+    let (Some(member), Some(other)) = (process.member.clone(), to.process()) else { return };
+    let Some(id) = other.member.as_ref().map(|other| other.membership.id) else { return };
+    if id == member.membership.id {
+        return;
+    }
+    from.history.note(What::LeadMoves { to: to.name.clone() });
+    process.broker.stop_accepting();
+    let machine = from.clone();
+    from.world.spawn(process.owner, async move {
+        let (world, broker) = (&machine.world, &process.broker);
+        let step = |work: &dyn Fn(Millis)| {
+            machine.disk.set_time(world.now());
+            let before = process.marks();
+            work(world.now());
+            process.tell(before, false);
+            machine.look_at_disk();
+        };
+        let began = world.now();
+        while !broker.is_idle() && world.now().since(began) < IDLE_MS {
+            world.sleep(AGAIN_MS).await;
+        }
+        step(&|now| _ = broker.close_log(now));
+        let _ = member.group.borrow_mut().transfer(id);
+        member.wanted.give();
+        world.sleep(AGAIN_MS).await;
+        while member.group.borrow().status().transferring.is_some() {
+            world.sleep(AGAIN_MS).await;
+        }
+        if matches!(member.role.get(), Role::Leader { .. }) {
+            step(&|now| broker.resume_accepting(now));
+        }
+    });
 }
 
 /// Makes the broker forward to the new leader the requests that only a master may serve.

@@ -164,6 +164,10 @@ pub enum What {
         machine: String,
         ms: i64,
     },
+    /// An operator moves the lead of a group.
+    LeadMoves {
+        to: String,
+    },
     /// No more faults happen after this event.
     FaultsEnd,
     /// Additional information for readers of the history.
@@ -237,6 +241,7 @@ impl fmt::Display for Event {
             },
             What::Started { machine } => write!(f, "{machine} has started"),
             What::CannotStart { machine, why } => write!(f, "{machine} cannot start: {why}"),
+            What::LeadMoves { to } => write!(f, "the lead is moved to {to}"),
             What::CutOff { machine, ms } => write!(f, "{machine} is cut off for {ms} ms"),
             What::Hangs { machine, work, ms, .. } => {
                 write!(f, "{machine}: {work} hangs for {ms} ms")

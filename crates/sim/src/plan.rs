@@ -39,6 +39,8 @@ pub enum Fault {
     CopyLost,
     /// The other members of a group cannot reach one of them.
     CutOff,
+    /// An operator moves the lead of a group to another member.
+    LeadMoves,
     /// All machines lose power at the same time.
     AllLosePower,
     /// A name server is killed, and starts again without its routes.
@@ -59,6 +61,8 @@ pub enum Brokers {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConsumeMode {
     Push,
+    /// Like `DefaultLitePullConsumer`.
+    Pull,
     Pop,
 }
 
@@ -156,7 +160,8 @@ impl Plan {
             kinds.push(Kind::Transaction);
         }
         let groups = (0..1 + dice.below(3)).map(|group| {
-            let mode = if dice.one_in(3) { ConsumeMode::Pop } else { ConsumeMode::Push };
+            use ConsumeMode::{Pop, Pull, Push};
+            let mode = *dice.pick(&[Pop, Push, Push, Pop, Push, Pull]);
             Group {
                 name: format!("G{group}"),
                 mode,
@@ -219,6 +224,9 @@ impl Plan {
             // With `ASYNC_FLUSH` another member may lose the only other copy before it is flushed.
             2 if plan.flush == Flush::Sync => plan.faults.push(Fault::CopyLost),
             _ => {}
+        }
+        if seed.is_multiple_of(3) {
+            plan.faults.push(Fault::LeadMoves);
         }
         plan
     }
@@ -291,10 +299,10 @@ impl Plan {
         self
     }
 
-    /// The promises for this plan. Only push consumers get messages in order.
+    /// The promises for this plan. Pops do not get messages in order.
     pub fn promises(&self) -> Promises {
-        let push = self.groups.iter().filter(|group| group.mode == ConsumeMode::Push);
-        let ordered_groups = push.map(|group| group.name.clone()).collect();
+        let ordered = self.groups.iter().filter(|group| group.mode != ConsumeMode::Pop);
+        let ordered_groups = ordered.map(|group| group.name.clone()).collect();
         let other_copy = (self.brokers == Brokers::Pair).then(|| SLAVE.to_owned());
         // A majority of the group has every acknowledged message.
         let lost_by = if self.brokers == Brokers::Group { 2 } else { 1 };

@@ -217,7 +217,7 @@ impl Checker {
                 let group = self.groups.entry(group.clone()).or_default();
                 self.disturbed |= std::mem::replace(&mut group.has_members, true);
             }
-            What::MemberEnds { .. } => self.disturbed = true,
+            What::MemberEnds { .. } | What::LeadMoves { .. } => self.disturbed = true,
             What::OffsetsReset { group, topic, is_done, .. } => {
                 self.disturbed = true;
                 let group = self.groups.entry(group.clone()).or_default();

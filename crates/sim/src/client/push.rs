@@ -1,5 +1,5 @@
-//! Push consumers: they divide the queues among themselves, pull messages, and commit offsets every
-//! five seconds.
+//! Push and pull consumers: they divide the queues among themselves, pull messages, and commit
+//! offsets every five seconds.
 //!
 //! A consumer keeps the next offset of each of its queues in memory. A restart of the broker does
 //! not change that offset, so the consumer continues there.
@@ -12,8 +12,8 @@ use skua_protocol::body::{ConsumeType, ConsumerListResponse};
 use skua_protocol::record::Message;
 use skua_protocol::request::{
     ConsumerSendMsgBack, GetConsumerListByGroup, GetMaxOffset, GetMaxOffsetResponse,
-    PULL_COMMIT_OFFSET, PULL_SUSPEND, PullMessage, PullMessageResponse, QueryConsumerOffset,
-    QueryConsumerOffsetResponse, UnregisterClient, UpdateConsumerOffset,
+    PULL_COMMIT_OFFSET, PULL_SUBSCRIPTION, PULL_SUSPEND, PullMessage, PullMessageResponse,
+    QueryConsumerOffset, QueryConsumerOffsetResponse, UnregisterClient, UpdateConsumerOffset,
 };
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
@@ -42,6 +42,8 @@ pub struct Habits {
     pub group: String,
     /// Topics and their numbers of queues.
     pub topics: Vec<(String, i32)>,
+    /// True for a pull consumer. It has no retry topic, and its pulls commit no offset.
+    pub is_pull: bool,
     /// One in this many messages fails; 0 means none.
     pub fails_one_in: u64,
     /// The longest time for which pulled messages wait for a free thread.
@@ -73,8 +75,12 @@ pub struct PushConsumer {
     has_begun: Cell<bool>,
 }
 
-fn retry_topic(group: &str) -> String {
-    format!("%RETRY%{group}")
+impl Habits {
+    /// The topics that the consumer reads, with its retry topic.
+    fn subscribed(&self) -> Vec<(String, i32)> {
+        let retry = (!self.is_pull).then(|| (format!("%RETRY%{}", self.group), 1));
+        self.topics.iter().cloned().chain(retry).collect()
+    }
 }
 
 impl PushConsumer {
@@ -90,16 +96,10 @@ impl PushConsumer {
         let (world, owner) = (&client.world, client.owner);
         let own = consumer.clone();
         world.spawn(owner, async move {
-            let mut topics: Vec<_> = own.habits.topics.iter().map(|(topic, _)| topic).collect();
-            let retry = retry_topic(&own.habits.group);
-            topics.push(&retry);
-            let topics: Vec<String> = topics.into_iter().cloned().collect();
-            let heartbeat = own.client.heartbeat_of_consumer(
-                &own.habits.group,
-                ConsumeType::Passively,
-                &topics,
-                own.since,
-            );
+            let Habits { group, is_pull, .. } = &own.habits;
+            let topics: Vec<_> = own.habits.subscribed().into_iter().map(|(it, _)| it).collect();
+            let kind = if *is_pull { ConsumeType::Actively } else { ConsumeType::Passively };
+            let heartbeat = own.client.heartbeat_of_consumer(group, kind, &topics, own.since);
             loop {
                 let taken = own.client.beat(&heartbeat).await;
                 if taken && !own.has_begun.replace(true) {
@@ -176,9 +176,7 @@ impl PushConsumer {
         members.sort();
         let own_id = self.client.id();
         let Some(place) = members.iter().position(|member| *member == own_id) else { return };
-        let mut topics = self.habits.topics.clone();
-        topics.push((retry_topic(group), 1));
-        for (topic, queues) in topics {
+        for (topic, queues) in self.habits.subscribed() {
             let mine = share(queues, members.len(), place);
             let (mut lost, mut new) = (Vec::new(), Vec::new());
             {
@@ -282,13 +280,17 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<Assigned>) 
         }
         let from = assigned.pulled_to.get();
         let commit = consumer.offsets.borrow().get(&queue).copied().filter(|offset| *offset > 0);
+        let is_pull = consumer.habits.is_pull;
+        let commit = commit.filter(|_| !is_pull);
+        let kind = if is_pull { PULL_SUBSCRIPTION } else { 0 };
         let request = Command::request(&PullMessage {
             consumer_group: consumer.habits.group.as_str().into(),
             topic: queue.0.as_str().into(),
             queue_id: queue.1,
             queue_offset: from,
             max_msg_nums: 32,
-            sys_flag: PULL_SUSPEND | if commit.is_some() { PULL_COMMIT_OFFSET } else { 0 },
+            sys_flag: kind | PULL_SUSPEND | if commit.is_some() { PULL_COMMIT_OFFSET } else { 0 },
+            subscription: is_pull.then(|| "*".into()),
             commit_offset: commit.unwrap_or(0),
             suspend_timeout_millis: SUSPEND_MS,
             sub_version: consumer.since.0,
@@ -356,7 +358,8 @@ async fn consume(
     client.world.sleep(client.world.between(0, habits.waits_ms)).await;
     for (id, message) in delivered.iter().take_while(|_| !assigned.dropped.get()) {
         client.world.sleep(client.world.between(0, habits.work_ms)).await;
-        let fails = habits.fails_one_in > 0
+        let fails = !habits.is_pull
+            && habits.fails_one_in > 0
             && message.reconsume_times < FAILS_MAX
             && client.world.one_in(habits.fails_one_in);
         if let Some(id) = *id {
