@@ -1,5 +1,7 @@
 """Clusters for the power checks. Each broker has its own disk. A cluster is a group of three that
-elects its master, or a master and a slave with double writing."""
+elects its master, three brokers with a controller, or a master and a slave."""
+
+from collections import namedtuple
 
 from lab import *
 from load import Load
@@ -7,13 +9,89 @@ from load import Load
 
 # The role of a pair's master. An ASYNC_MASTER answers before its slave has the message.
 MASTER_ROLE = os.environ.get("ROLE", "SYNC_MASTER")
+# With `false`, a master in controller mode answers before its slaves have the message.
+ALL_ACK = os.environ.get("ALL_ACK", "true")
+CONTROLLER_PORT = PORT + 100
+# A committed offset must survive when it is this old. flushConsumerOffsetInterval is 5 s.
+OFFSETS_BACK_S = 6
+
+# Messages that were acknowledged in these seconds before the moment may be lost.
+Loss = namedtuple("Loss", "moment seconds")
+NO_LOSS = Loss(0, -1)
+
+
+def unflushed(moment):
+    """Returns the allowed loss if all copies of a message lose power at this moment."""
+    return Loss(moment, 1) if MODE == "async" else NO_LOSS
+
+
+def uncopied(moment):
+    """Returns the allowed loss if a master that does not wait for its slaves is replaced."""
+    return Loss(moment, 0.25)
+
+
+def cut(*servers):
+    """Cuts the power and starts the servers again. Returns the time of the cut."""
+    moment = cut_power(*servers)
+    start(*servers)
+    return moment
+
+
+def crash(*servers):
+    """Kills the processes at the same time, and starts them again."""
+    for server in servers:
+        server.child.kill()
+    for server in servers:
+        server.kill()
+    start(*servers)
+
+
+def lose_disk(broker):
+    """Kills the broker and removes its store. Returns the time of the kill."""
+    broker.kill()
+    moment = time.time()
+    shutil.rmtree(broker.store)
+    return moment
+
+
+class Controller(Server):
+    """A single controller with its own disk, so that `cut_power` can cut it with the brokers."""
+
+    def __init__(self):
+        self.disk = Disk("controller", 320)
+        super().__init__(
+            "controller",
+            "controller",
+            CONTROLLER_PORT,
+            controllerDLegerGroup="controllers",
+            controllerDLegerPeers=f"n0-127.0.0.1:{CONTROLLER_PORT}",
+            controllerDLegerSelfId="n0",
+            controllerStorePath=self.disk.dir / "store",
+        )
+
+    def flow(self):
+        """Does nothing, because this disk never stalls."""
+
+    def boot(self):
+        """Does nothing, because a controller does not read the boot id."""
+
+    def in_sync(self):
+        """Returns the addresses of the running brokers in the sync-state set."""
+        try:
+            body = self.client(timeout=2).call(1006, body=b'["broker-a"]')[2]
+            members = json.loads(body)["replicasInfoTable"]["broker-a"]["inSyncReplicas"]
+        except (Gone, Refused, KeyError):
+            return set()
+        return {member["brokerAddress"] for member in members if member["alive"]}
 
 
 class Cluster:
     def __init__(self, kind, mib=512, stalls=(), **conf):
-        """`kind` is group or pair. `stalls` has the numbers of the brokers whose disk can stall."""
+        """`kind` is group, controller or pair. `stalls` has the numbers of the brokers whose disk
+        can stall."""
         self.namesrv = namesrv()
-        self.kind, count = kind, 3 if kind == "group" else 2
+        self.controller = Controller().start() if kind == "controller" else None
+        self.kind, count = kind, 2 if kind == "pair" else 3
         self.ports = [PORT + 10 * (n + 1) for n in range(count)]
         self.brokers, self.load_count = [], 0
         for n in range(count):
@@ -35,6 +113,12 @@ class Cluster:
     def _role(self, n):
         if self.kind == "pair":
             return dict(brokerRole="SLAVE" if n else MASTER_ROLE, brokerId=n)
+        if self.controller:
+            return dict(
+                enableControllerMode="true",
+                controllerAddr=f"127.0.0.1:{CONTROLLER_PORT}",
+                allAckInSyncStateSet=ALL_ACK,
+            )
         peers = ";".join(f"n{k}-127.0.0.1:{port + 5}" for k, port in enumerate(self.ports))
         return dict(
             enableDLegerCommitLog="true",
@@ -93,10 +177,13 @@ class Cluster:
         return [end(port) for port in self.ports]
 
     def whole(self, seconds=60):
-        """Returns the seconds until all brokers have the same log, or None if that does not happen."""
+        """Returns the seconds until all brokers have the same log, or None if that does not happen.
+        A controller must also list all brokers as in sync."""
         begun = time.time()
 
         def same():
+            if self.controller and len(self.controller.in_sync()) < len(self.brokers):
+                return False
             ends = self.ends()
             return None not in ends and len(set(ends)) == 1
 
@@ -106,12 +193,12 @@ class Cluster:
         self.load_count += 1
         topic = f"Load{self.load_count}"
         self.client().make_topic(topic, 4)
-        return Load(self.ports if self.kind == "group" else self.ports[:1], topic, **more)
+        return Load(self.ports, topic, **more)
 
-    def check(self, verdict, what, load, cut=0):
+    def check(self, verdict, what, load, loss=NO_LOSS):
         """Checks that sends work again, that all logs are equal, and that every broker has all
-        acknowledged messages. With ASYNC_FLUSH, messages of the last second before a `cut` may be
-        missing. Returns False if the logs do not become equal."""
+        acknowledged messages. Only the messages of `loss` may be missing. Returns False if the logs
+        do not become equal."""
         try:
             leader = self.leader()
         except RuntimeError as why:
@@ -123,33 +210,51 @@ class Cluster:
             f"{took:.1f} s" if took else f"logs end at {self.ends()}; {self.brokers[-1].tail(2)}",
         )
         for n in range(len(self.brokers)) if took else [leader]:
-            missing = load.missing(self.brokers[n].client(), cut or 0, 1 if MODE == "async" else -1)
-            oldest = max(
-                [(cut or 0) - load.acked[body][2] for body in missing if body in load.acked],
-                default=0,
-            )
+            missing = load.missing(self.brokers[n].client(), *loss)
+            times = [load.acked[body][2] for body in missing if body in load.acked]
             verdict.say(
                 load.acked and not missing,
                 f"{what}: everything acknowledged is at broker {n}",
                 f"{len(missing)} of {len(load.acked)} missing {missing[:2]}"
                 + (
-                    f", the oldest acknowledged {oldest:.1f} s before the cut"
-                    if cut and oldest
+                    f", the oldest acknowledged {loss.moment - min(times):.1f} s before the fault"
+                    if loss.moment and times
                     else ""
                 ),
             )
         return took
 
 
-def rounds(verdict, cluster, scenarios):
+def rounds(verdict, cluster, scenarios, master_stays=()):
     """Runs the scenario with the name ONLY under load, ROUNDS (1) times or until it fails. A
-    scenario returns the time of a power cut if that cut may lose the newest messages."""
+    scenario returns a `Loss` if it may lose the newest messages.
+
+    A consumer group commits twice before the fault: OFFSETS_BACK_S before it, and just before it.
+    The first offset must survive. The second offset must survive in the scenarios that
+    `master_stays` names, and in a group of three unless messages may be lost."""
     name = os.environ.get("ONLY", "cut_all")
     for _ in range(int(os.environ.get("ROUNDS", "1"))):
-        load = cluster.load()
-        time.sleep(3)
-        cut = scenarios[name](load)
+        load, client = cluster.load(), cluster.client()
+        client.make_group("G")
+
+        def commit():
+            offset = wait(lambda: client.max_offset(load.topic))
+            client.commit(load.topic, offset)
+            return offset
+
+        old = commit()
+        time.sleep(3 if cluster.kind == "group" else OFFSETS_BACK_S)
+        new = commit()
+        loss = scenarios[name](load) or NO_LOSS
         time.sleep(2)
-        if not cluster.check(verdict, name, load.stop(), cut):
+        if not cluster.check(verdict, name, load.stop(), loss):
             break
+        keeps_all = name in master_stays or (cluster.kind == "group" and loss == NO_LOSS)
+        least = new if keeps_all else old
+        offset = cluster.client().committed(load.topic)
+        verdict.say(
+            offset is not None and least <= offset <= new,
+            f"{name}: the committed offset goes back no further than promised",
+            f"it is {offset}, the commits were {old} and {new}",
+        )
     verdict.end()

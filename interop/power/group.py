@@ -1,11 +1,13 @@
-"""A group of three that elects its master, under load. ONLY is the fault: cut_leader, cut_follower,
-cut_all (default), wipe or full_leader. ROUNDS (1) is the number of faults. No acknowledged message
-may be lost, the group must accept messages again, and all members must have the same log. MODE=sync
-or async."""
+"""Three brokers with an elected master, under load: KIND=group (default) or controller. ONLY is the
+fault: cut_leader, cut_follower, cut_all (default), cut_with_controller (all brokers and their
+controller), crash_all, wipe, wipe_leader or full_leader. ROUNDS (1) is the number of faults. No
+acknowledged message may be lost, the brokers must accept messages again, and all must have the same
+log. MODE=sync or async. With async, a power cut of all brokers may lose the newest messages. With
+ALL_ACK=false, an election by the controller may lose them too."""
 
 from cluster import *
 
-verdict, group = Verdict(), Cluster("group")
+verdict, group = Verdict(), Cluster(os.environ.get("KIND", "group"))
 GAP_S = 5
 
 
@@ -18,10 +20,19 @@ def others():
     return [broker for broker in group.brokers if broker is not first]
 
 
-def cut(*brokers):
-    moment = cut_power(*brokers)
-    start(*brokers)
-    return moment
+def cut_leader(_):
+    moment = cut(leader())
+    return uncopied(moment) if ALL_ACK == "false" else NO_LOSS
+
+
+def cut_follower(_):
+    cut(others()[0])
+
+
+def wipe_leader(_):
+    first = leader()
+    lose_disk(first)
+    first.start()
 
 
 def wipe(_):
@@ -30,8 +41,7 @@ def wipe(_):
     member, other = others()
     member.restart()
     member.restart()
-    member.kill()
-    shutil.rmtree(member.store)
+    lose_disk(member)
     member.start()
     length = lambda: group.ends()[group.brokers.index(member)]
     before = group.ends()[group.leader()]
@@ -62,10 +72,13 @@ rounds(
     verdict,
     group,
     dict(
-        cut_leader=lambda _: cut(leader()),
-        cut_follower=lambda _: cut(others()[0]),
-        cut_all=lambda _: cut(*group.brokers),
+        cut_leader=cut_leader,
+        cut_follower=cut_follower,
+        cut_all=lambda _: unflushed(cut(*group.brokers)),
+        cut_with_controller=lambda _: unflushed(cut(group.controller, *group.brokers)),
+        crash_all=lambda _: crash(*group.brokers),
         wipe=wipe,
+        wipe_leader=wipe_leader,
         full_leader=full_leader,
     ),
 )

@@ -1,7 +1,8 @@
-"""A master and a slave with double writing, under load. ONLY is the fault: cut_master, cut_slave,
-cut_all (default), cut_with_namesrv (the master and the only name server), wipe_slave, full_master
-or full_slave. ROUNDS (1) is the number of faults. No acknowledged message may be lost, and
-replication must continue by itself. MODE=sync or async; ROLE=SYNC_MASTER (default) or ASYNC_MASTER."""
+"""A master and a slave under load. ONLY is the fault: cut_master, cut_slave, cut_all (default),
+cut_with_namesrv (the master and the only name server), crash_all, wipe_master, wipe_slave,
+full_master or full_slave. ROUNDS (1) is the number of faults. No more acknowledged messages may be
+lost than docs/run/promises.md allows, and replication must continue by itself. MODE=sync or async;
+ROLE=SYNC_MASTER (default) or ASYNC_MASTER."""
 
 from cluster import *
 
@@ -9,16 +10,14 @@ verdict, pair = Verdict(), Cluster("pair")
 master, slave = pair.brokers
 
 
-def cut(*brokers):
-    moment = cut_power(*brokers)
-    start(*brokers)
-    return moment
-
-
 def one_has_all(moment):
     """With double writing, the other broker has every acknowledged message. So this cut may lose
     none, also with ASYNC_FLUSH."""
-    return moment if MASTER_ROLE == "ASYNC_MASTER" else 0
+    return unflushed(moment) if MASTER_ROLE == "ASYNC_MASTER" else NO_LOSS
+
+
+def cut_slave():
+    cut(slave)
 
 
 def cut_with_namesrv():
@@ -29,9 +28,21 @@ def cut_with_namesrv():
     return one_has_all(moment)
 
 
+def wipe_master():
+    """The master loses its disk. The slave becomes master by hand, and fills the old master."""
+    global master, slave
+    moment = lose_disk(master)
+    slave.stop()
+    master, slave = slave, master
+    master.conf.update(brokerRole=MASTER_ROLE, brokerId=0)
+    slave.conf.update(brokerRole="SLAVE", brokerId=1)
+    master.start()
+    slave.start()
+    return uncopied(moment) if MASTER_ROLE == "ASYNC_MASTER" else NO_LOSS
+
+
 def wipe_slave():
-    slave.kill()
-    shutil.rmtree(slave.store)
+    lose_disk(slave)
     slave.start()
 
 
@@ -46,11 +57,14 @@ rounds(
     pair,
     dict(
         cut_master=lambda _: one_has_all(cut(master)),
-        cut_slave=lambda _: one_has_all(cut(slave)),
-        cut_all=lambda _: cut(master, slave),
+        cut_slave=lambda _: cut_slave(),
+        cut_all=lambda _: unflushed(cut(master, slave)),
         cut_with_namesrv=lambda _: cut_with_namesrv(),
+        crash_all=lambda _: crash(master, slave),
+        wipe_master=lambda _: wipe_master(),
         wipe_slave=lambda _: wipe_slave(),
         full_master=lambda _: full(master),
         full_slave=lambda _: full(slave),
     ),
+    master_stays=("cut_slave", "wipe_slave", "full_master", "full_slave"),
 )

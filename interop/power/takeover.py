@@ -1,12 +1,14 @@
 """The master's machine loses its power for ever, and another broker replaces it: KIND=pair (by
-hand, as in the guide) or group (by election). The new master must deliver everything that waited at
-the old one: unread messages, delayed messages, timers and popped messages. Each group must also get
-later messages. MODE=sync or async. In both modes, messages with copies on two machines survive the
-loss of one."""
+hand, as in the guide), group or controller (by election). The new master must deliver everything
+that waited at the old one: unread messages, delayed messages, timers and popped messages. Each
+group must also get later messages. MODE=sync or async. In both modes, messages with copies on two
+machines survive the loss of one. With CUT=revived, the cut comes just after the old master has
+moved popped messages to their new retry topic."""
 
 from cluster import *
 
 N, kind = 20, os.environ.get("KIND", "pair")
+after_revival = os.environ.get("CUT") == "revived"
 verdict = Verdict()
 cluster = Cluster(
     kind, timerWheelEnable="true", flushConsumerOffsetInterval=200, flushDelayOffsetInterval=200
@@ -24,7 +26,7 @@ for n, body in enumerate(bodies):
     client.send("Timer", body, props={"TIMER_DELIVER_MS": int(time.time() * 1000) + 6000 + 200 * n})
     client.send("Popped", body)
 client.commit("Read", N // 2)
-held = client.pop("Popped", invisible_ms=5000, most=N // 2)
+held = client.pop("Popped", invisible_ms=9000 if after_revival else 5000, most=N // 2)
 for m in held[:3]:
     client.ack(m, "Popped")
 processed = [m["body"].decode() for m in held[:3]]
@@ -33,6 +35,9 @@ time.sleep(2)  # Some messages become due before the cut.
 last = [f"last{n}" for n in range(N)]
 for body in last:
     client.send("Read", body)
+if after_revival:
+    revived = lambda: client.max_offset("%RETRY%G_Popped") == len(held) - len(processed)
+    verdict.say(wait(revived, 20, 0.005), "the old master revives the popped messages")
 cut_power(cluster.brokers[at])
 if kind == "pair":
     at = 1
