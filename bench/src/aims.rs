@@ -68,6 +68,7 @@ const AIMS: &[Aim] = {
     &[
         aim("send 1 KiB, 1 in flight", Rate, Least(0.8, Floor)),
         aim("send 1 KiB, 1 in flight", P999, Most(2.0, Floor)),
+        aim("send 1 KiB, 1 in flight", Longest, Most(3.0, Floor)),
         aim("send 1 KiB, 16 in flight", Rate, Least(0.95, Floor)),
         aim("send 1 KiB, 16 in flight", Longest, Most(3.0, Floor)),
         aim(ONE_TOPIC, Rate, Least(8.0, Java)),
@@ -164,24 +165,29 @@ pub fn needs(work: &str) -> bool {
 /// The outcomes of all aims for which there are figures.
 pub fn outcomes(figures: &Figures) -> Vec<Outcome> {
     let mut outcomes: Vec<Outcome> = AIMS.iter().filter_map(|aim| aim.result(figures)).collect();
-    outcomes.dedup_by(|a, b| (a.work, a.measure, &a.aim) == (b.work, b.measure, &b.aim));
+    outcomes.dedup_by(|a, b| (a.work, a.measure, &a.brief) == (b.work, b.measure, &b.brief));
     outcomes
 }
 
 impl Aim {
     /// Skua's outcome for this aim, or for the one that replaces it.
     fn result(&self, figures: &Figures) -> Option<Outcome> {
-        if self.outcome(figures, SecondFloor).is_none_or(|of_floor| of_floor.met) {
-            return self.outcome(figures, Skua);
+        let own = self.outcome(figures, Skua)?;
+        if own.met || self.outcome(figures, SecondFloor).is_none_or(|of_floor| of_floor.met) {
+            return Some(own);
         }
         let need = match self.need {
             Need::Least(times, Floor) => Need::Least(times, SecondFloor),
             Need::Most(times, Floor) => Need::Most(times, SecondFloor),
-            Need::Least(..) | Need::LeastOf(..) => Need::Least(OF_SECOND_FLOOR, SecondFloor),
+            Need::Least(..) => Need::Least(OF_SECOND_FLOOR, SecondFloor),
             // The reciprocal of that share.
-            Need::Most(..) | Need::MostOf(..) | Need::Within(_) => Need::Most(1.67, SecondFloor),
+            Need::Most(..) | Need::Within(_) => Need::Most(1.67, SecondFloor),
+            // The second floor says nothing about the ratio of two works of Skua.
+            Need::LeastOf(..) | Need::MostOf(..) => return Some(own),
         };
-        Self { need, ..*self }.outcome(figures, Skua)
+        let mut instead = Self { need, ..*self }.outcome(figures, Skua)?;
+        instead.aim = format!("{}, instead of {} ({})", instead.aim, own.aim, own.verdict());
+        Some(instead)
     }
 
     /// The outcome for `server`. The field `skua` has its figure.

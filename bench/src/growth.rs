@@ -88,16 +88,14 @@ struct Point {
 pub fn run(args: &Args) -> io::Result<()> {
     let mut points = Vec::new();
     for of in Of::ALL.into_iter().filter(|of| args.wants(of.name())) {
-        let group = Group::start(Kind::Skua, Setup::Fresh, &mut Figures::default());
-        let mut stored = 0;
         for at in of.points() {
+            // Each point has a new store, because the measured sends fill it too.
+            let group = Group::start(Kind::Skua, Setup::Fresh, &mut Figures::default());
+            if of == Of::Store {
+                store(&group, u64::from(*at) << 20);
+            }
             let mut runs: Vec<Run> = (0..args.rounds)
                 .map(|_| {
-                    let more = u64::from(*at) * 1024 * 1024;
-                    if of == Of::Store && more > stored {
-                        store(&group, more - stored);
-                        stored = more;
-                    }
                     memory::touch(&args.ground(), args.touch.into())?;
                     Ok(measure(&group, of, *at, args))
                 })
