@@ -1,7 +1,7 @@
 """A master starts with an empty disk while its slave has all messages. It must refuse requests and
 report what to do. Otherwise producers would fill a new log, and nobody would get the messages of the
 slave. Then the steps of the guide restore everything: the slave becomes master, and the old master
-copies its log."""
+copies its log. With NAMESRV=late, the name server is down while the master starts."""
 
 from cluster import *
 
@@ -17,10 +17,16 @@ pair.whole()
 master.kill()
 shutil.rmtree(master.store)
 log = master.log.stat().st_size
+is_late = os.environ.get("NAMESRV") == "late"
+if is_late:
+    pair.namesrv.kill()
 master.launch()
 sent = 0
 try:
     master.ready(15)
+    if is_late:
+        wait(lambda: "slave" in master.log.read_text()[log:].split("boot success")[-1], 5)
+        pair.namesrv.start()
     end = time.time() + 8
     while time.time() < end:
         try:
@@ -34,7 +40,9 @@ except RuntimeError:
 said = [line for line in master.log.read_text()[log:].splitlines() if "slave" in line.lower()]
 verdict.say(not sent, "an empty master beside a full slave takes no sends", f"it took {sent}")
 verdict.say(
-    any("empty" in line for line in said), "it says why and what to do", said[-1:] or master.tail(3)
+    any("make the slave the master" in line for line in said),
+    "it says why and what to do",
+    said[-1:] or master.tail(3),
 )
 
 # The steps of the guide, by hand: the slave becomes master, and the old master becomes its slave.

@@ -11,7 +11,8 @@
 //! A master with an empty store never serves beside a slave that has messages, because nobody would
 //! get those messages any more. The master takes no requests until an operator decides: either the
 //! slave becomes the master, which is quick, or this store is filled from the slave, which may take
-//! long.
+//! long. The master learns of such a slave from the name servers. If none answers, it waits for
+//! [`KNOCK`], because a running slave still knows its address.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -43,9 +44,12 @@ use crate::role::name_servers::NameServers;
 
 /// How long the master waits for slaves that may have more of the log.
 const WAIT: Duration = Duration::from_secs(5);
-/// How long the master waits for name servers, which know the slaves. Without name servers no new
-/// client finds this broker anyway.
+/// How long a master with a log waits for name servers, which know the slaves. Without name servers
+/// no new client finds this broker anyway.
 const WAIT_FOR_NAMESRVS: Duration = Duration::from_secs(30);
+/// How long an empty master without name servers waits for a connection of a slave. A slave of Skua
+/// tries every second.
+const KNOCK: Duration = Duration::from_millis(1200);
 /// The pause between two attempts to find slaves.
 const LOOK: Duration = Duration::from_millis(100);
 /// The time limit of one answer, in milliseconds.
@@ -72,6 +76,8 @@ pub enum MissingLog {
     /// The whole log: the store is empty and the name servers know slaves, or the store is being
     /// filled.
     Everything,
+    /// The whole log or nothing: the store is empty and no name server answers.
+    Unknown,
 }
 
 /// Finds the slaves of a starting master.
@@ -104,8 +110,8 @@ impl Slaves {
             return Some(MissingLog::End { slaves });
         }
         if store.appended() == store.min_physical_offset() {
-            let has_slaves = self.addresses().await.is_some_and(|addrs| !addrs.is_empty());
-            return has_slaves.then_some(MissingLog::Everything);
+            let Some(addrs) = self.addresses().await else { return Some(MissingLog::Unknown) };
+            return (!addrs.is_empty()).then_some(MissingLog::Everything);
         }
         noted?;
         let addrs = self.addresses().await.unwrap_or_default();
@@ -163,12 +169,17 @@ impl Slaves {
 pub(super) async fn run(
     shared: Arc<Shared>,
     slaves: Slaves,
-    lacks: MissingLog,
+    mut lacks: MissingLog,
     serves: Arc<watch::Sender<bool>>,
 ) {
     let broker = shared.broker.clone();
-    let part = if lacks == MissingLog::Everything { "everything" } else { "the end" };
-    tracing::info!(part, "this master asks its slaves for what its log may lack");
+    if lacks == MissingLog::Unknown && timeout(KNOCK, shared.connected.notified()).await.is_ok() {
+        tracing::warn!(
+            "the store of this master is empty, but a slave has connected. This broker takes no \
+             requests until a name server answers, because the slave may have messages"
+        );
+        lacks = MissingLog::Everything;
+    }
     let before = shared.store.appended();
     let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
     let must = root.join(FILLING).exists();
@@ -216,9 +227,14 @@ struct LogCompletion {
 
 impl LogCompletion {
     async fn take_all(&mut self) {
+        let (part, needed, mut limit) = match self.lacks {
+            MissingLog::End { slaves } => ("the end", slaves, WAIT_FOR_NAMESRVS),
+            MissingLog::Everything => ("everything", 1, Duration::MAX),
+            MissingLog::Unknown => return,
+        };
+        tracing::info!(part, "this master asks its slaves for what its log may lack");
         let mut began = Instant::now();
         let mut said: Option<Instant> = None;
-        let mut limit = WAIT_FOR_NAMESRVS;
         loop {
             let before = self.shared.store.appended();
             let addrs = self.slaves.addresses().await;
@@ -252,10 +268,7 @@ impl LogCompletion {
                 // A slave that sends its log is not late, even if its connection has ended.
                 began = Instant::now();
             }
-            let is_done = match self.lacks {
-                MissingLog::End { slaves } => self.asked.len() >= slaves,
-                MissingLog::Everything => !self.asked.is_empty(),
-            };
+            let is_done = self.asked.len() >= needed;
             if !self.must && (is_done || began.elapsed() > limit) {
                 if !is_done {
                     tracing::warn!(

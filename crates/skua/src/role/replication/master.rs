@@ -60,6 +60,9 @@ pub(super) async fn listen(shared: Arc<Shared>, listener: TcpListener) {
             }
             () = changed => continue,
         };
+        if accepted.is_ok() {
+            shared.connected.notify_one();
+        }
         match accepted {
             Ok(_) if to.is_none() => {}
             Ok((stream, addr)) => {

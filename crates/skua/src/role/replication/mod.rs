@@ -71,6 +71,8 @@ struct Shared {
     /// Notified when the master of this slave has asked for the end of the slave's log. A master
     /// does that when it starts.
     master_asked: Notify,
+    /// Notified at each connection to the replication port.
+    connected: Notify,
     java_slaves: Arc<JavaSlaves>,
     /// `None` outside of controller mode.
     epoch_log: Option<Arc<EpochLog>>,
@@ -149,6 +151,7 @@ impl Replication {
             restart: Notify::new(),
             holders,
             master_asked: Notify::new(),
+            connected: Notify::new(),
             java_slaves: start.java_slaves,
             epoch_log: start.epoch_log,
         });
