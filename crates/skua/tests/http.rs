@@ -62,7 +62,10 @@ fn a_broker_reports_health_readiness_and_metrics() {
     assert_eq!(status, 200, "{body}");
     assert!(body.contains("\"status\":\"degraded\"") && body.contains(&reason), "{body}");
 
-    let (status, page) = get(http, "/metrics").expect("it lives");
+    // An empty master without name servers first waits for a slave.
+    let (status, page) = until("the master", || {
+        get(http, "/metrics").filter(|(_, page)| page.contains("rocketmq_pop_revive_lag{"))
+    });
     assert_eq!(status, 200);
     let node = "cluster=\"DefaultCluster\",node_type=\"broker\",node_id=\"a\"";
     for line in [

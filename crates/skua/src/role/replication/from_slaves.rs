@@ -8,10 +8,10 @@
 //! The time starts when a name server answers. After an orderly stop the master asks only the
 //! slaves that are there. A master that never had a slave asks nobody, unless its store is empty.
 //!
-//! A master with an empty store never serves beside a slave that has messages, because nobody would
-//! get those messages any more. The master takes no requests until an operator decides: either the
-//! slave becomes the master, which is quick, or this store is filled from the slave, which may take
-//! long. The master learns of such a slave from the name servers. If none answers, it waits for
+//! A master with an empty store does not serve if it finds a slave that has messages, because nobody
+//! would get those messages any more. The master takes no requests until an operator decides: either
+//! the slave becomes the master, which is quick, or this store is filled from the slave, which may
+//! take long. The master learns of such a slave from the name servers. If none answers, it waits for
 //! [`KNOCK`], because a running slave still knows its address.
 
 use std::collections::BTreeSet;
@@ -175,8 +175,9 @@ pub(super) async fn run(
     let broker = shared.broker.clone();
     if lacks == MissingLog::Unknown && timeout(KNOCK, shared.connected.notified()).await.is_ok() {
         tracing::warn!(
-            "the store of this master is empty, but a slave has connected. This broker takes no \
-             requests until a name server answers, because the slave may have messages"
+            "the store of this master is empty, but something has connected to haListenPort. This \
+             broker takes no requests until a name server answers, because that may be a slave with \
+             messages"
         );
         lacks = MissingLog::Everything;
     }
@@ -200,7 +201,11 @@ pub(super) async fn run(
         // New slaves are recorded as soon as this broker leads.
         holders::forget(&root);
         // This broker registers with the name servers as soon as it serves.
-        let _told = serving.lead(0, clock::now())?;
+        let _told = match lacks {
+            // This is most likely the first start, so no consumer has offsets of lost messages.
+            MissingLog::Unknown => serving.take_over(clock::now())?,
+            _ => serving.lead(0, clock::now())?,
+        };
         anyhow::Ok(())
     });
     let led = led.await.unwrap_or_else(|error| Err(error.into()));
