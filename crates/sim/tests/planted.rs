@@ -5,8 +5,9 @@ use skua_sim::plan::Plan;
 use skua_sim::planted::Planted;
 use skua_sim::run::run;
 
-/// Each planted mistake must be found within this many histories.
-const WITHIN: u64 = 1000;
+/// Each planted mistake must be found within this many histories. Only about one short history in a
+/// thousand shows [`Planted::QueuesNotSynced`].
+const WITHIN: u64 = 10_000;
 
 #[test]
 fn every_planted_fault_is_found() {
