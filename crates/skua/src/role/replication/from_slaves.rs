@@ -11,8 +11,8 @@
 //! A master with an empty store does not serve if it finds a slave that has messages, because nobody
 //! would get those messages any more. The master takes no requests until an operator decides: either
 //! the slave becomes the master, which is quick, or this store is filled from the slave, which may
-//! take long. The master learns of such a slave from the name servers. If none answers, it waits for
-//! [`KNOCK`], because a running slave still knows its address.
+//! take long. The master learns of such a slave from the name servers. If none answers, the master
+//! waits for [`KNOCK`], because a running slave still knows the master's address.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
