@@ -4,7 +4,9 @@
 //! New messages get the queue offsets of the lost ones, so a consumer with an old offset would skip
 //! them. Old offsets are in two places: in the tables of the broker, which
 //! `Broker::correct_offsets` corrects before the broker serves anybody, and in consumers, which
-//! go on pulling where they were ([`OldOffsets`]).
+//! go on pulling where they were ([`OldOffsets`]) and committing what they had ([`sent_back`]).
+
+pub mod sent_back;
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -147,6 +149,21 @@ impl OldOffsets {
     ) -> bool {
         self.knows(connection, &format!("{group}@{topic}"), queue, i64::MAX)
             || lock(&self.known).count >= KNOWN_OFFSETS_MAX
+    }
+
+    /// Notes that a connection has committed an offset from before the loss.
+    pub fn note_old_commit(&self, by: ConnectionId, place: (&str, &str, i32), offset: i64) {
+        self.remember(by, &format!("{}@{}@old", place.0, place.1), place.2, offset);
+    }
+
+    /// Whether `offset` is no larger than the last old offset that the connection has committed.
+    pub fn repeats_old_commit(
+        &self,
+        by: ConnectionId,
+        place: (&str, &str, i32),
+        offset: i64,
+    ) -> bool {
+        self.knows(by, &format!("{}@{}@old", place.0, place.1), place.2, offset)
     }
 
     pub fn knows(&self, connection: ConnectionId, topic: &str, queue: i32, offset: i64) -> bool {

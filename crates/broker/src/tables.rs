@@ -15,6 +15,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, json};
 use skua_store::Store;
 
+use crate::after_loss::sent_back::{self, SentBack};
 use crate::after_loss::{self, OldOffsets};
 use crate::consumer_offsets::{self, ConsumerOffsets};
 use crate::files::{ConfigFile, LoadError, SaveError};
@@ -56,6 +57,7 @@ pub struct Tables {
     pub orders: Orders,
     pub locks: QueueLocks,
     pub old_offsets: OldOffsets,
+    pub sent_back: SentBack,
     pub log: Mutex<TableLog>,
     /// The epoch in which this broker became master; 0 if it is not master.
     pub mastered: AtomicU64,
@@ -123,6 +125,7 @@ impl Tables {
             orders: Orders::open(file(order::FILE))?,
             locks,
             old_offsets: OldOffsets::open(file(after_loss::FILE))?,
+            sent_back: SentBack::open(file(sent_back::FILE))?,
             log: Mutex::new(TableLog::from(saved.next)),
             mastered: AtomicU64::new(0),
             followed: AtomicU64::new(0),
@@ -208,6 +211,7 @@ impl Tables {
     }
 
     pub fn save_offsets(&self, store: &Store) -> Result<(), SaveError> {
+        self.sent_back.save();
         let _turn = self.offsets_file.take_turn();
         let confirmed = store.confirmed();
         let Some(content) = self.offsets.encode_if_changed(confirmed) else { return Ok(()) };

@@ -11,6 +11,7 @@ use skua_protocol::request::{
 use skua_protocol::{Command, QueueId, RequestCode, ResponseCode, json};
 use skua_store::disk::SimDisk;
 
+use super::sent_back::DOUBT_MS;
 use crate::slave_tables::SlaveTables;
 use crate::test_broker::{LOSES_POWER, START, TestBroker, ready};
 use crate::test_peer::TestPeer;
@@ -371,4 +372,94 @@ fn a_consumer_with_its_own_offsets_does_not_go_back_to_a_loss_of_long_ago() {
     (0..1000).for_each(|_| drop(test.send("T", 0, "", "much later")));
     assert_eq!(pulled_by(&test, &TestPeer::new(77), 1005), (1008, 3));
     assert_eq!(pulled_by(&test, &TestPeer::new(78), 1004), (4, 0), "it may have been away");
+}
+
+/// A pull consumer has consumed ten messages, and six of them are lost. The broker has sent it back
+/// to offset 4, and it has pulled the `new` messages that came since.
+fn with_consumer_that_was_sent_back(new: i64) -> TestBroker {
+    let test = on(1, "");
+    (0..4).for_each(|_| drop(test.send("T", 0, "", "old")));
+    let test = test.crash();
+    (0..new).for_each(|_| drop(test.send("T", 0, "", "new")));
+    assert_eq!([10, 4].map(|from| pulled(&test, from)), [(4, 0), (4 + new, new as usize)]);
+    test
+}
+
+fn committed_after(test: &TestBroker, offset: i64) -> i64 {
+    test.request(&commit(offset));
+    committed(test)
+}
+
+#[test]
+fn the_old_offset_of_a_consumer_that_was_sent_back_is_not_committed() {
+    for new in [0, 2, 6, 9] {
+        let test = with_consumer_that_was_sent_back(new);
+        assert_eq!(committed_after(&test, 10), 4, "{new} new messages");
+        let sys_flag = PULL_SUBSCRIPTION | PULL_COMMIT_OFFSET;
+        test.request(&PullMessage { sys_flag, commit_offset: 10, ..pull(4 + new) });
+        assert_eq!(committed(&test), 4, "{new} new messages, a pull that commits");
+    }
+}
+
+#[test]
+fn the_old_offset_stays_in_doubt_after_another_start() {
+    for start in [TestBroker::restart, TestBroker::crash] {
+        let test = start(with_consumer_that_was_sent_back(0));
+        (0..9).for_each(|_| drop(test.send("T", 0, "", "new")));
+        assert_eq!(pulled(&test, 4), (13, 9));
+        assert_eq!(committed_after(&test, 10), 4);
+    }
+}
+
+#[test]
+fn commits_count_again_when_the_consumer_has_passed_its_old_offset() {
+    let test = with_consumer_that_was_sent_back(9);
+    assert_eq!([3, 11, 7].map(|offset| committed_after(&test, offset)), [3, 11, 7]);
+    let test = test.restart();
+    assert_eq!(pulled(&test, 7), (13, 6));
+    assert_eq!(committed_after(&test, 9), 9);
+}
+
+#[test]
+fn commits_count_again_when_the_consumer_has_had_the_messages_for_a_while() {
+    let mut test = with_consumer_that_was_sent_back(2);
+    // Time alone proves nothing, because the consumer has not got the messages up to 10.
+    for _ in 0..2 {
+        assert_eq!(committed_after(&test, 10), 4);
+        test.pass(DOUBT_MS);
+    }
+    assert_eq!(committed_after(&test, 5), 4);
+    test.pass(DOUBT_MS);
+    assert_eq!(committed_after(&test, 6), 6);
+}
+
+#[test]
+fn a_tool_sets_the_offset_of_a_group_that_was_sent_back() {
+    let (test, tool) = (with_consumer_that_was_sent_back(2), TestPeer::new(77));
+    let ask = GetMaxOffset { topic: "T".into(), queue_id: 0, ..GetMaxOffset::default() };
+    for request in [Command::request(&ask), Command::request(&commit(6))] {
+        assert!(test.start(&tool, request).is_ok());
+    }
+    assert_eq!(committed(&test), 6);
+    assert_eq!(committed_after(&test, 10), 6, "the old offset is still in doubt");
+}
+
+#[test]
+fn a_tool_needs_no_question_if_the_doubt_is_old() {
+    let mut test = with_consumer_that_was_sent_back(2);
+    test.pass(super::KEPT_MS);
+    assert_eq!(committed_after(&test, 10), 4);
+    assert!(test.start(&TestPeer::new(77), Command::request(&commit(6))).is_ok());
+    assert_eq!(committed(&test), 6);
+}
+
+#[test]
+fn the_old_offset_of_a_paused_consumer_is_never_committed() {
+    let mut test = on(1, "").crash();
+    (0..9).for_each(|_| drop(test.send("T", 0, "", "new")));
+    for _ in 0..2 {
+        assert_eq!(committed_after(&test, 6), 0);
+        test.pass(super::KEPT_MS);
+    }
+    assert_eq!(committed_after(&test, 7), 7, "it may read from a slave");
 }

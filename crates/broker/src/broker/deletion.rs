@@ -351,6 +351,7 @@ impl Broker {
         self.static_topics.remove(topic, now)?;
         self.limits.forget_topic(topic);
         self.tables.offsets.remove_topic(topic);
+        self.tables.sent_back.remove_topic(topic);
         self.filters.topic_deleted(topic);
         // Save at once. After a crash, groups would otherwise go on at offsets of the deleted
         // topic.

@@ -117,6 +117,10 @@ impl Broker {
             None if waits => (end, ReadStatus::NoMatchedMessage),
             None => (end, ReadStatus::OffsetReset),
         };
+        // A push consumer forgets its old offset, and a broadcast consumer commits none.
+        if !is_push && !is_broadcast {
+            self.tables.sent_back.add((group, topic, queue), end, offset, self.clock.now());
+        }
         tracing::warn!(
             group,
             topic,
@@ -175,9 +179,39 @@ impl Broker {
                 && !pulls_here();
         }
         let Some(log_end) = self.end_at_loss() else { return false };
-        now.since(self.tables.old_offsets.began()) < OLD_COMMITS_MS
-            && !pulls_here()
-            && self.is_old(connection, (group, topic, queue), offset, log_end)
+        let (old, place) = (&self.tables.old_offsets, (group, topic, id));
+        // A paused consumer does not pull, but it repeats its commit.
+        let is_old = !pulls_here()
+            && (now.since(old.began()) < OLD_COMMITS_MS
+                || old.repeats_old_commit(connection, place, offset))
+            && self.is_old(connection, (group, topic, queue), offset, log_end);
+        if is_old {
+            old.note_old_commit(connection, place, offset);
+        }
+        is_old
+    }
+
+    /// The offset that the broker keeps if a client commits `offset`. It is smaller while it may be
+    /// the old offset of a consumer that was sent back.
+    pub(crate) fn safe_commit(
+        &self,
+        connection: ConnectionId,
+        place @ (group, topic, queue): (&str, &str, QueueId),
+        offset: i64,
+        now: Millis,
+    ) -> i64 {
+        let (offsets, old, id) = (&self.tables.offsets, &self.tables.old_offsets, queue.0 as i32);
+        let pulled = || offsets.pulled(group, topic, id);
+        let doubt = self.tables.sent_back.safe_instead_of(place, offset, pulled, now);
+        let Some((safe, began)) = doubt else { return offset };
+        // A tool does not pull. But a consumer that has just connected again has not pulled either.
+        let is_tool = offsets.last_puller(group, topic, id) != Some(connection)
+            && !old.has_pulled(connection, (group, topic, id))
+            && (old.knows(connection, topic, id, offset) || now.since(began) >= KEPT_MS);
+        if is_tool {
+            return offset;
+        }
+        offsets.committed(group, topic, id).unwrap_or(safe).clamp(safe, offset)
     }
 
     /// The queue whose offset a client asks for; `None` if that does not matter.

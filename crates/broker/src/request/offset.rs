@@ -96,6 +96,7 @@ fn commit(
         let remark = "The offset is of a message that was lost in a crash, so it is ignored";
         return Ok((Command::success().with_remark(remark), false));
     }
+    let commit_offset = broker.safe_commit(peer.id(), place, commit_offset, now);
     let queues = std::iter::once(queue_id);
     broker.tables.offsets.make_room(&consumer_group, &topic, queues, || peer.holder())?;
     let before = broker.tables.offsets.committed(&consumer_group, &topic, queue_id);

@@ -299,7 +299,16 @@ fn first_attempt(
     let waits = pull.suspend_ms.is_some();
     let back = broker.old_offset_of_pull(pull.by, pull.place(), pull.from, pull.commit, waits);
     if let Some(back) = back {
-        return Outcome::Reply(sent_to(broker, &pull, back, now));
+        let answer = sent_to(broker, &pull, back, now);
+        if !broker.tables.sent_back.is_changed() {
+            return Outcome::Reply(answer);
+        }
+        // Save first, because the consumer's next pulls no longer show its old offset.
+        let broker = broker.clone();
+        return Outcome::Blocking(Box::new(move || {
+            broker.tables.sent_back.save();
+            Outcome::Reply(answer)
+        }));
     }
     // Consumers may pull from light queues that do not exist. Offsets there would only cost memory.
     let exists = read.max_offset > 0 || !is_lmq(topic);
@@ -312,6 +321,7 @@ fn first_attempt(
         && has_room
         && !broker.is_behind(topic, pull.queue, offset)
     {
+        let offset = broker.safe_commit(pull.by, pull.place(), offset, now);
         broker.tables.offsets.commit(group, topic, queue, offset, now);
         broker.wake_to_save_offsets(now);
     }
