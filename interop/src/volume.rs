@@ -1,5 +1,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
+
+use crate::wait::wait_until;
 
 /// A small file system in memory, which is unmounted when the value is dropped.
 #[derive(Debug)]
@@ -21,9 +24,13 @@ impl Volume {
         assert!(status.is_ok_and(|status| status.success()), "{options}");
     }
 
-    /// Limits the free space to `left` bytes. Returns false if the new size was too small, because
-    /// files have grown in the meantime.
-    pub fn squeeze(&self, left: usize) -> bool {
+    /// Limits the free space to `left` bytes.
+    pub fn squeeze(&self, left: usize) {
+        // The kernel refuses the new size if files have grown since they were measured.
+        wait_until("a full disk", Duration::from_secs(30), || self.try_squeeze(left).then_some(()));
+    }
+
+    fn try_squeeze(&self, left: usize) -> bool {
         let mut df = Command::new("df");
         let output = df.args(["--output=used", "-B1"]).arg(&self.dir).output().expect("df runs");
         let text = String::from_utf8_lossy(&output.stdout).into_owned();

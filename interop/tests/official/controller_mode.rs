@@ -368,7 +368,7 @@ fn a_master_whose_disk_is_full_hands_over_with_its_users() {
     assert!(user(small, 3004).2.contains("ann"), "a new broker copies the users");
     assert_eq!([send(small), user(small, 3003).0], [0, 0]);
 
-    assert!(volume.squeeze(0));
+    volume.squeeze(0);
     wait_until("another master", LIMIT, || cluster.state().filter(|(master, _)| *master == 0));
     // These messages need more files than the full slave has.
     for _ in 0..8 {

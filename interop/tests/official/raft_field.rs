@@ -200,7 +200,7 @@ impl Field {
     /// Fills the disk of this member for a while.
     fn fill(&self, nth: usize, hold: Duration) {
         let Some(disk) = &self.disks[nth] else { return };
-        wait_until("a full disk", LIMIT, || disk.squeeze(LEFT).then_some(()));
+        disk.squeeze(LEFT);
         thread::sleep(hold);
         disk.resize(DISK);
     }

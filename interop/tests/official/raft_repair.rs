@@ -144,7 +144,7 @@ fn a_leader_whose_disk_is_full_hands_over() {
     group.wait_master(0);
     wire::make_topic(&group.nodes[0].addr, TOPIC, 1);
     send(&group, 0..20);
-    assert!(volume.squeeze(0));
+    volume.squeeze(0);
     wait_until("another leads", Duration::from_secs(15), || {
         group.leader().filter(|leader| *leader != 0)
     });
