@@ -1,8 +1,8 @@
-//! Doubts about the commits of pull consumers that the broker has sent back after a loss.
+//! Remembers which commits may be from before a loss. A [`Doubt`] is the range of such offsets.
 //!
-//! Such a consumer pulls from the new offset, but it commits its old offset until the application
-//! takes a new message (Java: `DefaultLitePullConsumerImpl`). The old offset looks like a valid
-//! one, so commits between the two offsets count only after a while.
+//! A pull consumer that was sent back pulls from the new offset. But it commits its old offset
+//! until the application takes a new message (Java: `DefaultLitePullConsumerImpl`). The old offset
+//! looks valid, so the broker accepts commits between the two offsets only after [`DOUBT_MS`].
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -18,7 +18,7 @@ use crate::files::{ConfigFile, LoadError};
 pub const FILE: &str = "sentBack.json";
 /// How long an application may need to take the messages that its client has pulled.
 pub const DOUBT_MS: i64 = 120_000;
-/// Most doubts. A group that never commits never ends its doubts, so the oldest ones are dropped.
+/// The largest number of doubts. The oldest ones are dropped, because some groups never commit.
 const DOUBTS_MAX: usize = 10_000;
 
 /// The commits after `from` and up to `to` may be from before the loss.
@@ -54,7 +54,7 @@ impl SentBack {
         let (key, mut doubts) = (key(place), lock(&self.doubts));
         let new = Doubt { from, to, began: now.0, plausible_since: None };
         let doubt = match doubts.get(&key) {
-            // The time goes on, because a consumer may connect again for each piece of work.
+            // The wait does not restart, because some consumers connect again for each batch.
             Some(before) if before.from <= from && to <= before.to => return,
             Some(before) => Doubt { from: before.from.min(from), to: before.to.max(to), ..new },
             None => new,
@@ -104,7 +104,7 @@ impl SentBack {
         self.is_changed.load(Ordering::SeqCst)
     }
 
-    /// Writes the file if a doubt has begun or ended. After an error, the next call tries again.
+    /// Writes the file if its content has changed. If the write fails, the next call tries again.
     pub fn save(&self) {
         let _turn = self.file.take_turn();
         if self.is_changed.swap(false, Ordering::SeqCst)
