@@ -80,6 +80,11 @@ pub struct DuplicateId {
 struct Table {
     rows: BTreeMap<u64, Row>,
     next_row: u64,
+    /// The offset up to which each slave surely has the log, the highest first. Each send reads
+    /// this and `reported`, so they are computed when a row changes.
+    acked: Vec<u64>,
+    /// The offset that each slave reports, the highest first.
+    reported: Vec<u64>,
     waiting: BTreeMap<Copies, Wakers<u64>>,
     /// By host, the offset up to which it was sent the log.
     hosts: BTreeMap<IpAddr, u64>,
@@ -120,8 +125,7 @@ impl Replicas {
 
     /// The number of slaves that are in sync with a log that ends at `end`.
     pub fn in_sync(&self, end: u64) -> usize {
-        let table = self.table();
-        table.reported().filter(|reported| self.is_near(*reported, end)).count()
+        self.table().reported.partition_point(|reported| self.is_near(*reported, end))
     }
 
     fn is_near(&self, offset: u64, end: u64) -> bool {
@@ -168,30 +172,29 @@ impl Replicas {
 }
 
 impl Table {
-    /// The offset up to which each slave surely has the log.
-    fn holders(&self) -> impl Iterator<Item = u64> {
-        self.each(|progress| progress.acked)
+    /// Must be called after a row has changed.
+    fn count_rows(&mut self) {
+        self.acked = self.each(|progress| progress.acked);
+        self.reported = self.each(|progress| progress.reported);
     }
 
-    /// The offset that each slave reports.
-    fn reported(&self) -> impl Iterator<Item = u64> {
-        self.each(|progress| progress.reported)
-    }
-
-    /// The offsets of all slaves. Two connections with the same broker id count as one slave.
-    fn each(&self, offset: fn(&Progress) -> Option<u64>) -> impl Iterator<Item = u64> {
+    /// The offsets of all slaves, the highest first. Two connections with the same broker id count
+    /// as one slave.
+    fn each(&self, offset: fn(&Progress) -> Option<u64>) -> Vec<u64> {
         let mut known = BTreeMap::<i64, u64>::new();
-        let mut unknown = Vec::new();
+        let mut offsets = Vec::new();
         for row in self.rows.values() {
             let Some(offset) = offset(&row.progress) else { continue };
             match row.progress.broker_id {
                 // The later connection counts, because the earlier one may belong to a process that
                 // is gone.
                 Some(id) => drop(known.insert(id, offset)),
-                None => unknown.push(offset),
+                None => offsets.push(offset),
             }
         }
-        known.into_values().chain(unknown)
+        offsets.extend(known.into_values());
+        offsets.sort_unstable_by(|a, b| b.cmp(a));
+        offsets
     }
 
     /// Returns the two slaves if this row's slave still reports although a later connection has the
@@ -214,17 +217,15 @@ impl Table {
 
     /// The offset up to which the copies exist.
     fn held(&self, copies: Copies, gap_max: u64) -> u64 {
-        let mut held: Vec<u64> = self.holders().collect();
-        held.sort_unstable_by(|a, b| b.cmp(a));
         let nth = |count: usize| match count.checked_sub(1) {
             None => u64::MAX,
-            Some(nth) => held.get(nth).copied().unwrap_or(0),
+            Some(nth) => self.acked.get(nth).copied().unwrap_or(0),
         };
         match copies {
             Copies::AtLeast(count) => nth(count),
             Copies::EverySynced(least) => {
-                let furthest = self.reported().max().unwrap_or(0);
-                let synced = self.reported().filter(|offset| furthest - *offset <= gap_max).count();
+                let furthest = self.reported.first().copied().unwrap_or(0);
+                let synced = self.reported.partition_point(|offset| furthest - offset <= gap_max);
                 nth(synced.max(least))
             }
         }
@@ -260,6 +261,7 @@ impl Replica {
             let mut table = self.replicas.table();
             let row = table.rows.get_mut(&self.row)?;
             let before = std::mem::replace(&mut row.progress, progress).acked;
+            table.count_rows();
             if progress.requested.is_some() {
                 table.diverged.remove(&self.host);
             }
@@ -290,6 +292,7 @@ impl Drop for Replica {
                 let held = table.hosts.entry(self.host).or_default();
                 *held = row.progress.sent.max(*held);
             }
+            table.count_rows();
             table.served(gap_max)
         };
         served.into_iter().for_each(Waker::wake);
@@ -376,6 +379,21 @@ mod tests {
         assert!(poll(&mut two).is_pending(), "what was only sent does not count");
         b.update(holds(200, None));
         assert!(poll(&mut two).is_ready());
+    }
+
+    #[test]
+    fn a_send_counts_the_slaves_without_allocating() {
+        let replicas = Replicas::new(1000);
+        let rows = [1, 2, 3].map(|last| replicas.connected(host(last), Millis(0)));
+        for (row, (acked, id)) in rows.iter().zip([(100, Some(1)), (5000, None), (4500, Some(2))]) {
+            row.update(holds(acked, id));
+        }
+        let counted = allocation_counter::measure(|| {
+            assert_eq!([0, 5000, 6000, 6001].map(|end| replicas.in_sync(end)), [3, 2, 1, 0]);
+            assert!(poll(&mut replicas.wait(4500, Copies::EverySynced(1))).is_ready());
+            assert_eq!([1, 2, 3, 4].map(|copies| replicas.held_by(copies)), [5000, 4500, 100, 0]);
+        });
+        assert_eq!(counted.count_total, 0);
     }
 
     #[test]
