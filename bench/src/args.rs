@@ -34,6 +34,10 @@ pub struct Args {
     /// Without the Java servers.
     #[arg(long)]
     pub without_java: bool,
+    /// Run each of Skua's works once more under `perf`, and write where its time goes into the
+    /// folder `profiles`. That run does not count for the figures.
+    #[arg(long, conflicts_with_all = ["gate", "growth", "store"])]
+    pub profile: bool,
     /// Check that Skua reaches the required shares of the floor's rate, and end with status 1 if
     /// not. The test command uses this; it takes about a minute.
     #[arg(long)]

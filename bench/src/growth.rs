@@ -20,12 +20,10 @@ use crate::work::Setup;
 
 const IN_FLIGHT: u32 = 256;
 const COUNTS: &[u32] = &[1, 10, 100, 1000, 10_000];
-/// Fewer than the others, because a broker writes all groups to a file for each new one.
-const GROUPS: &[u32] = &[1, 10, 100, 1000];
 /// Groups of one client.
 const GROUPS_OF_ONE: u32 = 100;
 /// Stored MiB.
-const SIZES: &[u32] = &[20, 200, 2000, 20_000];
+const SIZES: &[u32] = &[2, 20, 200, 2000, 20_000];
 /// Messages in each batch that fills the store.
 const FILL_BATCH: u32 = 64;
 const STORED: u64 = 1024 + 150;
@@ -58,7 +56,6 @@ impl Of {
     fn points(self) -> &'static [u32] {
         match self {
             Self::Store => SIZES,
-            Self::Groups => GROUPS,
             _ => COUNTS,
         }
     }

@@ -15,6 +15,7 @@ mod measure;
 mod numbers;
 mod picture;
 mod plan;
+mod profile;
 mod runs;
 mod servers;
 mod setup;

@@ -15,6 +15,7 @@ use skua_load::usage::status_kib;
 use crate::args::Args;
 use crate::figures::{Competitor, Figures, IDLE_MEMORY, Run};
 use crate::generator::{self, Sends};
+use crate::profile;
 use crate::setup::{Ground, JAVA_OPTIONS, PATIENCE};
 use crate::work::{Setup, Work};
 
@@ -59,6 +60,22 @@ impl Drop for Echo {
     }
 }
 
+impl Drop for Group {
+    /// A build that counts its branches (`packaging/release --guided`) writes the counts only if it
+    /// ends in order.
+    fn drop(&mut self) {
+        if std::env::var_os("LLVM_PROFILE_FILE").is_none() || thread::panicking() {
+            return;
+        }
+        self.processes().for_each(Process::thaw);
+        let brokers = self.brokers.iter_mut().map(|broker| &mut broker.process);
+        for process in brokers.chain([&mut self.namesrv.process]) {
+            process.terminate();
+            process.wait(PATIENCE);
+        }
+    }
+}
+
 impl Servers {
     pub fn start(setup: Setup, args: &Args, figures: &mut Figures) -> Self {
         let kinds: &[Kind] =
@@ -89,10 +106,18 @@ impl Servers {
             let group =
                 self.groups.iter_mut().find(|group| Competitor::of(group.kind) == competitor)?;
             group.thaw();
-            if work.load.fills_memory() {
-                memory::touch(&args.ground(), args.touch.into()).expect("space on the disk");
-            }
+            let touch = || {
+                if work.load.fills_memory() {
+                    memory::touch(&args.ground(), args.touch.into()).expect("space on the disk");
+                }
+            };
+            touch();
             let run = group.run(work, args);
+            if args.profile && competitor == Competitor::Skua {
+                touch();
+                profile::take(work.name, &group.pids(), &args.out, || _ = group.run(work, args))
+                    .expect("a profile");
+            }
             group.freeze();
             (run, group.pids())
         };
