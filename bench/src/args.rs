@@ -35,7 +35,7 @@ pub struct Args {
     #[arg(long)]
     pub without_java: bool,
     /// Run each of Skua's works once more under `perf`, and write where its time goes into the
-    /// folder `profiles`. That run does not count for the figures.
+    /// folder `profiles`. The profiled run does not count for the rates and times.
     #[arg(long, conflicts_with_all = ["gate", "growth", "store"])]
     pub profile: bool,
     /// Check that Skua reaches the required shares of the floor's rate, and end with status 1 if

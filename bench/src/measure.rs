@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use crate::args::Args;
-use crate::figures::Figures;
+use crate::figures::{Competitor, Figures};
 use crate::plan::{self, Job};
 use crate::servers::Servers;
 use crate::work::Setup;
@@ -93,6 +93,9 @@ fn one_setup(
                     round + 1,
                     table::brief(&run, work.unit)
                 );
+                if args.profile && competitor == Competitor::Skua && round == 0 {
+                    ready.profile(work, args)?;
+                }
             }
             Ok(None) => {}
             Err(()) => {

@@ -10,9 +10,9 @@ use std::{fs, io};
 /// Rows of each table.
 const ROWS: usize = 24;
 
-/// Samples the whole machine while `load` runs, and writes `profiles/WORK.md` into `out`. `servers`
-/// are the processes whose time is divided into steps.
-pub fn take(work: &str, servers: &[u32], out: &Path, load: impl FnOnce()) -> io::Result<()> {
+/// Samples the whole machine while `load` runs, and writes `profiles/WORK.md` into `out`. `load`
+/// returns the processes of the servers, whose time is divided into steps.
+pub fn take(work: &str, out: &Path, load: impl FnOnce() -> Vec<u32>) -> io::Result<()> {
     let samples = tempfile::NamedTempFile::new()?;
     let mut perf = Command::new("perf");
     perf.args(["record", "-q", "-a", "-g", "-N", "-e", "cpu-clock", "-F", "1999", "-o"]);
@@ -24,16 +24,17 @@ pub fn take(work: &str, servers: &[u32], out: &Path, load: impl FnOnce()) -> io:
     // `cat` returns this byte as soon as the sampling has begun.
     let begun = perf.stdin.as_mut().expect("piped").write_all(b"\n");
     let begun = begun.and_then(|()| perf.stdout.as_mut().expect("piped").read_exact(&mut [0]));
-    if begun.is_ok() {
-        load();
-    }
+    let servers = begun.map(|()| load());
     if !perf.wait()?.success() {
         return Err(io::Error::other("`perf record -a` failed; it needs the rights of root"));
     }
     let mut script = Command::new("perf");
     script.args(["script", "--no-inline", "-F", "comm,pid,ip,sym,dso", "-i"]).arg(samples.path());
     let script = script.stderr(Stdio::inherit()).output()?;
-    let profile = Profile::of(&String::from_utf8_lossy(&script.stdout), servers);
+    if !script.status.success() {
+        return Err(io::Error::other(format!("`perf script` ended with {}", script.status)));
+    }
+    let profile = Profile::of(&String::from_utf8_lossy(&script.stdout), &servers?);
     let words = work.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     let file = out.join("profiles").join(words.collect::<Vec<_>>().join("-") + ".md");
     fs::create_dir_all(out.join("profiles"))?;

@@ -1,6 +1,6 @@
 //! The servers: started once for all works of a setup, and frozen while another server is loaded.
 
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader};
 use std::process::{Child, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -62,7 +62,7 @@ impl Drop for Echo {
 
 impl Drop for Group {
     /// A build that counts its branches (`packaging/release --guided`) writes the counts only if it
-    /// ends in order.
+    /// exits normally.
     fn drop(&mut self) {
         if std::env::var_os("LLVM_PROFILE_FILE").is_none() || thread::panicking() {
             return;
@@ -71,7 +71,7 @@ impl Drop for Group {
         let brokers = self.brokers.iter_mut().map(|broker| &mut broker.process);
         for process in brokers.chain([&mut self.namesrv.process]) {
             process.terminate();
-            process.wait(PATIENCE);
+            assert!(process.wait(PATIENCE).success(), "no counts: {}", process.output());
         }
     }
 }
@@ -97,7 +97,7 @@ impl Servers {
         let (run, pids) = if competitor == Competitor::Floor {
             (self.floor.run(work, args)?, vec![self.floor.id()])
         } else if competitor == Competitor::SecondFloor {
-            memory::touch(&args.ground(), args.touch.into()).expect("space on the disk");
+            touch(work, args);
             let run = Echo::start(Some(work.setup)).run(work, args);
             // The disk must have freed its files before the next server is measured.
             rustix::fs::sync();
@@ -106,18 +106,8 @@ impl Servers {
             let group =
                 self.groups.iter_mut().find(|group| Competitor::of(group.kind) == competitor)?;
             group.thaw();
-            let touch = || {
-                if work.load.fills_memory() {
-                    memory::touch(&args.ground(), args.touch.into()).expect("space on the disk");
-                }
-            };
-            touch();
+            touch(work, args);
             let run = group.run(work, args);
-            if args.profile && competitor == Competitor::Skua {
-                touch();
-                profile::take(work.name, &group.pids(), &args.out, || _ = group.run(work, args))
-                    .expect("a profile");
-            }
             group.freeze();
             (run, group.pids())
         };
@@ -127,6 +117,29 @@ impl Servers {
             took_seconds: started.elapsed().as_secs_f64(),
             ..run
         })
+    }
+
+    /// Runs one work of Skua under `perf`.
+    pub fn profile(&mut self, work: &Work, args: &Args) -> io::Result<()> {
+        let skua = self.groups.iter_mut().find(|group| group.kind == Kind::Skua);
+        let skua = skua.expect("Skua takes part in every setup");
+        skua.thaw();
+        touch(work, args);
+        let taken = profile::take(work.name, &args.out, || {
+            // Some works start a broker again.
+            let before = skua.pids();
+            skua.run(work, args);
+            [before, skua.pids()].concat()
+        });
+        skua.freeze();
+        taken
+    }
+}
+
+/// Fills and frees memory before a work that writes as fast as possible (`--touch`).
+fn touch(work: &Work, args: &Args) {
+    if work.load.fills_memory() {
+        memory::touch(&args.ground(), args.touch.into()).expect("space on the disk");
     }
 }
 
