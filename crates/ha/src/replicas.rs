@@ -172,7 +172,7 @@ impl Replicas {
 }
 
 impl Table {
-    /// Must be called after a row has changed.
+    /// Computes `acked` and `reported` again. Call this after a row has changed.
     fn count_rows(&mut self) {
         self.acked = self.each(|progress| progress.acked);
         self.reported = self.each(|progress| progress.reported);

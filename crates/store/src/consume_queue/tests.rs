@@ -6,7 +6,7 @@ use skua_protocol::QueueId;
 use super::{Entry, Queues, Slot};
 use crate::StoreOptions;
 use crate::commit_log::CommitLog;
-use crate::disk::{Disk, Faults, SimDisk, Wait};
+use crate::disk::{Crash, Disk, Faults, SimDisk, Wait};
 use crate::handles::Handles;
 use crate::options::FileSize;
 
@@ -60,6 +60,24 @@ fn entries_are_found_in_memory_in_files_and_across_their_ends() {
         }
     }
     assert_eq!(entries(&queues, 12, 5), []);
+}
+
+/// The first message of a log has physical offset 0. Without a tag, its entry is only a size.
+#[test]
+fn a_cut_entry_that_had_only_a_size_stays_cut_after_a_power_cut() {
+    for seed in 0..20 {
+        let disk = SimDisk::new(seed);
+        let before = queues(&disk);
+        let queue = before.get("TopicA", QUEUE).expect("readable");
+        before.put(&queue, 0, &[Slot { tags_code: 0, ..slot(0) }]).expect("nothing fails");
+        before.flush(0, &|| ()).expect("nothing fails");
+        // The log lacks the record, so loading the queue cuts the entry.
+        assert_eq!(queues(&disk).get("TopicA", QUEUE).expect("readable").max(), 0);
+        disk.reboot(Crash::Power);
+        let expired = queues_of_log(&disk, 100);
+        expired.trust_before(100);
+        assert_eq!(expired.get("TopicA", QUEUE).expect("readable").max(), 0, "seed {seed}");
+    }
 }
 
 #[test]
