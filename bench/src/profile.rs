@@ -16,12 +16,13 @@ pub fn take(work: &str, out: &Path, load: impl FnOnce() -> Vec<u32>) -> io::Resu
     let samples = tempfile::NamedTempFile::new()?;
     let mut perf = Command::new("perf");
     perf.args(["record", "-q", "-a", "-g", "-N", "-e", "cpu-clock", "-F", "1999", "-o"]);
-    // `perf` ends with its command, and `cat` ends when its input is closed.
+    // `perf` ends with its command, and `cat` ends when `wait` closes its input.
     perf.arg(samples.path()).args(["--", "cat"]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut perf = perf.spawn().map_err(|cause| {
         io::Error::other(format!("--profile needs `perf` (Debian: linux-perf): {cause}"))
     })?;
-    // `cat` returns this byte as soon as the sampling has begun.
+    // Wait until `perf` takes samples. `perf` starts `cat` only then, so send one byte to `cat` and
+    // wait for the copy.
     let begun = perf.stdin.as_mut().expect("piped").write_all(b"\n");
     let begun = begun.and_then(|()| perf.stdout.as_mut().expect("piped").read_exact(&mut [0]));
     let servers = begun.map(|()| load());

@@ -248,7 +248,7 @@ impl Queues {
             file.read_at(&mut size, end_byte - base + SIZE_AT)?;
             if size != [0; SIZE_LEN] {
                 // Clear the size first, because without it half an entry could look like the entry
-                // of an older record. Sync it here, because the rest may be zeros already.
+                // of an older record. Sync the size, because the rest may be zeros already.
                 file.write_at(&[0; SIZE_LEN], end_byte - base + SIZE_AT)?;
                 file.sync()?;
             }
