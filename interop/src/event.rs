@@ -1,4 +1,5 @@
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Instant;
 
 /// One line of a driver's output: a word and its values.
@@ -8,7 +9,8 @@ pub struct Event {
     pub word: String,
     /// Words without a key, such as the command's id after `end`.
     pub plain: Vec<String>,
-    values: HashMap<String, String>,
+    /// Shared, because a waiting test copies thousands of events many times.
+    values: Arc<HashMap<String, String>>,
     /// When the line was read.
     pub at: Instant,
 }
@@ -25,7 +27,7 @@ impl Event {
                 None => plain.push(word.to_owned()),
             }
         }
-        Self { word, plain, values, at: Instant::now() }
+        Self { word, plain, values: Arc::new(values), at: Instant::now() }
     }
 
     pub fn get(&self, key: &str) -> &str {

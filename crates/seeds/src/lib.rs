@@ -2,8 +2,10 @@
 //!
 //! Every simulation reads the same environment variables. `SEED=n` runs one seed. `SEEDS=n` runs n
 //! seeds, starting with `FROM=n`, on `THREADS=n` threads (default: the number of cores).
-//! `FAILURES=n` stops after n failures (default: 1).
+//! `SEEDS_FACTOR=n` runs n times the usual number of seeds. `FAILURES=n` stops after n failures
+//! (default: 1).
 
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -74,10 +76,15 @@ pub fn number(name: &str) -> Option<u64> {
 /// Prints each seed whose run panics. Panics after all runs have ended if one has failed.
 pub fn each<R: Send>(default: u64, run: impl Fn(u64) -> R + Sync) -> Vec<R> {
     let from = number("FROM").unwrap_or(0);
+    let count = number("SEEDS").unwrap_or(default * number("SEEDS_FACTOR").unwrap_or(1));
     let seeds = match number("SEED") {
         Some(seed) => seed..seed + 1,
-        None => from..from + number("SEEDS").unwrap_or(default),
+        None => from..from + count,
     };
+    each_of(seeds, run)
+}
+
+fn each_of<R: Send>(seeds: Range<u64>, run: impl Fn(u64) -> R + Sync) -> Vec<R> {
     let cores = || thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
     let threads = number("THREADS").unwrap_or_else(cores);
     let most_failures = number("FAILURES").unwrap_or(1) as usize;
@@ -127,6 +134,6 @@ mod tests {
     #[test]
     #[should_panic(expected = "seeds that failed: [3")]
     fn a_seed_that_panics_is_told() {
-        each(5, |seed| assert!(seed < 3));
+        each_of(0..5, |seed| assert!(seed < 3));
     }
 }

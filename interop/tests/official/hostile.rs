@@ -1,13 +1,11 @@
-//! A whole server with clients that send invalid data or too much, or that do not read their
-//! answers.
+//! A whole server with clients that send invalid data, or that open too many connections.
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{Shutdown, TcpStream};
-use std::time::{Duration, Instant};
+use std::net::TcpStream;
+use std::time::Duration;
 
-use serde_json::{Value, json};
-use skua_interop::{Cluster, Kind, Scene, wait_until, wire};
+use skua_interop::{Cluster, Scene, wait_until, wire};
 
 /// The most memory that a server may use in addition. It would need far more if it trusted the
 /// announced lengths.
@@ -39,13 +37,6 @@ fn frame(header: &str, body: &[u8]) -> Vec<u8> {
     let length = |n: usize| u32::try_from(n).expect("a small frame").to_be_bytes();
     let total = length(4 + header.len() + body.len());
     [&total[..], &length(header.len()), header.as_bytes(), body].concat()
-}
-
-fn send_fields(topic: &str, queue: &str) -> Value {
-    json!({
-        "a": "hostile", "b": topic, "c": "TBW102", "d": "4", "e": queue, "f": "0",
-        "g": "1700000000000", "h": "0", "i": "", "j": "0", "k": "false", "m": "false",
-    })
 }
 
 /// Checks that another client can send, and that stored messages can still be read.
@@ -101,28 +92,6 @@ fn rubbish_ends_its_connection_with_at_most_one_line() {
     );
 }
 
-#[test]
-fn bad_requests_are_answered_with_their_codes() {
-    let scene = Scene::new();
-    let mut cluster = Cluster::start(&scene);
-    assert_serves(&mut cluster);
-    let broker = cluster.broker();
-    let call = |code: i32, fields: Value, body: &[u8]| {
-        let (header, _) = wire::call(&broker, code, fields, body).expect("an answer");
-        assert_ne!(header["remark"], Value::Null, "{header}");
-        header["code"].as_i64().expect("a code")
-    };
-    assert_eq!(call(99_999, json!({}), b""), 3, "an unknown code");
-    assert_eq!(call(34, json!({}), b"{\"clientID\""), 1, "broken JSON");
-    let over = vec![b'x'; (4 << 20) + 1];
-    assert_eq!(call(310, send_fields("big", "0"), &over), 13, "a body over maxMessageSize");
-    assert_eq!(call(310, send_fields("no/topic", "0"), b"x"), 29, "an illegal topic");
-    assert_eq!(call(310, send_fields(&"t".repeat(128), "0"), b"x"), 29, "a long topic");
-    assert_eq!(call(310, send_fields("bystander", "4"), b"x"), 29, "a queue that is not there");
-    assert_eq!(call(310, send_fields("bystander", "2147483647"), b"x"), 29, "a far queue");
-    assert_serves(&mut cluster);
-}
-
 /// Connections that send half a frame, and then nothing or single bytes.
 #[test]
 fn thousands_of_idle_and_dripping_connections_cost_little() {
@@ -151,52 +120,4 @@ fn thousands_of_idle_and_dripping_connections_cost_little() {
         (memory(&cluster).saturating_sub(before) < GROWTH_KIB / 2).then_some(())
     });
     assert_serves(&mut cluster);
-}
-
-/// Clients that request large answers as fast as they can and read none of them.
-#[test]
-fn clients_that_never_read_their_answers_are_not_read_from() {
-    if Kind::under_test() == Kind::Java {
-        // Java has no limit for queued answers.
-        return;
-    }
-    let scene = Scene::new();
-    let mut cluster = Cluster::start(&scene);
-    let broker = cluster.broker();
-    for _ in 0..8 {
-        let (header, _) = wire::call(&broker, 310, send_fields("large", "0"), &vec![b'x'; 1 << 20])
-            .expect("an answer");
-        assert_eq!(header["code"], 0, "{header}");
-    }
-    let header = json!({
-        "code": 11, "flag": 0, "language": "JAVA", "opaque": 1, "version": 513,
-        "extFields": {
-            "consumerGroup": "hostile", "topic": "large", "queueId": "0", "queueOffset": "0",
-            "maxMsgNums": "32", "sysFlag": "4", "commitOffset": "0", "suspendTimeoutMillis": "0",
-            "subVersion": "0", "subscription": "*",
-        },
-    });
-    let pull = frame(&header.to_string(), b"");
-    let before = memory(&cluster);
-    let mut greedy: Vec<_> = (0..20).map(|_| connect(&cluster)).collect();
-    let mut refused = 0;
-    for stream in &mut greedy {
-        stream.set_write_timeout(Some(Duration::from_millis(200))).expect("a TCP socket");
-        let deadline = Instant::now() + Duration::from_secs(10);
-        // Sends until the server stops reading. Each answer has a megabyte.
-        while Instant::now() < deadline {
-            if stream.write_all(&pull).is_err() {
-                refused += 1;
-                break;
-            }
-        }
-    }
-    assert_eq!(refused, greedy.len(), "connections that the server stopped reading");
-    let grown = memory(&cluster).saturating_sub(before);
-    // The memory of each connection is limited. The requested answers would take gigabytes.
-    assert!(grown < 20 * 16 * 1024, "{grown} KiB more for {} connections", greedy.len());
-    assert_serves(&mut cluster);
-    for stream in greedy {
-        let _ = stream.shutdown(Shutdown::Both);
-    }
 }

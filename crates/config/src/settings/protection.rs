@@ -109,9 +109,10 @@ impl Settings {
         if protecting().any(|row| row.name == name && is_default(row)) || self.gives(name, value) {
             return Ok(());
         }
-        let advice = match name == key {
-            true => self.advice(name),
-            false => format!("It is not a configuration key; did you mean {name}?"),
+        let advice = if name == key {
+            self.advice(name)
+        } else {
+            format!("It is not a configuration key; did you mean {name}?")
         };
         refuse(key, advice)
     }

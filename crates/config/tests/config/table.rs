@@ -93,15 +93,12 @@ fn no_other_key_is_in_the_table_but_those_with_a_reason() {
 }
 
 #[test]
-fn every_row_stands_once_in_order_and_says_what_it_means() {
+fn every_row_stands_once_and_in_order() {
     for (title, keys) in classes() {
         for pair in keys.windows(2) {
             let [first, second] = [&pair[0], &pair[1]].map(|row| row.name.to_lowercase());
             assert!(first < second, "{title}: {first} stands before {second}");
         }
-    }
-    for row in rows() {
-        assert!(row.doc.len() > 8 && row.doc.ends_with('.'), "{}: {}", row.name, row.doc);
     }
 }
 

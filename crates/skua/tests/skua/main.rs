@@ -1,7 +1,6 @@
 //! The tests of this crate: the binary as a process, and the documents.
 
 mod architecture;
-mod book;
 mod command_line;
 mod common;
 mod compatibility;
@@ -9,6 +8,7 @@ mod console;
 #[path = "../../../protocol/tests/protocol/counting.rs"]
 mod counting;
 mod differential;
+mod docs;
 mod hostile;
 mod http;
 mod load;

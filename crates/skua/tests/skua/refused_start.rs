@@ -87,14 +87,15 @@ impl Machine {
         let mut command = skua();
         command.args(line.split(' ')).current_dir(&self.0);
         command.stdout(out.try_clone().expect("a file")).stderr(out);
-        let (mut server, begun) = (Server(command.spawn().expect("it runs")), Instant::now());
+        let (mut server, started) =
+            (Server(command.spawn().expect("the binary starts")), Instant::now());
         loop {
             let status = server.0.try_wait().expect("a child");
             let text = fs::read_to_string(&path).expect("text");
             if status.is_some() || text.contains("boot success") || text.contains("are running") {
                 return (status.and_then(|status| status.code()), text);
             }
-            assert!(begun.elapsed() < Duration::from_secs(60), "{line}: {text}");
+            assert!(started.elapsed() < Duration::from_secs(60), "{line}: {text}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }

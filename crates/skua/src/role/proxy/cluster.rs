@@ -127,7 +127,7 @@ impl Cluster {
 
     /// Why no client can be served, if no broker makes the demanded checks.
     pub fn why_unchecked(&self) -> Option<String> {
-        self.0.demanded.as_ref()?.trouble(&self.0.directory.members())
+        self.0.demanded.as_ref()?.why_unchecked(&self.0.directory.members())
     }
 
     /// Closes connections of clients that are gone. Requests that were late may have opened them again.

@@ -47,7 +47,7 @@ impl Demanded {
     }
 
     /// Why no client can be served, if none of these brokers makes the checks.
-    pub fn trouble(&self, brokers: &[Arc<str>]) -> Option<String> {
+    pub fn why_unchecked(&self, brokers: &[Arc<str>]) -> Option<String> {
         let unmet = lock(&self.unmet);
         let first = brokers.first()?;
         brokers.iter().all(|broker| unmet.contains(broker)).then(|| self.why(first))
