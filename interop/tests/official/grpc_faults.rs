@@ -116,14 +116,14 @@ fn a_restart_loses_nothing_and_keeps_the_order_for_every_client() {
     }
 }
 
-#[test]
-fn clients_of_the_other_members_go_on_within_a_second_after_the_leader_is_killed() {
+/// Kills the leader `rounds` times. Returns the time from each kill until a consumer had a new message.
+fn failover_pauses(rounds: u64) -> Vec<Duration> {
     let plan = Plan { operator: Some(ADMIN), ..Plan::default() };
     // The clients use the main ports, so any gRPC port will do.
     let mut group = Group::start_as(3, &(ACCESS.join("\n") + "\ngrpcServerPort=0"), plan);
     group.nodes.iter().for_each(|node| users(&node.addr));
-    // A busy machine makes single elections slow, so the test tries several.
-    for round in 1..=number("FAILOVER").unwrap_or(5) {
+    let mut pauses = Vec::new();
+    for round in 1..=rounds {
         let leader = group.wait_leader();
         let name = format!("own-{round}");
         make_topic(&group.nodes[leader].addr, &name);
@@ -143,14 +143,25 @@ fn clients_of_the_other_members_go_on_within_a_second_after_the_leader_is_killed
             let got = consumer.got("c");
             got.iter().find(|event| event.get("body") == "after-0").map(|event| event.at - killed)
         });
-        println!("from the kill until the next message was sent and received: {pause:?}");
-        if pause < Duration::from_secs(1) && number("FAILOVER").is_none() {
-            return;
-        }
+        pauses.push(pause);
         group.restart(leader);
         group.wait_same_logs();
     }
-    assert!(number("FAILOVER").is_some(), "each pause was longer than a second");
+    pauses
+}
+
+#[test]
+fn clients_of_the_other_members_go_on_after_the_leader_is_killed() {
+    failover_pauses(1);
+}
+
+#[test]
+#[ignore = "compares times, so it needs a quiet machine; `./test slow` runs it"]
+fn a_failover_takes_less_than_a_second_for_clients_of_the_other_members() {
+    let mut pauses = failover_pauses(number("FAILOVER").unwrap_or(5));
+    println!("from the kill until the next message was sent and received: {pauses:.2?}");
+    pauses.sort();
+    assert!(pauses[pauses.len() / 2] < Duration::from_secs(1), "the median is too long");
 }
 
 #[test]

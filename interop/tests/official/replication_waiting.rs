@@ -254,8 +254,8 @@ fn follows(pair: &Pair, code: i32, part: &str, holds: &str) -> Duration {
     began.elapsed()
 }
 
-#[test]
-fn the_tables_of_a_slave_are_its_master_s_within_a_moment() {
+/// Changes each table at the master `rounds` times. Returns how long the slave needed for each change.
+fn table_delays(rounds: u32) -> Vec<(&'static str, Duration)> {
     const TOPICS: i32 = 21;
     const GROUPS: i32 = 201;
     const OFFSETS: i32 = 43;
@@ -265,7 +265,7 @@ fn the_tables_of_a_slave_are_its_master_s_within_a_moment() {
     let pair = Pair::start();
     let (namesrv, master) = (&pair.namesrv.addr, &pair.master.addr);
     let mut took = Vec::new();
-    for n in 0..3 {
+    for n in 0..rounds {
         let (topic, group) = (format!("Topic{n}"), format!("Group{n}"));
         mqadmin(&["updateTopic", "-n", namesrv, "-b", master, "-t", &topic, "-r", "3", "-w", "3"]);
         took.push(("topics", follows(&pair, TOPICS, "topicConfigTable", &topic)));
@@ -299,6 +299,18 @@ fn the_tables_of_a_slave_are_its_master_s_within_a_moment() {
         send("TIMER_DELAY_SEC\u{1}3600\u{2}");
         took.push(("timer", follows(&pair, TIMER, "timingCount", &topic)));
     }
+    took
+}
+
+#[test]
+fn a_slave_gets_each_table_of_its_master() {
+    table_delays(1);
+}
+
+#[test]
+#[ignore = "compares times, so it needs a quiet machine; `./test slow` runs it"]
+fn a_slave_gets_the_tables_of_its_master_within_a_second() {
+    let took = table_delays(3);
     println!("{took:.2?}");
     let mut times: Vec<_> = took.iter().map(|took| took.1).collect();
     times.sort();

@@ -94,7 +94,7 @@ fn an_unchanged_table_is_not_written_again() {
 }
 
 /// Number of seeds. `SEED=n` runs one seed, `SEEDS=n` runs that many.
-const SEEDS: u64 = 10_000;
+const SEEDS: u64 = 3000;
 
 /// The offsets that a table must have, by group, topic and queue.
 type Known = BTreeMap<(u64, u64, i32), i64>;

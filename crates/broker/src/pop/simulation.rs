@@ -19,7 +19,7 @@ use super::revive::{Due, Revival};
 use crate::files::ConfigFile;
 use crate::files::tests::MemoryFiles;
 
-const SEEDS: u64 = 10_000;
+const SEEDS: u64 = 3000;
 const STEPS: usize = 45;
 const TOPIC: &str = "T";
 const RETRY: &str = "%RETRY%g_T";

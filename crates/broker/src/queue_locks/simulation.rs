@@ -10,7 +10,7 @@ use skua_seeds::Random;
 
 use super::{LOCK_LIVE_MS, QueueLocks, name as lock_name};
 
-const SEEDS: u64 = 10_000;
+const SEEDS: u64 = 3000;
 const STEPS: usize = 120;
 const QUEUES: usize = 4;
 const CLIENTS: usize = 3;

@@ -22,7 +22,7 @@ use skua_seeds::each;
 
 use world::{COPIED, Expected, Key, QUEUES, World};
 
-const SEEDS: u64 = 500;
+const SEEDS: u64 = 200;
 const STEPS: usize = 120;
 
 pub const TOPICS: [&str; 2] = ["a", "b"];

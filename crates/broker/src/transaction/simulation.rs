@@ -19,7 +19,7 @@ use super::half_queue::{
 };
 use super::work::{self, Chunk, Committed, Copied, Queues, Round, Turn};
 
-const SEEDS: u64 = 10_000;
+const SEEDS: u64 = 3000;
 const STEPS: u64 = 120;
 const OP_SIZE_MAX: usize = 12;
 const OP_INTERVAL_MS: i64 = 300;

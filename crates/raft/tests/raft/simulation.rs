@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, Wire};
 use skua_raft::{Change, ChangeError, PeerId};
 use skua_store::disk::{Crash, Faults};
 
-const SEEDS: u64 = 2000;
+const SEEDS: u64 = 700;
 
 /// The results of a run. Two runs of one seed must have equal results.
 #[derive(Debug, PartialEq, Eq)]

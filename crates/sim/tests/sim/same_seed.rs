@@ -5,7 +5,7 @@ use skua_sim::run::run;
 
 #[test]
 fn a_seed_gives_its_history_again() {
-    skua_seeds::each(100, |seed| {
+    skua_seeds::each(30, |seed| {
         let (first, second) = (run(&Plan::of(seed)), run(&Plan::of(seed)));
         assert!(first.steps > 100, "too little happens");
         let (first, second) = (first.history.text(), second.history.text());

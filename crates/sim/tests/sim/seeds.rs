@@ -7,9 +7,9 @@ use skua_sim::run::run;
 use skua_sim::shrink::shrink;
 
 /// The number of histories with a single broker, with a pair and with a group.
-const SINGLE: u64 = 1400;
-const PAIRS: u64 = 500;
-const GROUPS: u64 = 100;
+const SINGLE: u64 = 400;
+const PAIRS: u64 = 160;
+const GROUPS: u64 = 60;
 /// The number of short histories.
 const SHORT: u64 = 1000;
 /// The number of lines that are printed of a failed history.

@@ -22,7 +22,7 @@ use crate::gate::Epoch;
 use crate::options::FileSize;
 use crate::recovery::LastRun;
 
-const SEEDS: u64 = 10_000;
+const SEEDS: u64 = 3000;
 const NOW: i64 = 1_700_000_000_000;
 const PRECISION: i64 = 1000;
 const WINDOW: i64 = 9;

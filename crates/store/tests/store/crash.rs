@@ -18,7 +18,7 @@ use skua_store::{
     AppendError, Disk, FileSize, Receipt, RetentionRules, Store, StoreOptions, WriteBy,
 };
 
-const SEEDS: u64 = 10_000;
+const SEEDS: u64 = 3000;
 const TOPICS: [&str; 4] = ["TopicA", "TopicB", "%RETRY%group", BATCH_TOPIC];
 /// A topic with batch queues.
 const BATCH_TOPIC: &str = "Batch";

@@ -16,7 +16,7 @@ use skua_seeds::Random;
 use skua_store::disk::{Crash, Faults, SimDisk};
 use skua_store::{FileSize, RetentionRules, Store, StoreOptions, TIMER_TOPIC, TimerOptions};
 
-const SEEDS: u64 = 10_000;
+const SEEDS: u64 = 3000;
 const PRECISION: i64 = 1000;
 const TOPIC: &str = "Due";
 

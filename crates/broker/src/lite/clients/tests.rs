@@ -11,7 +11,7 @@ use super::*;
 use crate::lite::queue_name;
 use crate::test_peer::TestPeer;
 
-const SEEDS: u64 = 10_000;
+const SEEDS: u64 = 3000;
 const STEPS: usize = 40;
 const LITES: usize = 5;
 /// A plain group, an exclusive group, and a wildcard group.

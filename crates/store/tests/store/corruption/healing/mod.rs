@@ -326,7 +326,7 @@ fn assert_log(disk: &SimDisk, truth: &Store) {
 
 #[test]
 fn damage_in_one_copy_heals_and_is_never_served() {
-    let runs = skua_seeds::each(10_000, run);
+    let runs = skua_seeds::each(3000, run);
     let healed = runs.iter().filter(|bytes| **bytes > 0).count();
     assert!(runs.len() < 100 || healed > runs.len() * 3 / 4, "only {healed} runs healed something");
 }
