@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::wait::wait_until;
 
 /// A command whose process the kernel kills when this process dies. `Drop` alone would leave
@@ -53,8 +55,8 @@ impl Process {
 
     /// Like `kill -STOP`. Waits until every thread has stopped. Connections stay open.
     pub fn freeze(&self) {
-        self.signal("-STOP");
-        // `kill` returns before the threads stop. A thread that waits for a busy disk stops only
+        self.signal(Signal::STOP);
+        // The call returns before the threads stop. A thread that waits for a busy disk stops only
         // after that.
         wait_until("all threads to stand still", Duration::from_secs(120), || {
             let tasks = fs::read_dir(format!("/proc/{}/task", self.id())).ok()?;
@@ -69,18 +71,17 @@ impl Process {
 
     /// Like `kill -CONT`.
     pub fn thaw(&self) {
-        self.signal("-CONT");
+        self.signal(Signal::CONT);
     }
 
-    fn signal(&self, signal: &str) {
-        let status = Command::new("kill").arg(signal).arg(self.id().to_string()).status();
-        assert!(status.is_ok_and(|s| s.success()), "kill {signal} {}", self.id());
+    fn signal(&self, signal: Signal) {
+        let sent = kill_process(Pid::from_child(&self.child), signal);
+        sent.unwrap_or_else(|e| panic!("{signal:?} to process {}: {e}", self.id()));
     }
 
     /// Like `kill`: asks the process to end.
     pub fn terminate(&self) {
-        let status = Command::new("kill").arg(self.id().to_string()).status();
-        assert!(status.is_ok_and(|s| s.success()), "kill {}", self.id());
+        self.signal(Signal::TERM);
     }
 
     /// Waits for the end of the process.

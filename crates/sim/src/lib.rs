@@ -9,7 +9,7 @@
 //! same history, byte by byte.
 //!
 //! ```text
-//! cargo test -p skua-sim                                    # 2,000 histories and all other tests
+//! cargo test -p skua-sim                                    # 1,620 histories and all other tests
 //! SEED=7 cargo test -p skua-sim --test sim seeds::every -- --nocapture        # one history in full
 //! SEED=7 LOG=debug cargo test -p skua-sim --test sim seeds::every -- --nocapture  # with the brokers' logs
 //! SEEDS=1000000 FAILURES=20 cargo test --release -p skua-sim --test sim seeds:: # a long run

@@ -1,6 +1,5 @@
 //! Builds the Debian package, installs it into an empty root folder, starts the servers by the
-//! command lines of the units, upgrades and removes the package. Without dpkg the test does
-//! nothing.
+//! command lines of the units, upgrades and removes the package.
 
 use crate::common;
 
@@ -64,12 +63,8 @@ fn start(root: &Path, unit: &str) -> Server {
 }
 
 #[test]
+#[ignore = "needs dpkg; `./test system` runs it"]
 fn the_package_is_installed_started_by_its_units_and_removed() {
-    let has = |tool: &str| Command::new(tool).arg("--version").output().is_ok();
-    if !has("dpkg-deb") || !has("dpkg") {
-        eprintln!("no dpkg here: not tested");
-        return;
-    }
     let folder = tempfile::tempdir().expect("there is space");
     let made = Command::new(packaging().join("deb"))
         .arg(env!("CARGO_BIN_EXE_skua"))

@@ -250,14 +250,13 @@ fn a_file_that_cannot_be_deleted_is_kept_and_tried_again() {
 struct Mounted(tempfile::TempDir);
 
 impl Mounted {
-    /// Returns `None` if mounting is not allowed.
-    fn new(megabytes: u32) -> Option<Self> {
+    fn new(megabytes: u32) -> Self {
         let dir = tempfile::tempdir().expect("a folder");
         let size = format!("size={megabytes}m");
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(dir.path());
-        let mounted = mount.output().is_ok_and(|out| out.status.success());
-        mounted.then_some(Self(dir))
+        assert!(mount.status().is_ok_and(|status| status.success()), "{mount:?} needs root rights");
+        Self(dir)
     }
 }
 
@@ -273,11 +272,9 @@ fn names(dir: &Path) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "needs root rights to mount a disk; `./test system` runs it"]
 fn a_real_disk_fills_refuses_serves_reads_and_recovers() {
-    let Some(mounted) = Mounted::new(24) else {
-        eprintln!("SKIPPED: no file system can be mounted here, so no real disk was filled");
-        return;
-    };
+    let mounted = Mounted::new(24);
     let mut options = StoreOptions::new(mounted.0.path().join("store"));
     options.commit_log_file_size = FileSize::Exactly(1 << 20);
     options.consume_queue_file_size = FileSize::Exactly(20 * 1000);
