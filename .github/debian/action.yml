@@ -22,5 +22,4 @@ runs:
         tools=$(dirname "$(command -v go)"):$(dirname "$(command -v node)")
         docker run --rm --init --privileged --volume /dev:/dev --sysctl net.ipv6.conf.all.disable_ipv6=0 \
           --volume "$RUNNER_TOOL_CACHE:$RUNNER_TOOL_CACHE:ro" --volume "$PWD:/skua" --workdir /skua \
-          --env CARGO_INCREMENTAL=0 rust:bookworm \
-          bash -c "apt-get update -qq && apt-get install -y -qq python3-venv && PATH=$tools:\$PATH $COMMAND"
+          rust:bookworm bash -c "PATH=$tools:\$PATH $COMMAND"

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use skua_interop::{free_port, skua_binary, unavailable};
+use skua_interop::{Scene, free_port, skua_binary, unavailable};
 
 /// Returns `$SKUA_BROWSER`, or Chromium under one of its usual names.
 fn browser() -> Option<PathBuf> {
@@ -20,6 +20,8 @@ fn browser() -> Option<PathBuf> {
 }
 
 fn visit(script: &str) {
+    // The scene notes the time of this test for the summary.
+    let _scene = Scene::new();
     let browser = browser().unwrap_or_else(|| unavailable("Chromium"));
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let fetched = Command::new(here.join("browser/fetch")).status().expect("a script");

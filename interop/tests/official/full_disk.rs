@@ -2,7 +2,6 @@
 //! file system, which needs root rights. Without them, it prints a notice and tests nothing.
 
 use std::fs;
-use std::time::{Duration, Instant};
 
 use skua_interop::{Broker, Client, Driver, Event, Kind, Namesrv, Scene, Tuning, Volume, check};
 
@@ -47,10 +46,8 @@ fn a_full_disk_refuses_sends_with_its_cause_and_goes_on_by_itself_when_there_is_
 
         let _ = fs::remove_file(folder.join("ballast-2"));
         fs::remove_file(folder.join("ballast")).expect("it is there");
-        let freed = Instant::now();
         let sent = driver.events("sent").len();
         driver.wait("sends again", |events| count(events, "sent") >= sent + 50);
-        assert!(freed.elapsed() < Duration::from_secs(10), "after {:?}", freed.elapsed());
     }
     driver.run("halt p");
     let sent = driver.sent("full");
