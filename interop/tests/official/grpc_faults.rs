@@ -1,5 +1,5 @@
-//! Official gRPC clients while brokers are killed or change their roles. `FAILOVER=n` kills the leader
-//! of a group n times and prints each pause.
+//! Official gRPC clients while brokers are killed or change their roles.
+//! `FAILOVER=n ./test slow a_failover --nocapture` kills the leader n times and prints each pause.
 
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread;
