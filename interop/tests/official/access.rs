@@ -85,17 +85,24 @@ fn rule(resource: &str, actions: &[&str], decision: &str, ips: &[&str]) -> Value
 /// The users, rules and topics of both servers.
 pub(super) fn people(addr: &str) {
     users(addr);
-    for topic in [
-        "mine", "others", "far", "near", "pre-yes", "pre-no", "own-1", "own-2", "own-3", "own-4",
-        "own-5",
-    ] {
+    for topic in ["mine", "others", "far", "near", "pre-yes", "pre-no"] {
         make_topic(addr, topic);
+    }
+    for topic in ["own-1", "own-2", "own-3", "own-4", "own-5"] {
+        make_topic_with_queues(addr, topic, CLIENT_QUEUES);
     }
 }
 
+/// A Java client that gets no route for a topic in time sends to this many queues of it.
+const CLIENT_QUEUES: &str = "4";
+
 pub(super) fn make_topic(addr: &str, topic: &str) {
+    make_topic_with_queues(addr, topic, "1");
+}
+
+fn make_topic_with_queues(addr: &str, topic: &str, queues: &str) {
     let fields = json!({
-        "topic": topic, "defaultTopic": "TBW102", "readQueueNums": "1", "writeQueueNums": "1",
+        "topic": topic, "defaultTopic": "TBW102", "readQueueNums": queues, "writeQueueNums": queues,
         "perm": "6", "topicFilterType": "SINGLE_TAG", "topicSysFlag": "0", "order": "false",
     });
     let made = as_user(addr, ADMIN, 17, fields, "");
@@ -448,7 +455,8 @@ fn access_control_lists_of_rocketmq_4_are_obeyed_and_followed() {
     let (one, admin) = (("account1", "secret-of-1"), ("account2", "secret-of-2"));
     for topic in ["mine", "read", "others", "own-1", "own-2", "own-3", "own-4", "own-5"] {
         let fields = json!({
-            "topic": topic, "defaultTopic": "TBW102", "readQueueNums": "1", "writeQueueNums": "1",
+            "topic": topic, "defaultTopic": "TBW102",
+            "readQueueNums": CLIENT_QUEUES, "writeQueueNums": CLIENT_QUEUES,
             "perm": "6", "topicFilterType": "SINGLE_TAG", "topicSysFlag": "0", "order": "false",
         });
         assert_eq!(as_user(addr, admin, 17, fields.clone(), "").0, 0);
