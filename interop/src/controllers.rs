@@ -62,7 +62,7 @@ impl Controllers {
             command.arg("namesrv").arg(dir).arg("0");
             command.args(fs::read_to_string(file).expect("written at the start").lines());
         }
-        Process::start(&mut command, dir.join("controller.log"))
+        self.kind.start(&mut command, dir.join("controller.log"))
     }
 
     /// After a controller's end: starts it again, without waiting.

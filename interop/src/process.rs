@@ -2,11 +2,15 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::wait::wait_until;
+
+/// The time limit for the start of a Java server on a busy machine.
+const JAVA_START: Duration = Duration::from_secs(120);
 
 /// A command whose process the kernel kills when this process dies. `Drop` alone would leave
 /// servers running if a test run is killed.
@@ -18,6 +22,13 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(setpriv);
     command.args(["--pdeathsig", "KILL", "--"]).arg(program);
     command
+}
+
+/// The state of the process or thread with this folder in `/proc`; `None` if it is gone.
+fn state(folder: impl AsRef<Path>) -> Option<char> {
+    let stat = fs::read_to_string(folder.as_ref().join("stat")).ok()?;
+    // The state follows the name, which is in parentheses.
+    stat.rsplit(')').next()?.trim_start().chars().next()
 }
 
 /// A child process that writes to a log file and is killed when the value is dropped.
@@ -35,6 +46,28 @@ impl Process {
         command.stdin(Stdio::null()).stdout(file).stderr(other);
         let child = command.spawn().unwrap_or_else(|e| panic!("{command:?}: {e}"));
         Self { child, log }
+    }
+
+    /// Like [`start`](Self::start), but first waits until the previous Java server has started.
+    ///
+    /// A starting JVM keeps two threads busy for seconds. Beside several of them, the Java clients of
+    /// other tests miss their fixed time limits of 3 s.
+    pub(crate) fn start_java_server(command: &mut Command, log: PathBuf) -> Self {
+        /// The process id of the previous server, its log, and the log's length before its start.
+        static PREVIOUS: Mutex<Option<(u32, PathBuf, usize)>> = Mutex::new(None);
+        let mut previous = PREVIOUS.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((id, log, from)) = previous.take() {
+            wait_until(&format!("the start in {}", log.display()), JAVA_START, || {
+                let output = fs::read(&log).unwrap_or_default();
+                let output = String::from_utf8_lossy(output.get(from..).unwrap_or_default());
+                let has_ended = state(format!("/proc/{id}")).is_none_or(|state| state == 'Z');
+                (has_ended || output.contains("success")).then_some(())
+            });
+        }
+        let from = fs::metadata(&log).map_or(0, |file| file.len() as usize);
+        let process = Self::start(command, log.clone());
+        *previous = Some((process.id(), log, from));
+        process
     }
 
     pub fn id(&self) -> u32 {
@@ -60,11 +93,7 @@ impl Process {
         // after that.
         wait_until("all threads to stand still", Duration::from_secs(120), || {
             let tasks = fs::read_dir(format!("/proc/{}/task", self.id())).ok()?;
-            let stands = |task: fs::DirEntry| {
-                let stat = fs::read_to_string(task.path().join("stat")).unwrap_or_default();
-                // The state follows the name, which is in parentheses.
-                stat.rsplit(')').next().is_none_or(|rest| rest.trim_start().starts_with('T'))
-            };
+            let stands = |task: fs::DirEntry| state(task.path()) == Some('T');
             tasks.flatten().all(stands).then_some(())
         });
     }

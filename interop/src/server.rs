@@ -32,6 +32,14 @@ impl Kind {
             Ok(other) => panic!("SKUA_INTEROP_SERVER={other}: `skua` or `java`"),
         }
     }
+
+    /// Starts a server of this kind.
+    pub(crate) fn start(self, command: &mut Command, log: PathBuf) -> Process {
+        match self {
+            Self::Skua => Process::start(command, log),
+            Self::Java => Process::start_java_server(command, log),
+        }
+    }
 }
 
 /// A command that runs the `skua` binary.
@@ -84,7 +92,7 @@ impl Namesrv {
                 command
             }
         };
-        let mut process = Process::start(&mut host.command(&command), dir.join("namesrv.log"));
+        let mut process = kind.start(&mut host.command(&command), dir.join("namesrv.log"));
         wait_until("the name server's port", START, || {
             process.assert_alive();
             TcpStream::connect((host.ip, port)).ok()
@@ -196,7 +204,7 @@ impl Broker {
                 command
             }
         };
-        Process::start(&mut host.command(&command), dir.join("broker.log"))
+        kind.start(&mut host.command(&command), dir.join("broker.log"))
     }
 
     pub fn kind(&self) -> Kind {

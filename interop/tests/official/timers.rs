@@ -20,7 +20,9 @@ impl TimerScene {
     fn new(kind: Kind) -> Self {
         let scene = Scene::new();
         let namesrv = Namesrv::start(&scene, Kind::Skua);
-        let tuning = Tuning { settings: SETTINGS.to_vec(), ..Tuning::default() };
+        // This is RocketMQ's default. Java brokers of other tests flush their timer less often.
+        let settings = [&SETTINGS[..], &["timerFlushIntervalMs=1000"]].concat();
+        let tuning = Tuning { settings, ..Tuning::default() };
         let mut broker = Broker::start_tuned(&scene, kind, "broker-a", &namesrv.addr, tuning);
         broker.wait_registered();
         Self { broker, namesrv, scene }
