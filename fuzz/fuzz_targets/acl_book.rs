@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| skua_fuzz::acl::book(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| skua_fuzz::acl::acl_table(data));

@@ -70,6 +70,19 @@ impl Controllers {
         self.processes[nth] = self.process(nth);
     }
 
+    /// Kills all controllers, gives them new ports in all files, and starts them without waiting.
+    pub fn move_all(&mut self) {
+        self.processes.iter_mut().for_each(Process::kill);
+        for addr in &mut self.addrs {
+            let old = std::mem::replace(addr, format!("127.0.0.1:{}", ports::free()));
+            for file in self.dirs.iter().map(|dir| dir.join("controller.conf")) {
+                let text = fs::read_to_string(&file).expect("written at the start");
+                fs::write(file, text.replace(&old, addr)).expect("a file");
+            }
+        }
+        (0..self.addrs.len()).for_each(|nth| self.launch(nth));
+    }
+
     /// Kills a controller and deletes its data.
     pub fn destroy(&mut self, nth: usize) {
         self.processes[nth].kill();

@@ -266,6 +266,15 @@ impl Broker {
         }
     }
 
+    /// After the broker's end: starts it with the same folder, a new port and more configuration
+    /// lines, without waiting.
+    pub fn launch_moved(&mut self, settings: &[&'static str]) {
+        self.port = ports::free();
+        self.addr = format!("{}:{}", self.host.ip, self.port);
+        self.set(settings);
+        self.launch_again();
+    }
+
     /// After the broker's end: starts it with the same folder and port, without waiting.
     pub fn launch_again(&mut self) {
         let Self { kind, dir, port, namesrv, tuning, host, .. } = self;

@@ -1,16 +1,16 @@
 //! Access control: RocketMQ's users and access rules (ACL 2.0), and the access control lists of
 //! RocketMQ 4 (ACL 1.0).
 //!
-//! This crate opens no sockets or files and reads no clock. [`Door`] decides about the requests of
-//! one role. [`Book`] contains the rules that administrators change with requests, and
+//! This crate opens no sockets or files and reads no clock. [`Authorizer`] decides about the requests of
+//! one role. [`AclTable`] contains the rules that administrators change with requests, and
 //! [`plain::Rules`] the rules from `plain_acl.yml`. [`access`] finds the rights that a request
 //! needs.
 
 pub mod access;
+mod acl_table;
+mod authorizer;
 pub mod binding;
-mod book;
 mod credentials;
-mod door;
 pub mod forwarded;
 mod ip;
 mod placeholder;
@@ -20,11 +20,14 @@ mod sign;
 mod trials;
 mod voucher;
 
-pub use book::{Book, BookError, Decision, Entry, Policy, PolicyType, User, UserStatus, UserType};
-pub use credentials::{Credentials, CredentialsError};
-pub use door::{
-    Arrival, Check, Denials, Door, DoorRules, LetIn, Refusal, Signer, Visitor, WhiteList,
+pub use acl_table::{
+    AclTable, AclTableError, Decision, Entry, Policy, PolicyType, User, UserStatus, UserType,
 };
+pub use authorizer::{
+    Arrival, Authorizer, AuthorizerRules, Check, Denials, LetIn, Refusal, Signer, Visitor,
+    WhiteList,
+};
+pub use credentials::{Credentials, CredentialsError};
 pub use ip::{Network, NetworkError};
 pub use placeholder::is_placeholder;
 pub use resource::{Action, Pattern, Resource, ResourceType};

@@ -3,7 +3,7 @@
 //!
 //! New messages get the queue offsets of the lost ones, so a consumer with an old offset would skip
 //! them. Old offsets are in two places: in the tables of the broker, which
-//! `Broker::correct_offsets` corrects before the broker serves anybody, and in consumers, which
+//! `correct_offsets` corrects before the broker serves anybody, and in consumers, which
 //! go on pulling where they were ([`OldOffsets`]) and committing what they had ([`sent_back`]).
 
 pub mod sent_back;
@@ -17,6 +17,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, json};
 
 use crate::files::{ConfigFile, LoadError};
+use crate::group_queue::GroupQueue;
 use crate::table_change::{Change, LoggedTable, Loss};
 
 /// Most offsets that are remembered for connections. Beyond this, a consumer may get messages
@@ -100,6 +101,12 @@ impl OldOffsets {
         }
     }
 
+    /// The master of this slave reports a loss. First pulls are checked from now on.
+    pub fn follow_loss(&self, loss: Loss, now: Millis) {
+        self.add(loss);
+        self.go_on(now);
+    }
+
     pub fn recent_loss(&self, now: Millis) -> Option<Loss> {
         lock(&self.last).filter(|last| last.is_recent(now))
     }
@@ -138,32 +145,31 @@ impl OldOffsets {
 
     /// Notes that a connection pulls a queue that another connection has pulled last. If the
     /// table is full, no offset counts as old.
-    pub fn note_pull(&self, connection: ConnectionId, (group, topic, queue): (&str, &str, i32)) {
+    pub fn note_pull(
+        &self,
+        connection: ConnectionId,
+        GroupQueue { topic, group, queue }: GroupQueue<&str>,
+    ) {
         self.remember(connection, &format!("{group}@{topic}"), queue, i64::MAX);
     }
 
     pub fn has_pulled(
         &self,
         connection: ConnectionId,
-        (group, topic, queue): (&str, &str, i32),
+        GroupQueue { topic, group, queue }: GroupQueue<&str>,
     ) -> bool {
         self.knows(connection, &format!("{group}@{topic}"), queue, i64::MAX)
             || lock(&self.known).count >= KNOWN_OFFSETS_MAX
     }
 
     /// Notes that a connection has committed an offset from before the loss.
-    pub fn note_old_commit(&self, by: ConnectionId, place: (&str, &str, i32), offset: i64) {
-        self.remember(by, &format!("{}@{}@old", place.0, place.1), place.2, offset);
+    pub fn note_old_commit(&self, by: ConnectionId, key: GroupQueue<&str>, offset: i64) {
+        self.remember(by, &format!("{}@{}@old", key.group, key.topic), key.queue, offset);
     }
 
     /// Whether `offset` is no larger than the last old offset that the connection has committed.
-    pub fn repeats_old_commit(
-        &self,
-        by: ConnectionId,
-        place: (&str, &str, i32),
-        offset: i64,
-    ) -> bool {
-        self.knows(by, &format!("{}@{}@old", place.0, place.1), place.2, offset)
+    pub fn repeats_old_commit(&self, by: ConnectionId, key: GroupQueue<&str>, offset: i64) -> bool {
+        self.knows(by, &format!("{}@{}@old", key.group, key.topic), key.queue, offset)
     }
 
     pub fn knows(&self, connection: ConnectionId, topic: &str, queue: i32, offset: i64) -> bool {
@@ -199,7 +205,7 @@ impl LoggedTable for OldOffsets {
         self.is_for_log.fetch_or(change.loss.is_some(), Ordering::SeqCst);
     }
 
-    /// `Broker::follow_loss` does this, because it needs the time.
+    /// [`follow_loss`](Self::follow_loss) does this, because it needs the time.
     fn apply_logged(&self, _: &mut Change) {}
 }
 

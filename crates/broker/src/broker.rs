@@ -1,59 +1,61 @@
 //! A broker joins the parts of this crate. The files in `broker/` have the work that needs several
-//! parts.
+//! parts. Each kind of work has an owner, which borrows only the parts that it uses. [`owners`]
+//! lists them.
 
 pub mod acting;
 pub mod agreement;
+mod clients;
 pub mod controlled;
-mod counting;
+mod delay;
 pub mod deletion;
 pub mod denied;
-pub mod figures;
-pub mod held;
-pub mod later;
+pub mod durability;
 mod lite_topics;
-mod lost_offsets;
+pub mod lost_offsets;
+pub mod metrics;
 mod options;
+mod owners;
+pub mod queue_state;
 mod queues;
 mod registering;
 pub mod replication;
 mod revive;
 mod role_change;
+pub mod scheduler;
+pub mod slave;
+mod statistics;
+pub mod table_copy;
 mod timed;
 pub mod transactions;
 
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, Guard};
-use skua_acl::{Book, BookError, Door};
-use skua_config::{Editor, Properties, Settings};
+use skua_acl::{AclTable, AclTableError, Authorizer};
+use skua_config::Settings;
 use skua_ha::Replicas;
-use skua_protocol::body::{DataVersion, PERM_WRITE, SubscriptionData};
+use skua_protocol::Millis;
 use skua_protocol::message_id::UniqueIdSource;
 use skua_protocol::names::{self, SystemTopics};
-use skua_protocol::service::BoxFuture;
-use skua_protocol::sync::lock;
-use skua_protocol::{Command, Millis};
 use skua_store::Store;
 
 use crate::address_warnings::AddressWarnings;
 use crate::audit_log::AuditLog;
 use crate::client::{Consumers, Producers, PulledSubscriptions};
 use crate::clock::Clock;
-use crate::cold_data::{self, ColdData};
-use crate::delay::{self, DelayLevels, SaveRules};
+use crate::cold_data::ColdData;
+use crate::delay::{self as delay_levels, DelayLevels, SaveRules};
 use crate::deleted_topics::{self, DeletedTopics};
-use crate::error::SettingsError;
 use crate::escaped::Escaped;
 use crate::filters::Filters;
-use crate::group_table::AutoCreateGroups;
 use crate::identity::Identity;
 use crate::limits::Limits;
 use crate::lite::Lite;
 use crate::outside::Outside;
 use crate::pop::{PopState, modes};
-use crate::retention::retention_rules;
 use crate::role::{Role, RoleState, role_at_start};
+use crate::settings::LiveSettings;
 use crate::sql92::bloom::Bloom;
 use crate::sql92::consumer_filters;
 use crate::static_topics::{self, StaticTopics};
@@ -62,7 +64,8 @@ use crate::tables::Tables;
 use crate::users::{self, ChangeError, Users};
 use crate::waiting::Waiting;
 use controlled::ControlledState;
-use replication::SlaveState;
+use queues::RoundRobin;
+use slave::SlaveState;
 use transactions::Transactions;
 
 pub use options::{BrokerOptions, OpenError};
@@ -73,11 +76,10 @@ pub struct Broker {
     pub(crate) waiting: Waiting,
     pub(crate) clock: Clock,
 
-    settings: ArcSwap<Settings>,
-    settings_version: Mutex<DataVersion>,
-    queue_counter: AtomicU32,
+    pub(crate) settings: LiveSettings,
+    pub(crate) round_robin: RoundRobin,
     stopping: AtomicBool,
-    outside: Arc<dyn Outside>,
+    pub(crate) outside: Arc<dyn Outside>,
 
     pub(crate) store: Arc<Store>,
     pub(crate) role: Arc<RoleState>,
@@ -88,7 +90,7 @@ pub struct Broker {
     pub(crate) escaped: Arc<Escaped>,
     pub(crate) system_topics: SystemTopics,
     pub(crate) deleted_topics: DeletedTopics,
-    deletions: deletion::StartedDeletions,
+    pub(crate) deletions: deletion::StartedDeletions,
     pub(crate) filters: Arc<Filters>,
     pub(crate) cold_data: Mutex<ColdData>,
     pub(crate) limits: Limits,
@@ -105,7 +107,7 @@ pub struct Broker {
     pub(crate) audit_log: AuditLog,
     /// Access control. The caller asks it before each request. Handlers ask it about records that
     /// they find.
-    pub(crate) door: Arc<Door>,
+    pub(crate) authorizer: Arc<Authorizer>,
     pub(crate) address_warnings: AddressWarnings,
 }
 
@@ -128,7 +130,7 @@ impl Broker {
 
         let trace_topic = broker.trace_topic_enable.then_some(broker.msg_trace_topic_name.as_str());
         let tables = Tables::open(&settings, trace_topic, &store, file, now)?;
-        let role = role_at_start(&settings, store.is_copy());
+        let role = role_at_start(&settings, &store);
         if role != Role::Master {
             tables.offsets.keep_local_commits();
         }
@@ -139,12 +141,12 @@ impl Broker {
         )?;
         let filters = Arc::new(Filters::open(bloom, file(consumer_filters::FILE), now)?);
 
-        let delays = delay::parse_levels(&stored.message_delay_level)?;
+        let delays = delay_levels::parse_levels(&stored.message_delay_level)?;
         let rules = SaveRules {
             interval_ms: stored.flush_delay_offset_interval,
             version_step: u64::try_from(broker.delay_offset_update_version_step).unwrap_or(1),
         };
-        let delay = DelayLevels::open(&delays, file(delay::FILE), rules, now)?;
+        let delay = DelayLevels::open(&delays, file(delay_levels::FILE), rules, now)?;
 
         let static_topics =
             StaticTopics::open(&broker.broker_name, file(static_topics::FILE), now)?;
@@ -156,8 +158,8 @@ impl Broker {
         )?;
 
         let users = Users::open(file(users::FILE).private(), &settings.auth)?;
-        let door = users::door_rules(&settings, &users.book().load(), address)?;
-        let door = Arc::new(Door::new(door, users.book().clone()));
+        let authorizer = users::authorizer_rules(&settings, &users.acl_table().load(), address)?;
+        let authorizer = Arc::new(Authorizer::new(authorizer, users.acl_table().clone()));
         let identity = Identity {
             name: broker.broker_name.clone(),
             cluster_name: broker.broker_cluster_name.clone(),
@@ -175,6 +177,8 @@ impl Broker {
         let is_complete = !broker.enable_slave_acting_master || broker.skip_pre_online;
         let escaped = Arc::new(Escaped::open(store.config_files(), is_complete, now));
         let asked = escaped.clone();
+        let clock = Arc::downgrade(&outside);
+        store.set_clock(Box::new(move || clock.upgrade().map_or(Millis(i64::MAX), |it| it.now())));
         store.decide_due(Box::new(move |record, now| asked.due_action(record, now)));
         let broker = Self {
             system_topics: SystemTopics::new(
@@ -185,16 +189,16 @@ impl Broker {
             identity,
             waiting: Waiting::new(),
             clock: Clock::new(outside.clone(), now),
-            queue_counter: AtomicU32::new(0),
+            round_robin: RoundRobin::default(),
             stopping: AtomicBool::new(false),
             outside,
             audit_log: AuditLog::new(store.config_files()),
             store,
             role: Arc::new(RoleState::new(role)),
             replicas,
-            slave_state: SlaveState::default(),
+            slave_state: SlaveState::new(&settings),
             controlled: ControlledState::default(),
-            acting: acting::Acting::new(&settings),
+            acting: acting::Acting::default(),
             escaped,
             deleted_topics,
             deletions: deletion::StartedDeletions::default(),
@@ -212,12 +216,11 @@ impl Broker {
             transactions,
             counters: Counters::default(),
             users,
-            door,
+            authorizer,
             address_warnings: AddressWarnings::default(),
-            settings_version: Mutex::new(DataVersion::new(now)),
-            settings: ArcSwap::from(settings),
+            settings: LiveSettings::new(settings, now),
         };
-        broker.tell_store_topic_kinds();
+        broker.queues().tell_store_topic_kinds();
         if broker.settings().broker.enable_calc_filter_bit_map {
             let filters = broker.filters.clone();
             let bits = move |topic: &str, properties: skua_protocol::properties::Properties<'_>| {
@@ -226,12 +229,13 @@ impl Broker {
             broker.store.calculate_bit_maps(Box::new(bits));
         }
         let was_killed = broker.store.recovered().was_killed;
-        broker.recover_pops(was_killed, now);
+        broker.pops().recover_pops(was_killed, now);
         if broker.is_master() {
-            broker.correct_offsets(now)?;
-            match was_killed {
-                true => broker.tables.old_offsets.begin(broker.store.appended(), now),
-                false => broker.tables.old_offsets.go_on(now),
+            broker.lost_offsets().correct_offsets(&broker.delay, broker.scheduler(), now)?;
+            if was_killed {
+                broker.tables.old_offsets.begin(broker.store.appended(), now);
+            } else {
+                broker.tables.old_offsets.go_on(now);
             }
         } else {
             broker.tables.old_offsets.go_on(now);
@@ -240,50 +244,25 @@ impl Broker {
     }
 
     /// The users and their rules, as they are now.
-    pub fn book(&self) -> &Arc<ArcSwap<Book>> {
-        self.users.book()
+    pub fn acl_table(&self) -> &Arc<ArcSwap<AclTable>> {
+        self.users.acl_table()
     }
 
     /// Decides who may send which request.
-    pub fn door(&self) -> &Arc<Door> {
-        &self.door
+    pub fn authorizer(&self) -> &Arc<Authorizer> {
+        &self.authorizer
     }
 
     /// Changes users and rules without a request.
-    pub fn change_book(
+    pub fn change_acl_table(
         &self,
-        change: impl FnOnce(&Book) -> Result<Book, BookError>,
+        change: impl FnOnce(&AclTable) -> Result<AclTable, AclTableError>,
     ) -> Result<(), ChangeError> {
         self.users.change(change)
     }
 
     pub(crate) fn settings(&self) -> Guard<Arc<Settings>> {
         self.settings.load()
-    }
-
-    pub(crate) fn settings_version(&self) -> DataVersion {
-        *lock(&self.settings_version)
-    }
-
-    /// Sets new values of configuration keys. If one is wrong, none changes.
-    pub(crate) fn update_settings(
-        &self,
-        changes: &Properties,
-        by: Editor,
-        now: Millis,
-    ) -> Result<(), SettingsError> {
-        let mut version = lock(&self.settings_version);
-        let settings = self.settings.load().updated(changes, by)?;
-        self.outside.save_settings(&settings)?;
-        self.store.set_retention(retention_rules(&settings.store));
-        self.store.set_read_ahead(settings.store.data_read_ahead_enable);
-        self.settings.store(Arc::new(settings));
-        version.bump(now);
-        Ok(())
-    }
-
-    pub(crate) fn set_settings(&self, settings: Settings) {
-        self.settings.store(Arc::new(settings));
     }
 
     /// The address in the records that this broker stores.
@@ -296,108 +275,9 @@ impl Broker {
         self.identity.ha_server_addr.clone()
     }
 
-    pub(crate) fn outside(&self) -> &dyn Outside {
-        &*self.outside
-    }
-
-    pub(crate) fn may_write(&self) -> bool {
-        self.settings().broker.broker_permission & PERM_WRITE != 0
-    }
-
-    pub(crate) fn auto_create_groups(&self) -> AutoCreateGroups {
-        let settings = self.settings();
-        AutoCreateGroups {
-            users: settings.broker.auto_create_subscription_group,
-            systems: settings.broker.enable_create_sys_group,
-        }
-    }
-
-    /// Calls another broker of the cluster. Waits at most `forwardTimeout`.
-    pub(crate) fn call_broker(
-        &self,
-        name: &str,
-        request: Command,
-    ) -> BoxFuture<Result<Command, String>> {
-        let timeout_ms = self.settings().broker.forward_timeout;
-        let timeout_ms = u64::try_from(timeout_ms).unwrap_or(0);
-        self.outside.call_broker(name, request, timeout_ms)
-    }
-
-    pub(crate) fn cold_rules(&self) -> cold_data::Rules {
-        let settings = self.settings();
-        cold_data::Rules {
-            enabled: settings.store.cold_data_flow_control_enable,
-            group_bytes: settings.broker.cg_cold_read_threshold,
-            all_bytes: settings.broker.global_cold_read_threshold,
-            adaptive: settings.broker.cold_ctr_strategy_enable,
-            by_control_loop: settings.broker.use_pid_cold_ctr_strategy,
-        }
-    }
-
-    /// Whether clients are notified when the members of their group change.
-    pub(crate) fn notifies_clients(&self) -> bool {
-        self.settings().broker.notify_consumer_ids_changed_enable
-    }
-
-    pub(crate) fn notifies_group(&self, group: &str) -> bool {
-        let wants = self.tables.groups.get(group);
-        self.notifies_clients()
-            && wants.is_none_or(|config| config.notify_consumer_ids_changed_enable)
-    }
-
     /// Whether the broker is stopping. Nothing may wait any more.
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn wake_for_clients(&self, now: Millis) {
-        self.clock.wake_at(now.plus(crate::client::SCAN_EVERY_MS));
-    }
-
-    /// Offsets have changed. They are written within `flushConsumerOffsetInterval`.
-    pub(crate) fn wake_to_save_offsets(&self, now: Millis) {
-        self.wake_to_log_tables(now);
-        if self.clock.save_offsets.at().is_none() {
-            self.clock.wake_at(self.save_offsets_after(now));
-        }
-    }
-
-    /// Writes the offsets after `flushConsumerOffsetInterval`. Returns the time.
-    pub(crate) fn save_offsets_after(&self, now: Millis) -> Millis {
-        let interval = i64::from(self.settings().broker.flush_consumer_offset_interval);
-        let at = now.plus(interval);
-        self.clock.save_offsets.set(at);
-        at
-    }
-
-    /// The subscription of a group to a topic, from its heartbeats, else from its pulls and pops.
-    pub(crate) fn subscription_data(
-        &self,
-        group: &str,
-        topic: &str,
-        now: Millis,
-    ) -> Option<SubscriptionData> {
-        if let Some(subscription) = self.consumers.subscription(group, topic) {
-            return Some(subscription.data.clone());
-        }
-        let expire_after_ms = self.settings().broker.subscription_expired_timeout;
-        self.pulled_subscriptions.find(group, topic, expire_after_ms, now)
-    }
-
-    /// Notes the subscription in a pull or pop: the type of the expression, and the expression.
-    pub(crate) fn note_subscription(
-        &self,
-        group_and_topic: (&str, &str),
-        wants: (&str, &str),
-        now: Millis,
-    ) {
-        let expire_after_ms = self.settings().broker.subscription_expired_timeout;
-        self.pulled_subscriptions.note(group_and_topic, wants, expire_after_ms, now);
-    }
-
-    /// `at` as `yyyy-MM-dd#HH:mm:ss:SSS` in the machine's time zone.
-    pub(crate) fn local_text(&self, at: Millis) -> String {
-        self.outside.local_text(at)
     }
 }
 

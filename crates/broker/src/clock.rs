@@ -19,6 +19,13 @@ pub(crate) fn earlier(a: Option<Millis>, b: Option<Millis>) -> Option<Millis> {
     }
 }
 
+/// Whether work is due at `now` that was planned for `at`, at most `interval_ms` in advance. A
+/// deadline beyond that is from before the clock was set back, and counts as due. So use this only
+/// for work that may be done early.
+pub(crate) fn is_due(at: Millis, interval_ms: i64, now: Millis) -> bool {
+    at <= now || (at.0 != i64::MAX && at > now.plus(interval_ms))
+}
+
 /// Sets a time that most requests leave as it is. A write would take the memory away from the
 /// caches of all other processors.
 pub(crate) fn store_if_changed(time: &AtomicI64, now: Millis) {
@@ -38,6 +45,8 @@ pub struct Clock {
     pub log_tables: Alarm,
     /// The next sample of the counters; [`NO_TICK`] if none is due.
     pub next_tick: AtomicU64,
+    /// The time of sample 0. It moves back with the clock.
+    pub ticks_from: AtomicI64,
     pub last_counted: AtomicI64,
     pub deadlines: Arc<Deadlines>,
     /// Held while timed work runs.
@@ -57,6 +66,7 @@ impl Clock {
             save_offsets: Alarm::off(),
             log_tables: Alarm::off(),
             next_tick: AtomicU64::new(NO_TICK),
+            ticks_from: AtomicI64::new(now.0),
             last_counted: AtomicI64::new(now.0),
             deadlines: Arc::default(),
             running: Mutex::default(),
@@ -118,9 +128,9 @@ impl Alarm {
         self.0.store(Self::OFF, Ordering::SeqCst);
     }
 
-    /// Does `work` if it is due. Returns when it is due next.
-    pub fn run_due(&self, now: Millis, work: impl FnOnce()) -> Option<Millis> {
-        if self.at()? <= now {
+    /// Does `work` if it [`is_due`]. Returns when it is due next.
+    pub fn run_due(&self, interval_ms: i64, now: Millis, work: impl FnOnce()) -> Option<Millis> {
+        if is_due(self.at()?, interval_ms, now) {
             self.clear();
             work();
         }

@@ -129,7 +129,7 @@ impl ColdData {
 
     /// Ends the period if it is over. Returns when to call this again.
     pub fn run_due(&mut self, rules: &Rules, now: Millis) -> Option<Millis> {
-        if self.period_ends.is_some_and(|at| at <= now) {
+        if self.period_ends.is_some_and(|at| crate::clock::is_due(at, PERIOD_MS, now)) {
             if rules.adaptive {
                 self.adapt(rules);
             } else {

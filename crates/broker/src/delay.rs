@@ -4,6 +4,9 @@
 //! The queue entry of a waiting message has its delivery time. These times rise within a level, so
 //! it is enough to watch the first message that is not delivered. `delayOffset.json` has the
 //! progress of each level. After a crash some messages are delivered twice.
+//!
+//! The times fall only where the clock was set back ([`StepsBack`]). The messages before such a step
+//! have waited longer than the message after it. So they are due when that message is due.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -19,6 +22,7 @@ use skua_store::{
     UncheckedRecord,
 };
 
+use crate::clock::is_due;
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::stats::Traffic;
 
@@ -28,6 +32,8 @@ const RETRY_AFTER_MS: i64 = 100;
 const AGREED_AFTER_MS: i64 = 2;
 /// Queue entries in one read.
 const ENTRIES_AT_A_TIME: u32 = 64;
+/// Most reads in one search for steps back, so that a long queue does not hold up other work.
+const SEARCH_READS_MAX: u32 = 256;
 /// The value of `due` for a level without waiting messages.
 const NEVER: i64 = i64::MAX;
 
@@ -63,17 +69,57 @@ struct Level {
     due: AtomicI64,
     /// Delivered messages that the group has not agreed on yet.
     under_way: Mutex<Option<UnconfirmedDelivery>>,
+    steps_back: Mutex<StepsBack>,
 }
 
 impl Level {
-    /// When a message is due. This never depends on the present time, because the message may come
-    /// from another clock, or from after the start of a long run.
-    fn due_time(&self, store: &Store, entry: &Waiting) -> i64 {
+    /// When a message is due. A store time after `now` alone makes no message due, because the
+    /// message may come from another clock, or from after the start of a long run.
+    fn due_time(&self, store: &Store, queue: QueueId, entry: &Waiting, now: Millis) -> i64 {
+        let Some(stored) = entry.store_time(store) else { return entry.deliver_at };
         // The level may have been made shorter since. Its older messages must not block the new ones.
-        let bytes = store.record_at(entry.physical_offset, Some(entry.size)).ok().flatten();
-        let bytes = bytes.map(UncheckedRecord::for_broker);
-        let stored = bytes.and_then(|bytes| Some(Record::parse(&bytes).ok()?.store_timestamp()));
-        stored.map_or(entry.deliver_at, |stored| stored.plus(self.delay_ms).0.min(entry.deliver_at))
+        let own = stored.plus(self.delay_ms).0.min(entry.deliver_at);
+        let mut steps = lock(&self.steps_back);
+        let search_again = (!steps.search(store, queue, entry)).then(|| now.plus(1));
+        // If a later message was due before this one was stored, and the clock has passed both
+        // times, then the later message has the wrong time.
+        let later = steps.found.iter().map(|(_, stored)| stored.plus(self.delay_ms));
+        let later = later.filter(|due| *due >= stored || stored > now);
+        later.chain(search_again).map(|due| due.0).fold(own, i64::min)
+    }
+}
+
+/// The places in a level's queue where the delivery times fall. Each entry is looked at once.
+#[derive(Default)]
+struct StepsBack {
+    /// Queue offset of the first entry that was not looked at.
+    next: i64,
+    /// The delivery time of the entry before `next`.
+    deliver_at: i64,
+    /// Queue offset and store time of the first message after each step.
+    found: Vec<(i64, Millis)>,
+}
+
+impl StepsBack {
+    /// Finds the steps after `first`, and forgets the others. Returns false if entries are left.
+    fn search(&mut self, store: &Store, queue: QueueId, first: &Waiting) -> bool {
+        self.found.retain(|(offset, _)| *offset > first.queue_offset);
+        if self.next <= first.queue_offset {
+            (self.next, self.deliver_at) = (first.queue_offset + 1, first.deliver_at);
+        }
+        for _ in 0..SEARCH_READS_MAX {
+            let entries = waiting(store, queue, &mut self.next);
+            if entries.is_empty() {
+                return true;
+            }
+            for entry in entries {
+                if entry.deliver_at < self.deliver_at {
+                    self.found.extend(entry.store_time(store).map(|at| (entry.queue_offset, at)));
+                }
+                (self.next, self.deliver_at) = (entry.queue_offset + 1, entry.deliver_at);
+            }
+        }
+        false
     }
 }
 
@@ -137,6 +183,7 @@ impl DelayLevels {
             // The first run looks for messages that wait since before the start.
             due: AtomicI64::new(i64::MIN),
             under_way: Mutex::default(),
+            steps_back: Mutex::default(),
         });
         Ok(Self {
             levels: levels.collect(),
@@ -174,7 +221,8 @@ impl DelayLevels {
     ) -> Option<Millis> {
         let mut next = None;
         for (queue, level) in (0..).map(QueueId).zip(&self.levels) {
-            if level.due.load(Ordering::Acquire) <= now.0 {
+            let due = Millis(level.due.load(Ordering::Acquire));
+            if is_due(due, level.delay_ms.max(RETRY_AFTER_MS), now) {
                 self.deliver(store, delivered, queue, level, now);
             }
             let due = level.due.load(Ordering::Acquire);
@@ -238,7 +286,8 @@ impl DelayLevels {
             if waiting.is_empty() {
                 return NEVER;
             }
-            if let Some(due) = self.deliver_some(store, delivered, level, &waiting, next, now) {
+            let due_time = |entry: &Waiting| level.due_time(store, queue, entry, now);
+            if let Some(due) = self.deliver_some(store, delivered, &due_time, &waiting, next, now) {
                 return due;
             }
         }
@@ -249,14 +298,14 @@ impl DelayLevels {
         &self,
         store: &Store,
         delivered: &dyn Fn(&str, Traffic),
-        level: &Level,
+        due_time: &dyn Fn(&Waiting) -> i64,
         waiting: &[Waiting],
         next: &mut i64,
         now: Millis,
     ) -> Option<i64> {
         for entry in waiting {
             if entry.deliver_at > now.0 {
-                let due = level.due_time(store, entry);
+                let due = due_time(entry);
                 if due > now.0 {
                     return Some(due);
                 }
@@ -290,7 +339,7 @@ impl DelayLevels {
 
     fn save_due(&self, now: Millis) -> Option<Millis> {
         let save_at = lock(&self.saving).save_at?;
-        if save_at > now {
+        if !is_due(save_at, lock(&self.saving).interval_ms, now) {
             return Some(save_at);
         }
         match self.save() {
@@ -344,6 +393,7 @@ impl DelayLevels {
     /// This broker became master. The next run looks for waiting messages, like after a start.
     pub fn rescan(&self) {
         for level in &self.levels {
+            *lock(&level.steps_back) = StepsBack::default();
             level.due.store(i64::MIN, Ordering::Release);
         }
     }
@@ -381,6 +431,13 @@ pub struct Waiting {
     pub physical_offset: PhysicalOffset,
     size: u32,
     pub deliver_at: i64,
+}
+
+impl Waiting {
+    fn store_time(&self, store: &Store) -> Option<Millis> {
+        let bytes = store.record_at(self.physical_offset, Some(self.size)).ok()??;
+        Some(Record::parse(&UncheckedRecord::for_broker(bytes)).ok()?.store_timestamp())
+    }
 }
 
 /// The waiting messages from `next` on. Moves `next` into the queue if it is outside.

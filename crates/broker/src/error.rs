@@ -8,7 +8,7 @@ pub mod code;
 use std::io;
 use std::net::SocketAddr;
 
-use skua_acl::{BookError, Refusal};
+use skua_acl::{AclTableError, Refusal};
 use skua_config::ConfigError;
 use skua_protocol::header::DecodeFieldsError;
 use skua_protocol::json::JsonError;
@@ -65,8 +65,6 @@ pub enum RequestError {
     Settings(#[from] SettingsError),
     #[error("missing `{0}` in the body")]
     MissingMember(&'static str),
-    #[error("{0} are not supported")]
-    FeatureNotSupported(&'static str),
 
     #[error(transparent)]
     Name(#[from] NameError),
@@ -196,7 +194,7 @@ pub enum RequestError {
     )]
     NoMaster,
     #[error(
-        "service not available now: no controller has answered this master for {0} ms \
+        "service not available now: no controller has answered this master for nearly {0} ms \
          (controllerHeartBeatTimeoutMills), so another broker may be the master"
     )]
     NoLease(i64),
@@ -370,7 +368,7 @@ pub enum RequestError {
     #[error("The username is blank")]
     BlankUser,
     #[error(transparent)]
-    Users(BookError),
+    Users(AclTableError),
     #[error("users and rules would take {len} bytes, which is too long")]
     UsersTooLong { len: usize },
     #[error("`{0}` is not a set of offsets")]
@@ -455,15 +453,15 @@ impl From<NotKept> for RequestError {
 impl From<ChangeError> for RequestError {
     fn from(error: ChangeError) -> Self {
         match error {
-            ChangeError::Book(error) => Self::Users(error),
+            ChangeError::AclTable(error) => Self::Users(error),
             ChangeError::Save(error) => Self::Save(error),
             ChangeError::TooLong { len } => Self::UsersTooLong { len },
         }
     }
 }
 
-impl From<BookError> for RequestError {
-    fn from(error: BookError) -> Self {
+impl From<AclTableError> for RequestError {
+    fn from(error: AclTableError) -> Self {
         Self::Users(error)
     }
 }

@@ -18,6 +18,7 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{ConfigFiles, DiskError, DueAction};
 
 use crate::fingerprint::fingerprint;
+use crate::group_queue::GroupQueue;
 use crate::transaction::half_queue::Identity;
 
 /// Name of the file under `config/`.
@@ -49,8 +50,12 @@ impl Key {
         Self(fingerprint(&[b"ended", &half.0.to_be_bytes()]))
     }
 
-    /// A message that was popped from (topic, group, queue) is acknowledged or delivered again.
-    pub fn popped((topic, group, queue): (&str, &str, i32), offset: i64, pop_time: i64) -> Self {
+    /// A message that was popped from a queue is acknowledged or delivered again.
+    pub fn popped(
+        GroupQueue { topic, group, queue }: GroupQueue<&str>,
+        offset: i64,
+        pop_time: i64,
+    ) -> Self {
         let numbers = [queue.into(), offset, pop_time].map(i64::to_be_bytes);
         Self(fingerprint(&[b"popped", topic.as_bytes(), group.as_bytes(), numbers.as_flattened()]))
     }

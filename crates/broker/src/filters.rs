@@ -9,6 +9,7 @@ use skua_protocol::share::Holder;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, json};
 
+use crate::clock::is_due;
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::sql92::CompiledFilter;
 use crate::sql92::bloom::{Bloom, GroupBits};
@@ -147,7 +148,7 @@ impl Filters {
     /// to call this again.
     pub fn run_due(&self, span_ms: i64, now: Millis) -> Option<Millis> {
         let due = self.due.load(Ordering::Relaxed);
-        if due > now.0 {
+        if !is_due(Millis(due), SAVE_EVERY_MS, now) {
             return (due != i64::MAX).then_some(Millis(due));
         }
         if let Err(error) = self.save(span_ms, now) {

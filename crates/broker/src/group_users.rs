@@ -27,7 +27,7 @@ impl GroupUsers {
     }
 
     /// The number of parts that the groups of `holder` have, out of the `taken` ones.
-    pub fn held(&self, holder: &Holder, taken: u64, of_group: impl Fn(&str) -> usize) -> u64 {
+    pub fn used_by(&self, holder: &Holder, taken: u64, of_group: impl Fn(&str) -> usize) -> u64 {
         match lock(&self.0).get(holder) {
             Some(groups) if groups.len() < GROUPS_MAX => {
                 groups.iter().map(|group| of_group(group) as u64).sum()
@@ -50,7 +50,7 @@ mod tests {
         let mut take = |user: &str, group: String| {
             let (holder, taken) = (Holder::User(user.into()), parts.values().sum::<usize>() as u64);
             users.note(&holder, &group, whole, taken);
-            let own = users.held(&holder, taken, |group| parts.get(group).copied().unwrap_or(0));
+            let own = users.used_by(&holder, taken, |group| parts.get(group).copied().unwrap_or(0));
             may_take(whole, taken, own).then(|| parts.insert(group, 100)).is_some()
         };
         assert!((0..200).filter(|n| take("eve", format!("eve-{n}"))).count() < 95);

@@ -155,7 +155,7 @@ impl Limits {
         let Some(most) = limit(value) else { return Ok(None) };
         let share = self.groups.get_or_insert_with(group, GroupCounters::default).0;
         let waiting = share.waiting.fetch_add(1, Ordering::Relaxed);
-        let place = WaitingPull(share);
+        let slot = WaitingPull(share);
         if waiting >= u64::from(most) {
             return Err(Exceeded {
                 key: WAITING_OF_GROUP,
@@ -164,7 +164,7 @@ impl Limits {
                 stood_at: waiting,
             });
         }
-        Ok(Some(place))
+        Ok(Some(slot))
     }
 
     pub fn forget_topic(&self, topic: &str) {

@@ -48,6 +48,10 @@ pub trait Outside: Send + Sync + 'static {
     fn hand_over(&self, asked: HandOver) -> BoxFuture<Result<HandOverResponse, String>>;
     /// Takes over the master's role, or returns why not.
     fn take_over(&self, asked: TakeOver) -> BoxFuture<Result<TakeOverResponse, String>>;
+    /// False if this broker has not heard from its elector for so long that another master may exist.
+    fn has_lease(&self) -> bool {
+        true
+    }
     /// The epochs of the log; `None` outside of controller mode.
     fn epochs(&self) -> Option<Epochs> {
         None

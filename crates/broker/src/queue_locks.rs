@@ -14,6 +14,7 @@ use skua_protocol::share::{Holder, may_take};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
+use crate::clock::is_due;
 use crate::group_users::GroupUsers;
 use crate::table_change::{Change, HOLDERS_MAX, Journal, LoggedTable, TableChanges};
 
@@ -90,13 +91,13 @@ impl Table {
         let Some((group, queue)) = parse(name) else { return };
         match client {
             Some(client) => {
-                let held = QueueLock { client: client.into(), renewed: None };
-                self.groups.entry(group.into()).or_default().insert(queue, held);
+                let queue_lock = QueueLock { client: client.into(), renewed: None };
+                self.groups.entry(group.into()).or_default().insert(queue, queue_lock);
             }
             None => {
-                if let Some(held) = self.groups.get_mut(group) {
-                    held.remove(&queue);
-                    if held.is_empty() {
+                if let Some(locks) = self.groups.get_mut(group) {
+                    locks.remove(&queue);
+                    if locks.is_empty() {
                         self.groups.remove(group);
                     }
                 }
@@ -106,28 +107,28 @@ impl Table {
 
     fn retain(&mut self, stays: impl Fn(&str, &MessageQueue, &QueueLock) -> bool) {
         let Self { groups, journal, changes, .. } = self;
-        groups.retain(|group, held| {
-            held.retain(|queue, held| {
-                let stays = stays(group, queue, held);
+        groups.retain(|group, locks| {
+            locks.retain(|queue, queue_lock| {
+                let stays = stays(group, queue, queue_lock);
                 if !stays {
                     *changes += 1;
                     journal.note(&name(group, queue));
                 }
                 stays
             });
-            !held.is_empty()
+            !locks.is_empty()
         });
     }
 
     fn for_each(&self, mut f: impl FnMut(String, &QueueLock)) {
-        for (group, held) in &self.groups {
-            held.iter().for_each(|(queue, held)| f(name(group, queue), held));
+        for (group, locks) in &self.groups {
+            locks.iter().for_each(|(queue, queue_lock)| f(name(group, queue), queue_lock));
         }
     }
 
     fn copy(&self) -> Holders {
         let mut holders = Holders::new();
-        self.for_each(|name, held| drop(holders.insert(name, held.client.to_string())));
+        self.for_each(|name, queue_lock| drop(holders.insert(name, queue_lock.client.to_string())));
         holders
     }
 }
@@ -152,15 +153,15 @@ impl QueueLocks {
         let mut all = table.groups.values().map(HashMap::len).sum::<usize>() as u64;
         table.users.note(user, group, LOCKS_MAX, all + queues.len() as u64);
         let mut own =
-            table.users.held(user, all, |group| table.groups.get(group).map_or(0, HashMap::len));
+            table.users.used_by(user, all, |group| table.groups.get(group).map_or(0, HashMap::len));
         let mut taken = Vec::with_capacity(queues.len());
         for queue in queues {
             // Slaves copy the locks, and groups have them in their log.
             if !fits(&name(group, &queue), client) {
                 continue;
             }
-            let held = table.groups.get_mut(group).and_then(|held| held.get_mut(&queue));
-            let is_new = match held {
+            let queue_lock = table.groups.get_mut(group).and_then(|locks| locks.get_mut(&queue));
+            let is_new = match queue_lock {
                 Some(other) if *other.client != *client && !other.expired(now) => {
                     tracing::debug!(group, ?queue, holder = %other.client, client, "queue is locked");
                     continue;
@@ -176,8 +177,8 @@ impl QueueLocks {
             }
             if is_new {
                 (all, own) = (all + 1, own + 1);
-                let held = QueueLock { client: client.into(), renewed: Some(now) };
-                table.groups.entry(group.into()).or_default().insert(queue.clone(), held);
+                let queue_lock = QueueLock { client: client.into(), renewed: Some(now) };
+                table.groups.entry(group.into()).or_default().insert(queue.clone(), queue_lock);
                 table.note(group, &queue);
             }
             taken.push(queue);
@@ -192,10 +193,10 @@ impl QueueLocks {
     pub fn give_back(&self, group: &str, queues: &[MessageQueue], client: &str) {
         let mut table = lock(&self.0);
         for queue in queues {
-            let Some(held) = table.groups.get_mut(group) else { return };
-            if held.get(queue).is_some_and(|held| *held.client == *client) {
-                held.remove(queue);
-                if held.is_empty() {
+            let Some(locks) = table.groups.get_mut(group) else { return };
+            if locks.get(queue).is_some_and(|queue_lock| *queue_lock.client == *client) {
+                locks.remove(queue);
+                if locks.is_empty() {
                     table.groups.remove(group);
                 }
                 table.note(group, queue);
@@ -208,14 +209,19 @@ impl QueueLocks {
         lock(&self.0)
             .groups
             .get(group)
-            .is_some_and(|held| held.values().any(|held| !held.expired(now)))
+            .is_some_and(|locks| locks.values().any(|queue_lock| !queue_lock.expired(now)))
     }
 
     /// Removes expired locks. Returns when to call this again.
     pub fn run_due(&self, now: Millis) -> Option<Millis> {
         let mut table = lock(&self.0);
-        if table.next_sweep.is_some_and(|at| at <= now) {
-            table.retain(|_, _, held| !held.expired(now));
+        if table.next_sweep.is_some_and(|at| is_due(at, SWEEP_EVERY_MS, now)) {
+            // The clock may have been set back. `now` is not the limit, because it may be older
+            // than the last renewal.
+            for queue_lock in table.groups.values_mut().flat_map(HashMap::values_mut) {
+                queue_lock.renewed = queue_lock.renewed.map(|at| at.min(now.plus(LOCK_LIVE_MS)));
+            }
+            table.retain(|_, _, queue_lock| !queue_lock.expired(now));
             table.next_sweep = (!table.groups.is_empty()).then(|| now.plus(SWEEP_EVERY_MS));
         }
         table.next_sweep
@@ -225,8 +231,8 @@ impl QueueLocks {
     /// begins now.
     pub fn lead(&self, now: Millis) {
         let mut table = lock(&self.0);
-        for held in table.groups.values_mut().flat_map(HashMap::values_mut) {
-            held.renewed = Some(now);
+        for queue_lock in table.groups.values_mut().flat_map(HashMap::values_mut) {
+            queue_lock.renewed = Some(now);
         }
         table.next_sweep = (!table.groups.is_empty()).then(|| now.plus(SWEEP_EVERY_MS));
     }
@@ -234,8 +240,8 @@ impl QueueLocks {
     /// Another broker is master now. Locks expire there.
     pub fn follow(&self) {
         let mut table = lock(&self.0);
-        for held in table.groups.values_mut().flat_map(HashMap::values_mut) {
-            held.renewed = None;
+        for queue_lock in table.groups.values_mut().flat_map(HashMap::values_mut) {
+            queue_lock.renewed = None;
         }
         table.next_sweep = None;
     }
@@ -261,7 +267,8 @@ impl QueueLocks {
     /// Whether the log does not have some lock of this client yet.
     pub(crate) fn has_changes_of(&self, group: &str, client: &str) -> bool {
         let table = lock(&self.0);
-        let is_its = |name: &str| table.holder(name).is_some_and(|held| *held.client == *client);
+        let is_its =
+            |name: &str| table.holder(name).is_some_and(|queue_lock| *queue_lock.client == *client);
         table.journal.has_any(&format!("{group}{SEPARATOR}"), is_its)
     }
 }
@@ -292,7 +299,8 @@ impl LoggedTable for QueueLocks {
     fn take_changes(&self, change: &mut Change) {
         let mut table = lock(&self.0);
         let mut journal = std::mem::take(&mut table.journal);
-        let holder = |name: &str| table.holder(name).map(|held| held.client.to_string());
+        let holder =
+            |name: &str| table.holder(name).map(|queue_lock| queue_lock.client.to_string());
         let taken = TableChanges::take(DataVersion::default(), &mut journal, HOLDERS_MAX, holder);
         table.journal = journal;
         change.locks = taken.if_any();

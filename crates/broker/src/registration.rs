@@ -49,9 +49,10 @@ impl Identity {
             Some((topic.config.topic_name.clone(), mapping.info()))
         });
         let mappings: BTreeMap<_, _> = mappings.collect();
-        let mapping_version = match static_topics.is_empty() {
-            true => DataVersion { timestamp: version.timestamp, ..DataVersion::default() },
-            false => static_topics.version(),
+        let mapping_version = if static_topics.is_empty() {
+            DataVersion { timestamp: version.timestamp, ..DataVersion::default() }
+        } else {
+            static_topics.version()
         };
         let topics = topics.iter().map(|topic| {
             let config = &topic.config;

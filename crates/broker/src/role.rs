@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 use skua_config::{BrokerRole, Settings};
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::sync::{Wait, Wakers, lock};
-use skua_store::DiskError;
+use skua_store::{DiskError, Store};
 
 use crate::files::SaveError;
 
@@ -53,6 +53,15 @@ fn unpack(packed: u64) -> Role {
         1 => Role::Slave(id),
         _ => Role::Neither(id),
     }
+}
+
+/// What a new master knows about the end of its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Succession {
+    /// It has every record that consumers have seen, so their offsets stay valid.
+    Clean,
+    /// Consumers may have seen records that it lacks.
+    MayLackRecords,
 }
 
 /// Why a broker did not become master.
@@ -128,6 +137,11 @@ impl RoleState {
         (self.get() == Role::Master).then_some(request)
     }
 
+    fn end_request(&self, shard: usize) {
+        let before = self.in_flight[shard].0.fetch_sub(1, Ordering::SeqCst);
+        assert!(before > 0, "a request of the master ends that was not counted");
+    }
+
     pub fn tenure(self: &Arc<Self>) -> Tenure {
         let losses = self.losses.load(Ordering::SeqCst);
         Tenure { state: self.clone(), losses }
@@ -144,6 +158,16 @@ impl RoleState {
 
     pub fn get(&self) -> Role {
         unpack(self.packed.load(Ordering::SeqCst))
+    }
+
+    /// Whether this broker accepts messages.
+    pub fn is_master(&self) -> bool {
+        self.get() == Role::Master
+    }
+
+    /// Whether this broker accepts no messages.
+    pub fn is_slave(&self) -> bool {
+        !self.is_master()
     }
 
     /// Whether this broker's tables may lack entries that its slaves have, so that slaves must not
@@ -191,7 +215,7 @@ impl MasterRequest<'_> {
 
 impl Drop for MasterRequest<'_> {
     fn drop(&mut self) {
-        self.state.in_flight[self.shard].0.fetch_sub(1, Ordering::SeqCst);
+        self.state.end_request(self.shard);
     }
 }
 
@@ -202,7 +226,7 @@ pub(crate) struct OwnedMasterRequest {
 
 impl Drop for OwnedMasterRequest {
     fn drop(&mut self) {
-        self.state.in_flight[self.shard].0.fetch_sub(1, Ordering::SeqCst);
+        self.state.end_request(self.shard);
     }
 }
 
@@ -246,15 +270,16 @@ impl Tenure {
 }
 
 /// The role at the start, by the configuration. A master whose store takes copies
-/// ([`Store::become_copy`](skua_store::Store::become_copy)) lacks a part of its log. It accepts no
+/// ([`Store::become_copy`]) lacks a part of its log. It accepts no
 /// requests until [`Broker::lead`].
-pub(crate) fn role_at_start(settings: &Settings, is_copy: bool) -> Role {
+pub(crate) fn role_at_start(settings: &Settings, store: &Store) -> Role {
     match settings.store.broker_role {
-        // The group elects its master.
-        _ if settings.store.enable_dleger_commit_log => Role::Neither(settings.broker.broker_id),
-        _ if settings.broker.enable_controller_mode => Role::Neither(settings.broker.broker_id),
+        // Only an election opens this store for appends.
+        _ if !store.takes_appends() => Role::Neither(settings.broker.broker_id),
         BrokerRole::Slave => Role::Slave(settings.broker.broker_id),
-        BrokerRole::AsyncMaster | BrokerRole::SyncMaster if is_copy => Role::Neither(MASTER_ID),
+        BrokerRole::AsyncMaster | BrokerRole::SyncMaster if store.is_copy() => {
+            Role::Neither(MASTER_ID)
+        }
         BrokerRole::AsyncMaster | BrokerRole::SyncMaster => Role::Master,
     }
 }

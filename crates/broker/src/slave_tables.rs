@@ -24,7 +24,7 @@ use skua_protocol::{Command, Millis, QueueId, QueueOffset, RequestCode, Response
 use skua_store::EndedQueue;
 
 use crate::broker::Broker;
-use crate::broker::held::{ONLY_DELETIONS, deletions, ended_queues, loss};
+use crate::broker::queue_state::{ONLY_DELETIONS, deletions, ended_queues, loss};
 use crate::broker::replication::{ENDED_QUEUES, LOG_END, copied_at, log_end};
 use crate::deleted_topics::Deletions;
 use crate::users::copy::Seal;
@@ -76,7 +76,7 @@ pub struct SlaveTables {
     /// This broker is about to become master.
     is_for_takeover: bool,
     /// The last copy has no ordered pops and queue locks, because the master did not send them.
-    lacks_held: bool,
+    lacks_queue_state: bool,
     /// Messages before this offset belong to known topics.
     topics_at: Option<u64>,
 }
@@ -95,7 +95,7 @@ pub struct CopiedProgress {
 enum Table {
     Offsets(ConsumerOffsets, Option<u64>),
     Delays(Bytes),
-    Held(Bytes, Option<u64>),
+    QueueState(Bytes, Option<u64>),
     Timer {
         checkpoint: Bytes,
         metrics: Bytes,
@@ -108,7 +108,7 @@ enum Table {
 
 impl SlaveTables {
     pub fn new(broker: Arc<Broker>) -> Self {
-        let topics_at = broker.end_of_copy();
+        let topics_at = broker.table_copier().end_of_copy();
         Self {
             broker,
             configs: None,
@@ -117,7 +117,7 @@ impl SlaveTables {
             wants_ended: true,
             wants_loss: true,
             is_for_takeover: false,
-            lacks_held: false,
+            lacks_queue_state: false,
             topics_at,
         }
     }
@@ -138,8 +138,8 @@ impl SlaveTables {
     /// Notes whether the master may have deleted topics that it has not named. Java names none.
     /// Members of a group know that from the group's log.
     fn note_old_queues(&self, are_old: bool) {
-        if !self.broker.store.is_in_group() {
-            self.broker.set_old_queues(are_old);
+        if !self.broker.store.is_raft() {
+            self.broker.slave_state.set_old_queues(are_old);
         }
     }
 
@@ -164,14 +164,14 @@ impl SlaveTables {
         versions: Option<Versions>,
     ) -> Result<(), CopyError> {
         let compares = versions.is_some() || self.is_for_takeover;
-        if let Some(own) = self.broker.end_of_copy().filter(|_| !compares) {
+        if let Some(own) = self.broker.table_copier().end_of_copy().filter(|_| !compares) {
             // A Java master does not compare the logs.
             let end = self.end_of_log(addr).await?;
             if own > end {
                 return Err(CopyError::LogIsShorter { end, own });
             }
         }
-        let end = self.broker.end_of_copy();
+        let end = self.broker.table_copier().end_of_copy();
         self.copy_configs(addr, versions).await?;
         (self.configs, self.topics_at) = (versions, end);
         // Newer tables would have to wait even longer.
@@ -179,10 +179,10 @@ impl SlaveTables {
             let (progress, missing) = self.ask_progress(addr, versions).await?;
             self.waiting = Some(progress);
             self.progress = versions.filter(|_| missing.is_none());
-            if let Some(error) = missing.as_ref().filter(|_| !self.lacks_held) {
+            if let Some(error) = missing.as_ref().filter(|_| !self.lacks_queue_state) {
                 tracing::warn!(master = addr, %error, "ordered pops and queue locks are not copied");
             }
-            self.lacks_held = missing.is_some();
+            self.lacks_queue_state = missing.is_some();
         }
         Ok(())
     }
@@ -192,7 +192,7 @@ impl SlaveTables {
     pub fn adopt_from(&self) -> Option<u64> {
         let broker = &self.broker;
         let empties = !broker.deleted_topics.reached(broker.store.dispatched()).is_empty();
-        self.topics_at.filter(|at| empties || broker.end_of_copy() > Some(*at))
+        self.topics_at.filter(|at| empties || broker.table_copier().end_of_copy() > Some(*at))
     }
 
     /// The log was searched for unknown topics up to `end`.
@@ -237,31 +237,31 @@ impl SlaveTables {
             let (table, at) = self.topics(addr).await?;
             // A topic in this table may be a new one with an old name. So its old messages are hidden
             // before consumers can find the topic here.
-            if versions.is_some() && !broker.store.is_in_group() {
+            if versions.is_some() && !broker.store.is_raft() {
                 let mut request = Command::raw_request(RequestCode::GetAllHeld, Fields::new());
                 request.fields.push(ONLY_DELETIONS, "true");
                 let body = self.call(addr, request).await?.body;
                 if std::mem::take(&mut self.wants_loss)
                     && let Some(loss) = loss(&body)
                 {
-                    broker.follow_loss(loss);
+                    broker.tables.old_offsets.follow_loss(loss, broker.clock.now());
                 }
                 let deleted = deletions(&body);
                 broker.deleted_topics.announce(deleted.map_err(with("deleted topics"))?);
                 self.note_old_queues(false);
             }
-            broker.take_topics(table, at).map_err(with("topics"))?;
+            broker.table_copier().take_topics(table, at).map_err(with("topics"))?;
             broker.controlled.note_topics_known(end);
         }
         if has_changed(|versions| versions.groups) {
             let (table, at) = self.groups(addr).await?;
-            broker.take_groups(table, at).map_err(with("subscription groups"))?;
+            broker.table_copier().take_groups(table, at).map_err(with("subscription groups"))?;
         }
         if has_changed(|versions| versions.others) {
             let body = self.body(addr, RequestCode::GetAllMessageRequestMode).await?;
             let modes = json::from_trusted::<MessageRequestModes>(&body);
             let modes = modes.map_err(with("request modes"))?;
-            broker.take_modes(modes).map_err(with("request modes"))?;
+            broker.pop.modes.copy_from_master(modes).map_err(with("request modes"))?;
         }
         Ok(())
     }
@@ -274,7 +274,7 @@ impl SlaveTables {
     ) -> Result<(CopiedProgress, Option<CopyError>), CopyError> {
         let broker = &self.broker;
         let has_changed = |part| has_changed(self.progress, versions, part);
-        let mut wants_ended = self.wants_ended && broker.may_lack_ended_queues();
+        let mut wants_ended = self.wants_ended && broker.table_copier().may_lack_ended_queues();
         let mut missing = None;
         let mut tables = Vec::new();
         // `None` if an answer does not have the end of the log.
@@ -286,7 +286,7 @@ impl SlaveTables {
         // Skua's knows the request.
         let is_skua = versions.is_some() || self.is_for_takeover;
         if wants_ended || (is_skua && has_changed(|versions| versions.others)) {
-            match self.held(addr, wants_ended).await {
+            match self.queue_state(addr, wants_ended).await {
                 // Clients can make this table long. The others must not wait for it.
                 Err(error) if !self.is_for_takeover => {
                     (missing, wants_ended) = (Some(error), false);
@@ -299,13 +299,15 @@ impl SlaveTables {
                     tables.push(Table::Deleted(deleted));
                     let ended = ended_queues(&answer.body).map_err(with("ended queues"))?;
                     tables.push(Table::Ended(ended));
-                    tables.push(Table::Held(answer.body, at));
+                    tables.push(Table::QueueState(answer.body, at));
                 }
                 Ok(None) if wants_ended => tables.push(Table::Ended(self.ended(addr).await?)),
                 Ok(None) => {}
             }
         }
-        if has_changed(|versions| versions.offsets) || !broker.local_commits().is_empty() {
+        if has_changed(|versions| versions.offsets)
+            || !broker.tables.offsets.local_commits().is_empty()
+        {
             let answer = self.table(addr, RequestCode::GetAllConsumerOffset).await?;
             let table = json::from_trusted::<ConsumerOffsets>(&answer.body);
             told(&answer);
@@ -325,7 +327,7 @@ impl SlaveTables {
             let sealed = self.ask(addr, Command::request(&asked)).await?.body;
             tables.extend((!sealed.is_empty()).then(|| Table::Users(Box::new(seal), sealed)));
         }
-        if broker.has_timer() {
+        if broker.store.has_timer() {
             // Masters of RocketMQ 4 have no timer.
             match self.timer(addr).await {
                 Ok((checkpoint, metrics)) => {
@@ -356,7 +358,11 @@ impl SlaveTables {
 
     /// Ordered pops and queue locks and, with `with_ended`, the queues whose messages have all
     /// expired. `None` if the master is not Skua.
-    async fn held(&self, addr: &str, with_ended: bool) -> Result<Option<Command>, CopyError> {
+    async fn queue_state(
+        &self,
+        addr: &str,
+        with_ended: bool,
+    ) -> Result<Option<Command>, CopyError> {
         let mut fields = Fields::new();
         fields.push(LOG_END, "");
         if with_ended {
@@ -394,8 +400,8 @@ impl SlaveTables {
 
     async fn end_of_log(&self, addr: &str) -> Result<u64, CopyError> {
         let of_log = "the end of the master's log";
-        if self.broker.store.is_controlled() {
-            // This answer costs a Java master much less than its runtime information.
+        if self.broker.outside.epochs().is_some() {
+            // The master has epochs, too. They cost Java much less than its runtime information.
             let body = self.body(addr, RequestCode::GetBrokerEpochCache).await?;
             let epochs: EpochCache = json::from_trusted(&body).map_err(with(of_log))?;
             return Ok(epochs.max_offset.max(0) as u64);
@@ -425,7 +431,7 @@ impl SlaveTables {
 
     async fn ask(&self, addr: &str, request: Command) -> Result<Command, CopyError> {
         let code = request.code;
-        let answer = self.broker.outside().call(addr, request, CALL_MS).await;
+        let answer = self.broker.outside.call(addr, request, CALL_MS).await;
         answer.map_err(|cause| CopyError::NoAnswer { code, cause: cause.to_string() })
     }
 
@@ -511,9 +517,9 @@ impl SlaveTables {
 
     /// Sends offsets to the master that were committed here and are larger than its own.
     pub async fn send_back(&self, addr: &str) -> Result<(), CopyError> {
-        for commit in self.broker.local_commits().into_iter().take(COMMITS_MAX) {
-            let answer = self.ask(addr, self.broker.commit_request(&commit)).await?;
-            self.broker.commit_answered(&commit, &answer);
+        for commit in self.broker.tables.offsets.local_commits().into_iter().take(COMMITS_MAX) {
+            let answer = self.ask(addr, self.broker.table_copier().commit_request(&commit)).await?;
+            self.broker.table_copier().commit_answered(&commit, &answer);
         }
         Ok(())
     }
@@ -526,17 +532,21 @@ impl CopiedProgress {
         let broker = &self.broker;
         for table in self.tables {
             match table {
-                Table::Offsets(table, at) => broker.take_offsets(table, at, now),
+                Table::Offsets(table, at) => broker.table_copier().take_offsets(table, at, now),
                 Table::Delays(body) if body.is_empty() => {}
                 Table::Delays(body) => {
-                    broker.take_delays(&body).map_err(with("progress of delayed messages"))?;
+                    broker
+                        .delay
+                        .copy_from_master(&body)
+                        .map_err(with("progress of delayed messages"))?;
                 }
-                Table::Held(body, at) => {
-                    let held = broker.take_held(&body, at, now);
-                    held.map_err(with("ordered pops and queue locks"))?;
+                Table::QueueState(body, at) => {
+                    let taken = broker.table_copier().take_queue_state(&body, at, now);
+                    taken.map_err(with("ordered pops and queue locks"))?;
                 }
                 Table::Timer { checkpoint, metrics } => {
-                    if let Err(error) = broker.take_timer(&checkpoint, &metrics, now) {
+                    if let Err(error) = broker.table_copier().take_timer(&checkpoint, &metrics, now)
+                    {
                         tracing::debug!(%error, "the timer's state cannot be applied");
                     }
                 }
@@ -544,12 +554,12 @@ impl CopiedProgress {
                     broker.users.copy_from_master(&seal, &sealed, now).map_err(with("users"))?;
                 }
                 Table::Deleted(deletions) => {
-                    broker.take_deletions(deletions).map_err(with("deleted topics"))?;
+                    broker.queues().take_deletions(deletions).map_err(with("deleted topics"))?;
                 }
                 // This does no harm if the broker has become master meanwhile, because no queue
                 // goes back.
                 Table::Ended(queues) => {
-                    broker.take_ended(&queues).map_err(with("ended queues"))?;
+                    broker.table_copier().take_ended(&queues).map_err(with("ended queues"))?;
                 }
             }
         }
@@ -567,9 +577,10 @@ fn accepted(code: i32, answer: Command) -> Result<Command, CopyError> {
         return Ok(answer);
     }
     let remark = answer.remark.as_deref().unwrap_or("").to_owned();
-    Err(match answer.code == ResponseCode::NoPermission as i32 {
-        true => CopyError::NoPermission { code, remark },
-        false => CopyError::Refused { code, answer: answer.code, remark },
+    Err(if answer.code == ResponseCode::NoPermission as i32 {
+        CopyError::NoPermission { code, remark }
+    } else {
+        CopyError::Refused { code, answer: answer.code, remark }
     })
 }
 

@@ -69,15 +69,15 @@ fn check_grown(old: &[Item], new: &[Item], same_epoch: bool) -> Result<(), Mappi
     for item in old {
         let Some(now) = new.iter().find(|now| now.generation == item.generation) else { continue };
         let moved = item.logic_offset != -1 && item.logic_offset != now.logic_offset;
-        let same_place = (&item.bname, item.queue_id, item.start_offset)
+        let same_position = (&item.bname, item.queue_id, item.start_offset)
             == (&now.bname, now.queue_id, now.start_offset);
-        if moved || !same_place {
+        if moved || !same_position {
             return Err(MappingError::Changed(item.generation));
         }
     }
-    let place =
+    let position =
         |item: &Item| (item.generation, item.bname.clone(), item.queue_id, item.start_offset);
-    if same_epoch && place(leader) != place(old_leader) {
+    if same_epoch && position(leader) != position(old_leader) {
         return Err(MappingError::Leader);
     }
     Ok(())

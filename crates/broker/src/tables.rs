@@ -7,10 +7,11 @@ mod simulation;
 mod tests;
 
 use std::sync::Mutex;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 use skua_config::Settings;
+use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, json};
 use skua_store::Store;
@@ -114,7 +115,7 @@ impl Tables {
         }
         let saved = file(FILE).load(json::from_trusted::<Saved>)?.unwrap_or_default();
         let locks = QueueLocks::default();
-        if store.is_in_group() {
+        if store.is_raft() {
             offsets.mark_loaded_local();
             locks.copy_from_master(&saved.locks);
         }
@@ -192,14 +193,14 @@ impl Tables {
         let next = lock(&self.log).kept();
         self.save_offsets(store)?;
         // In a group only the leader decides which entries are removed.
-        if self.orders.is_changed() && (role.get() == Role::Master || !store.is_in_group()) {
+        if self.orders.is_changed() && (role.get() == Role::Master || !store.is_raft()) {
             let lives = |topic: &str, group: &str| {
                 self.topics.contains(topic) && self.groups.contains(group)
             };
             self.orders.tidy(lives, now);
         }
         self.orders.save()?;
-        if store.is_in_group() {
+        if store.is_raft() {
             let content = Saved { next, locks: self.locks.snapshot() };
             let mut saved = lock(&self.saved);
             if *saved != content {
@@ -223,5 +224,23 @@ impl Tables {
             self.offsets.mark_changed();
         }
         saved
+    }
+
+    /// How many records this follower has read.
+    pub fn records_read(&self) -> u64 {
+        lock(&self.log).next()
+    }
+
+    /// Whether this follower has not read all records that its leader has named in an answer.
+    pub fn lacks_records(&self) -> bool {
+        self.followed.load(Ordering::SeqCst) < self.must_follow.load(Ordering::SeqCst)
+    }
+
+    /// The groups whose popped messages come back through this retry topic.
+    pub fn popping_groups<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a str> {
+        let name = topic.strip_prefix(RETRY_PREFIX).filter(|_| self.topics.contains(topic));
+        let name = name.unwrap_or_default();
+        let groups = name.match_indices('_').map(|(end, _)| &name[..end]);
+        groups.filter(move |group| self.offsets.committed(group, topic, 0).is_some())
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::task::{Context, Poll, Waker};
 
@@ -45,6 +45,7 @@ pub struct TestOutside {
     /// If set, name servers do not answer. The calls that wait are answered when it is removed.
     pub hanging: Mutex<Option<Vec<Sender<()>>>>,
     pub wake: AtomicI64,
+    pub lacks_lease: AtomicBool,
     now: AtomicI64,
     /// Changed keys in the configuration file. The value [`DISK_FULL`] cannot be written.
     pub saved: Mutex<Vec<(String, String)>>,
@@ -75,6 +76,10 @@ impl TestOutside {
 }
 
 impl Outside for TestOutside {
+    fn has_lease(&self) -> bool {
+        !self.lacks_lease.load(Ordering::SeqCst)
+    }
+
     fn now(&self) -> Millis {
         Millis(self.now.load(Ordering::SeqCst))
     }
@@ -251,6 +256,7 @@ impl TestBroker {
         let store = Arc::new(store);
         let asked = Arc::new(TestOutside {
             registrations: AtomicU64::new(0),
+            lacks_lease: AtomicBool::new(false),
             hanging: Mutex::default(),
             wake: AtomicI64::new(i64::MAX),
             now: AtomicI64::new(now.0),

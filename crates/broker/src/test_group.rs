@@ -208,9 +208,10 @@ impl TestGroup {
         assert!(follower.agreed <= same, "the model takes back what is agreed on");
         let start = if same == 0 { PhysicalOffset(0) } else { leader.entries[same - 1].end };
         let end = if len == 0 { start } else { leader.entries[len - 1].end };
-        let bytes = match end > start {
-            true => self.at(from).store.log_bytes(start, (end.0 - start.0) as usize),
-            false => Ok(Default::default()),
+        let bytes = if end > start {
+            self.at(from).store.log_bytes(start, (end.0 - start.0) as usize)
+        } else {
+            Ok(Default::default())
         };
         let bytes = bytes.expect("its log");
         let follower = &mut self.members[to];
@@ -301,7 +302,7 @@ impl TestGroup {
         if member.is_open {
             if !broker.is_master() {
                 member.mastered = Some(member.term);
-                match broker.lead(member.term as i64, now) {
+                match broker.lead(member.term as i64, crate::Succession::MayLackRecords, now) {
                     Ok(told) => drop(told),
                     // New records were appended meanwhile. The next call tries again.
                     Err(LeadError::Behind { .. }) => {}

@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use serde::Deserialize;
 use skua_acl::{
-    Book, BookError, Credentials, CredentialsError, DoorRules, User, UserType, WhiteList,
+    AclTable, AclTableError, AuthorizerRules, Credentials, CredentialsError, User, UserType,
+    WhiteList,
 };
 use skua_config::{AuthConfig, Settings};
 use skua_protocol::json;
@@ -48,7 +49,7 @@ pub enum UsersError {
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
     #[error(transparent)]
-    Book(#[from] BookError),
+    AclTable(#[from] AclTableError),
     #[error(transparent)]
     Save(#[from] SaveError),
     #[error("users and rules would take {len} bytes, the limit is {FILE_LEN_MAX}")]
@@ -56,17 +57,17 @@ pub enum ChangeError {
 }
 
 pub struct Users {
-    book: Arc<ArcSwap<Book>>,
+    acl_table: Arc<ArcSwap<AclTable>>,
     file: ConfigFile,
     changing: Mutex<copy::Recent>,
 }
 
 impl Users {
     pub fn open(file: ConfigFile, config: &AuthConfig) -> Result<Self, UsersError> {
-        let book = file.load(Book::from_json)?.unwrap_or_default();
-        let users = Self { book: Arc::default(), file, changing: Mutex::default() };
-        users.book.store(Arc::new(book));
-        let stored = users.book.load_full();
+        let acl_table = file.load(AclTable::from_json)?.unwrap_or_default();
+        let users = Self { acl_table: Arc::default(), file, changing: Mutex::default() };
+        users.acl_table.store(Arc::new(acl_table));
+        let stored = users.acl_table.load_full();
         let with_own = with_own((*stored).clone(), config)?;
         warn_of_passwords(&stored, &configured_users(config)?);
         if with_own.to_json() != stored.to_json() {
@@ -76,32 +77,32 @@ impl Users {
     }
 
     /// The users and rules as they are now.
-    pub fn book(&self) -> &Arc<ArcSwap<Book>> {
-        &self.book
+    pub fn acl_table(&self) -> &Arc<ArcSwap<AclTable>> {
+        &self.acl_table
     }
 
     pub fn change(
         &self,
-        change: impl FnOnce(&Book) -> Result<Book, BookError>,
+        change: impl FnOnce(&AclTable) -> Result<AclTable, AclTableError>,
     ) -> Result<(), ChangeError> {
         let _changing = lock(&self.changing);
-        let book = change(&self.book.load())?;
-        self.keep(book)
+        let acl_table = change(&self.acl_table.load())?;
+        self.keep(acl_table)
     }
 
-    fn keep(&self, book: Book) -> Result<(), ChangeError> {
-        let content = book.to_json();
+    fn keep(&self, acl_table: AclTable) -> Result<(), ChangeError> {
+        let content = acl_table.to_json();
         if content.len() > FILE_LEN_MAX {
             return Err(ChangeError::TooLong { len: content.len() });
         }
         self.file.save(|| content)?;
-        self.book.store(Arc::new(book));
+        self.acl_table.store(Arc::new(acl_table));
         Ok(())
     }
 }
 
 /// Logs the stored passwords that are placeholders, or differ from those in the configuration.
-fn warn_of_passwords(stored: &Book, configured: &Book) {
+fn warn_of_passwords(stored: &AclTable, configured: &AclTable) {
     for user in stored.users(None) {
         let name = &user.name;
         match (configured.user(name), user.has_placeholder()) {
@@ -123,7 +124,7 @@ fn warn_of_passwords(stored: &Book, configured: &Book) {
 }
 
 /// Adds the users in the configuration, if they do not exist.
-fn with_own(mut book: Book, config: &AuthConfig) -> Result<Book, UsersError> {
+fn with_own(mut acl_table: AclTable, config: &AuthConfig) -> Result<AclTable, UsersError> {
     #[derive(Deserialize, Default)]
     #[serde(default)]
     struct First {
@@ -138,22 +139,24 @@ fn with_own(mut book: Book, config: &AuthConfig) -> Result<Book, UsersError> {
         if skua_acl::is_placeholder(&first.password) {
             return Err(UsersError::Placeholder);
         }
-        book = book.with_user(User::new(&first.username, &first.password, UserType::Super));
+        acl_table =
+            acl_table.with_user(User::new(&first.username, &first.password, UserType::Super));
     }
     if let Some(inner) = inner_credentials(config)? {
-        book = book.with_user(User::new(inner.access_key(), inner.secret(), UserType::Super));
+        acl_table =
+            acl_table.with_user(User::new(inner.access_key(), inner.secret(), UserType::Super));
     }
-    Ok(book)
+    Ok(acl_table)
 }
 
 /// The users in the configuration, for a server that has no others.
-pub fn configured_users(config: &AuthConfig) -> Result<Book, UsersError> {
-    with_own(Book::default(), config)
+pub fn configured_users(config: &AuthConfig) -> Result<AclTable, UsersError> {
+    with_own(AclTable::default(), config)
 }
 
 /// Whether the account that brokers use is also an administrator's. True if it is the first user,
 /// as in RocketMQ's guide, or if no other user may do everything.
-pub fn brokers_administer(config: &AuthConfig, book: &Book) -> Result<bool, UsersError> {
+pub fn brokers_administer(config: &AuthConfig, acl_table: &AclTable) -> Result<bool, UsersError> {
     let Some(inner) = inner_credentials(config)? else { return Ok(false) };
     let is = |user: &User| user.name == inner.access_key();
     let is_first = configured_users(&AuthConfig {
@@ -162,7 +165,7 @@ pub fn brokers_administer(config: &AuthConfig, book: &Book) -> Result<bool, User
     })?
     .users(None)
     .any(is);
-    let is_only = !book.users(None).any(|user| user.kind == UserType::Super && !is(user));
+    let is_only = !acl_table.users(None).any(|user| user.kind == UserType::Super && !is(user));
     Ok(is_first || is_only)
 }
 
@@ -171,14 +174,14 @@ fn given(text: Option<&str>) -> Option<&str> {
 }
 
 /// Returns the broker's access control settings. Others reach the broker at `address`.
-pub fn door_rules(
+pub fn authorizer_rules(
     settings: &Settings,
-    book: &Book,
+    acl_table: &AclTable,
     address: SocketAddr,
-) -> Result<DoorRules, UsersError> {
+) -> Result<AuthorizerRules, UsersError> {
     let auth = &settings.auth;
     let white = |text: &Option<String>| WhiteList::parse(text.as_deref().unwrap_or_default());
-    Ok(DoorRules {
+    Ok(AuthorizerRules {
         cluster: settings.broker.broker_cluster_name.clone(),
         plain: settings.broker.acl_enable,
         authentication: auth.authentication_enabled,
@@ -186,7 +189,7 @@ pub fn door_rules(
         authorization: auth.authorization_enabled,
         authorization_white: white(&auth.authorization_whitelist),
         brokers: inner_credentials(auth)?,
-        brokers_administer: brokers_administer(auth, book)?,
+        brokers_administer: brokers_administer(auth, acl_table)?,
         addresses: own_addresses(auth, address),
         bound_only: auth.bound_signatures_only,
     })
@@ -225,12 +228,12 @@ mod tests {
         let files = Arc::<MemoryFiles>::default();
         let config = with_first(r#"{"username":"admin","password":"one"}"#);
         let users = open(&files, &config).expect("right");
-        let user = users.book().load_full().user("admin").expect("made").clone();
+        let user = users.acl_table().load_full().user("admin").expect("made").clone();
         assert_eq!(user.kind, UserType::Super);
         drop(users);
         let again = with_first(r#"{"username":"admin","password":"two"}"#);
         let users = open(&files, &again).expect("right");
-        let info = users.book().load().user("admin").expect("kept").info_with_password();
+        let info = users.acl_table().load().user("admin").expect("kept").info_with_password();
         assert_eq!(info.password.as_deref(), Some("one"), "an existing user stays");
     }
 

@@ -1,13 +1,15 @@
 //! The requests that wait for a message: pulls, pops and notifications.
 
 use bytes::Bytes;
+use skua_protocol::Millis;
 use skua_protocol::service::ConnectionId;
 use skua_store::Arrival;
 
+use crate::clock::{Clock, earlier};
 use crate::filter::Filter;
 use crate::long_poll::{LongPoll, LongPolls, PARKED_MAX, Woken};
 use crate::oneshot::Sender;
-use crate::pop::polls::Polls;
+use crate::pop::polls::{ANY_QUEUE, Polls};
 
 /// The queue under which notifications wait in `lite_pops`, so that they take no wake-up from a pop.
 pub const LITE_NOTIFICATIONS: i32 = 0;
@@ -66,5 +68,21 @@ impl Waiting {
         self.pops.shutdown();
         self.notifications.shutdown();
         self.lite_pops.shutdown();
+    }
+
+    /// Wakes pops and notifications of a group, because the queue may have a message for them.
+    pub fn wake_pops(&self, topic: &str, group: &str, queue: i32) {
+        for waiting in [&self.pops, &self.notifications] {
+            waiting.more(topic, group, ANY_QUEUE);
+            waiting.more(topic, group, queue);
+        }
+    }
+
+    /// Wakes the requests whose time is over, and returns the next limit. Never waits for the disk.
+    pub fn end_waits(&self, clock: &Clock, now: Millis) -> Option<Millis> {
+        let mut next = clock.deadlines.run_due(now);
+        next = earlier(next, self.pulls.run_due(now));
+        next = earlier(next, self.pops.run_due(now));
+        earlier(next, self.notifications.run_due(now))
     }
 }

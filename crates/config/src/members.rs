@@ -34,7 +34,8 @@ pub fn parse(list: &str) -> Result<Vec<Member>, String> {
     Ok(members)
 }
 
-/// A difference between `dLegerPeers` and the real members. The key counts only at the first start.
+/// A difference between `dLegerPeers` and the real members. After the first start, the key sets
+/// only their addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     pub problem: String,
@@ -59,8 +60,8 @@ pub fn differences(listed: &[Member], real: &[Member], options: &str) -> Vec<Dif
                     "dLegerPeers has {address} for n{number}, but the group uses {used}"
                 ),
                 advice: format!(
-                    "correct dLegerPeers; or run `skua raft remove {options} n{number}`, start \
-                     n{number} with an empty store, and run {add}"
+                    "write the address of n{number} into dLegerPeers of all members, and restart \
+                     those whose file has changed"
                 ),
             }),
             Some(_) => {}

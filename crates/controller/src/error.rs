@@ -30,7 +30,9 @@ pub enum Refusal {
     #[error("the broker id {0} is not free")]
     IdNotFree(i64),
     #[error(
-        "the broker at {0} has this id; a copied store needs a new id, so delete its file brokerIdentity"
+        "the broker at {0} has this id; if this broker has moved from there, wait until the \
+         controller misses the heartbeats of that address; if both run, the copied store needs a \
+         new id, so delete its file brokerIdentity"
     )]
     IdInUse(String),
     #[error("brokers of this name have ids from other controllers; elect one of them first")]

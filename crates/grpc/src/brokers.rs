@@ -90,6 +90,11 @@ pub trait Brokers: Send + Sync + 'static {
         self.only().is_none()
     }
 
+    /// True if this broker has stopped answering. Calls that can do without it leave it out.
+    fn is_silent(&self, _broker: &str) -> bool {
+        false
+    }
+
     /// Calls [`Service::round_ended`] of the broker in this process, if there is one.
     fn round_ended(&self) {}
 

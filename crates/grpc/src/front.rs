@@ -255,6 +255,14 @@ impl Front {
         Ok(names.into_iter().collect())
     }
 
+    /// Leaves out the brokers that have stopped answering, unless no other broker is left.
+    pub(crate) fn without_silent(&self, mut brokers: Vec<Arc<str>>) -> Vec<Arc<str>> {
+        if brokers.iter().any(|broker| !self.brokers.is_silent(broker)) {
+            brokers.retain(|broker| !self.brokers.is_silent(broker));
+        }
+        brokers
+    }
+
     /// The name of a topic that clients may use.
     pub(crate) fn topic_name(&self, resource: Option<&Resource>) -> Result<String, Refusal> {
         let name = full_name(resource);

@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use skua_protocol::Millis;
@@ -85,6 +86,15 @@ impl Front {
             "Telemetry" => Box::pin(std::future::ready(Ok(self.telemetry(caller, body)))),
             _ => not_served("method", method),
         }
+    }
+
+    /// How long the client waits for this call, if the call may wait for other servers.
+    pub fn time_limit(&self, headers: &HeaderMap) -> Option<Duration> {
+        if !self.brokers.is_remote() {
+            return None;
+        }
+        let ms = timeout_ms(text(headers, "grpc-timeout")?)?;
+        u64::try_from(ms).ok().map(Duration::from_millis)
     }
 
     /// Counts a call that is answered now.

@@ -220,7 +220,11 @@ impl SyncSet {
 
     /// False if the controller has been silent for so long that another master may exist.
     pub fn has_lease(&self, now: Millis) -> bool {
-        now.since(self.heard_at) < self.rules.lease_ms
+        now < self.lease_ends()
+    }
+
+    pub fn lease_ends(&self) -> Millis {
+        Millis(self.heard_at.0.saturating_add(self.rules.lease_ms))
     }
 }
 

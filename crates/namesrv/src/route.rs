@@ -25,6 +25,9 @@ pub use view::{UnitTopics, ZoneFilter};
 /// Milliseconds after which a silent broker is removed, if it has not set another time.
 pub const BROKER_TIMEOUT_MS: i64 = 120_000;
 
+/// The most displaced members that are kept for one broker name. The oldest is forgotten first.
+const DISPLACED_MAX: usize = 8;
+
 /// Settings that affect the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
@@ -74,6 +77,9 @@ struct Broker {
     enable_acting_master: bool,
     /// By broker id; never empty.
     members: BTreeMap<i64, Member>,
+    /// Brokers that are still connected, but whose broker id another address holds. Routes do not
+    /// show them. They are kept so that `skua doctor` can find two brokers with one id.
+    displaced: Vec<(i64, Member)>,
     /// Topics that have a row for this broker. Only they are searched when the broker leaves.
     topics: HashSet<Arc<str>>,
 }
@@ -109,6 +115,13 @@ struct Row {
 impl Broker {
     fn min_id(&self) -> Option<i64> {
         self.members.keys().next().copied()
+    }
+
+    fn displace(&mut self, id: i64, member: Member) {
+        if self.displaced.len() == DISPLACED_MAX {
+            self.displaced.remove(0);
+        }
+        self.displaced.push((id, member));
     }
 
     /// Java: `isNoMasterExists`.
@@ -163,6 +176,9 @@ impl RouteTable {
         let Some(broker) = self.brokers.get_mut(name).filter(|b| b.cluster == cluster) else {
             return false;
         };
+        if let Some((_, member)) = broker.displaced.iter_mut().find(|(_, m)| m.addr == addr) {
+            member.last_seen = now;
+        }
         let Some(member) = broker.members.values_mut().find(|m| m.addr == addr) else {
             return false;
         };

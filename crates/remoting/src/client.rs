@@ -38,6 +38,9 @@ pub struct ClientOptions {
     pub tls: Option<Arc<ClientTls>>,
     /// If set, a new connection is used only after the server has passed this check.
     pub check: Option<Arc<dyn ServerCheck>>,
+    /// A connection ends if a request waits for [`SILENCE_LIMIT`](crate::SILENCE_LIMIT) to reach the other
+    /// machine. An idle one stays, because a name server forgets a broker whose connection ends.
+    pub limits_silence: bool,
 }
 
 /// The first request on each connection, because an address may lead to the wrong server.
@@ -71,6 +74,7 @@ impl Default for ClientOptions {
             hook: None,
             tls: None,
             check: None,
+            limits_silence: false,
         }
     }
 }
@@ -123,6 +127,7 @@ struct Inner {
     hook: Option<Hook>,
     tls: Option<Arc<ClientTls>>,
     check: Option<Arc<dyn ServerCheck>>,
+    limits_silence: bool,
     routes: Mutex<HashMap<String, Arc<Route>>>,
 }
 
@@ -159,6 +164,7 @@ impl Client {
             hook: options.hook,
             tls: options.tls,
             check: options.check,
+            limits_silence: options.limits_silence,
             shared: Shared::new(handler, options.limits, AnswerCodec::default(), None),
             routes: Mutex::default(),
         }))
@@ -219,15 +225,7 @@ impl Client {
         timeout_ms: u64,
     ) -> Result<(H::Response, Bytes), CallError> {
         let request = Command::request(header).with_body(body);
-        let answer = self.call(addr, request, timeout_ms).await?;
-        if answer.code != ResponseCode::Success as i32 {
-            let remark = answer.remark.map(String::from).unwrap_or_default();
-            return Err(CallError::Refused { addr: addr.to_owned(), code: answer.code, remark });
-        }
-        match answer.header() {
-            Ok(header) => Ok((header, answer.body)),
-            Err(source) => Err(CallError::Header { addr: addr.to_owned(), source }),
-        }
+        read_answer::<H>(addr, self.call(addr, request, timeout_ms).await?)
     }
 
     /// Queues a request that gets no answer. `Ok` means that it is queued, not that it arrived.
@@ -285,6 +283,9 @@ impl Client {
     async fn connect(&self, addr: &str, due: Instant) -> Result<Arc<Link>, DialError> {
         let link = |candidate| async move {
             let socket = dial::connect(candidate).await?;
+            if self.0.limits_silence {
+                dial::limit_silence(&socket)?;
+            }
             let stream = match &self.0.tls {
                 Some(tls) => tls.connect(socket, addr).await?,
                 None => Stream::plain(socket),
@@ -337,6 +338,21 @@ impl Slot {
 
     fn lock(&self) -> MutexGuard<'_, Option<Arc<Link>>> {
         lock(&self.link)
+    }
+}
+
+/// The header and the body of the answer from `addr`. Any response code except SUCCESS is an error.
+pub fn read_answer<H: Request>(
+    addr: &str,
+    answer: Command,
+) -> Result<(H::Response, Bytes), CallError> {
+    if answer.code != ResponseCode::Success as i32 {
+        let remark = answer.remark.map(String::from).unwrap_or_default();
+        return Err(CallError::Refused { addr: addr.to_owned(), code: answer.code, remark });
+    }
+    match answer.header() {
+        Ok(header) => Ok((header, answer.body)),
+        Err(source) => Err(CallError::Header { addr: addr.to_owned(), source }),
     }
 }
 

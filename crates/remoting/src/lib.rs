@@ -24,8 +24,8 @@ pub mod tls;
 mod under_way;
 mod write_queue;
 
-pub use client::{CallError, Client, ClientOptions, Hook, ServerCheck};
-pub use dial::{DialError, dial};
+pub use client::{CallError, Client, ClientOptions, Hook, ServerCheck, read_answer};
+pub use dial::{DialError, SILENCE_LIMIT, dial, keep_alive};
 pub use limits::{Limits, PROGRESS_BYTES};
 pub use link::canonical;
 pub use listener::{BindError, BindOptions, Listener, Server, ServerOptions, StopReport};

@@ -95,6 +95,17 @@ pub enum What {
         message: MessageId,
         group: String,
     },
+    /// The broker has told a consumer to continue at another offset.
+    OffsetMoved {
+        group: String,
+        queue: (String, i32),
+        from: i64,
+        to: i64,
+    },
+    /// The master does not have a change that it or an earlier master had acknowledged.
+    ChangeUndone {
+        change: String,
+    },
     /// A consumer got a message that nobody has sent.
     Unknown {
         group: String,
@@ -117,6 +128,30 @@ pub enum What {
         is_done: bool,
     },
 
+    /// A broker begins to stop in order.
+    Stops {
+        machine: String,
+    },
+    /// A broker's configuration file has this role now.
+    RoleSaved {
+        machine: String,
+        is_master: bool,
+    },
+    /// These brokers give the lock of one queue to different clients at the same time.
+    LockShared {
+        brokers: Vec<String>,
+    },
+    /// A partition of all servers has ended, and no send was acknowledged for this long afterwards.
+    ServiceBack {
+        ms: i64,
+    },
+    /// A machine's wall clock is this far ahead from now on.
+    ClockSet {
+        machine: String,
+        error_ms: i64,
+    },
+    /// Something has happened to a name server or a controller.
+    OfOtherServer(Box<What>),
     WentDown {
         machine: String,
         how: Down,
@@ -139,10 +174,6 @@ pub enum What {
     StoreLost {
         machine: String,
     },
-    ReplicationEnds {
-        slave: String,
-        why: String,
-    },
     /// Records whether the slave has the whole log at the end of the run.
     Follows {
         slave: String,
@@ -159,12 +190,12 @@ pub enum What {
     SyncFails {
         machine: String,
     },
-    /// Other brokers cannot reach the machine.
+    /// Packets between the machine and other servers are dropped, in one direction or in both.
     CutOff {
         machine: String,
         ms: i64,
     },
-    /// An operator moves the lead of a group.
+    /// An operator moves the role of master.
     LeadMoves {
         to: String,
     },
@@ -184,8 +215,13 @@ pub struct Event {
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { at, what } = self;
-        write!(f, "{:>4}.{:03} s  ", at / 1000, at % 1000)?;
-        match what {
+        write!(f, "{:>4}.{:03} s  {what}", at / 1000, at % 1000)
+    }
+}
+
+impl fmt::Display for What {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
             What::Sends { message, topic, queue, kind } => {
                 write!(f, "{message} is sent to queue {queue} of {topic}")?;
                 match kind {
@@ -222,6 +258,10 @@ impl fmt::Display for Event {
             What::Unknown { group, text } => {
                 write!(f, "{group} gets something that nobody has sent: {text}")
             }
+            What::OffsetMoved { group, queue: (topic, queue), from, to } => {
+                write!(f, "{group} is sent from offset {from} to {to} of queue {queue} of {topic}")
+            }
+            What::ChangeUndone { change } => write!(f, "the master does not know {change}"),
             What::TopicCreated { topic } => write!(f, "topic {topic} is created"),
             What::TopicDeletion { topic, is_done } => {
                 let how = if *is_done { "is deleted" } else { "is being deleted" };
@@ -234,12 +274,22 @@ impl fmt::Display for Event {
                     None => write!(f, "{group} {how} to the end of {topic}"),
                 }
             }
+            What::Stops { machine } => write!(f, "{machine} begins to stop"),
+            What::RoleSaved { machine, is_master } => {
+                write!(f, "{machine}'s file says {}", if *is_master { "master" } else { "slave" })
+            }
+            What::LockShared { brokers } => write!(f, "{brokers:?} grant the same lock"),
+            What::ServiceBack { ms } => write!(f, "service is back {ms} ms after the partition"),
+            What::ClockSet { machine, error_ms } => {
+                write!(f, "{machine}'s clock is {error_ms} ms ahead now")
+            }
+            What::OfOtherServer(what) => what.fmt(f),
             What::WentDown { machine, how } => match how {
                 Down::Stopped => write!(f, "{machine} is stopped in order"),
                 Down::Killed => write!(f, "{machine}'s process is killed"),
                 Down::PowerCut => write!(f, "{machine} loses power"),
             },
-            What::Started { machine } => write!(f, "{machine} has started"),
+            What::Started { machine } => write!(f, "{machine} starts"),
             What::CannotStart { machine, why } => write!(f, "{machine} cannot start: {why}"),
             What::LeadMoves { to } => write!(f, "the lead is moved to {to}"),
             What::CutOff { machine, ms } => write!(f, "{machine} is cut off for {ms} ms"),
@@ -247,9 +297,6 @@ impl fmt::Display for Event {
                 write!(f, "{machine}: {work} hangs for {ms} ms")
             }
             What::StoreLost { machine } => write!(f, "{machine} has lost its store"),
-            What::ReplicationEnds { slave, why } => {
-                write!(f, "{slave} does not follow its master at present: {why}")
-            }
             What::Follows { slave, is_whole: true } => write!(f, "{slave} has the whole log"),
             What::Follows { slave, .. } => write!(f, "{slave} does not have the whole log"),
             What::NoRoute { topic } => write!(f, "a name server has no right route for {topic}"),

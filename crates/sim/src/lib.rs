@@ -1,22 +1,21 @@
-//! Simulates whole brokers with their clients, disks and faults, in one thread. A seed decides
-//! everything that happens.
+//! Simulates whole clusters with their clients, network, disks and faults, in one thread. A seed
+//! decides everything that happens.
 //!
 //! [`plan`] makes the configuration, the clients and the faults of a run from its seed. [`run`]
-//! carries the plan out in a [`world`]: the broker's own code runs on a simulated disk
-//! ([`machine`]), sometimes with a slave ([`pair`]) or in a group of three ([`group`]). It
-//! registers at name servers ([`name_server`]), and models of the official clients ([`client`]) use
-//! it. [`checker`] compares the [`history`] with what RocketMQ promises. The same seed gives the
-//! same history, byte by byte.
+//! carries the plan out in a [`world`]. Each [`machine`] runs the product's own broker, controller or
+//! name server on a simulated [`runtime`]. Models of the official clients ([`client`]) use them, and
+//! an operator causes faults ([`cluster`]). [`checker`] compares the [`history`] with what RocketMQ
+//! promises. The same seed gives the same history, byte by byte.
 //!
 //! ```text
-//! cargo test -p skua-sim                                    # 1,620 histories and all other tests
+//! cargo test -p skua-sim                                    # some histories of each mode, and all other tests
 //! SEED=7 cargo test -p skua-sim --test sim seeds::every -- --nocapture        # one history in full
 //! SEED=7 LOG=debug cargo test -p skua-sim --test sim seeds::every -- --nocapture  # with the brokers' logs
 //! SEEDS=1000000 FAILURES=20 cargo test --release -p skua-sim --test sim seeds:: # a long run
 //! ```
 //!
-//! `every` runs single brokers, `pair` a master with its slave, and `group` three brokers that
-//! elect their master. Without one of these words, all three run. If a seed fails, the test
+//! `every` runs single brokers. `tests/sim/seeds.rs` has the names of the other modes. Without such a
+//! word, all modes run. If a seed fails, the test
 //! searches for a smaller plan that still fails ([`shrink`]). With `FAILURES` greater than 1 it
 //! only reports the failure. [`planted`] lists mistakes that the simulation must find. When you add
 //! a new kind of check, add such a mistake, too.
@@ -24,14 +23,15 @@
 pub mod checker;
 pub mod client;
 pub mod cluster;
-pub mod group;
 pub mod history;
 pub mod machine;
-pub mod name_server;
-pub mod pair;
+pub mod network;
 pub mod plan;
 pub mod planted;
+pub mod process;
 pub mod run;
+pub mod runtime;
+pub mod servers;
 pub mod shrink;
 pub mod wire;
 pub mod world;

@@ -2,7 +2,7 @@
 
 use skua_seeds::Random;
 
-use crate::checker::Promises;
+use crate::checker::{Copies, Promises};
 use crate::history::Kind;
 use crate::planted::Planted;
 
@@ -20,6 +20,8 @@ pub enum Fault {
     Restart,
     KillProcess,
     PowerCut,
+    /// A broker is killed, and stays away for up to 30 s.
+    LongOutage,
     /// The process or the machine stops during a call to the disk.
     CutInCall,
     /// Flushing waits for seconds.
@@ -37,10 +39,26 @@ pub enum Fault {
     OffsetsReset,
     /// A slave or a group member loses its directory, so it must copy the whole log again.
     CopyLost,
-    /// The other members of a group cannot reach one of them.
+    /// A broker and the other servers cannot reach each other. Clients still reach it.
     CutOff,
-    /// An operator moves the lead of a group to another member.
+    /// Packets from one server to another are dropped, but not those in the other direction.
+    OneWay,
+    /// No server reaches another one, for up to 70 s.
+    Partition,
+    /// A broker's process stands still.
+    Freeze,
+    /// A broker's clock is wrong for some time.
+    ClockJumps,
+    /// An operator moves the role of master to another broker.
     LeadMoves,
+    /// The same, and one of the two brokers crashes meanwhile.
+    CrashInMove,
+    /// A controller stops, is killed or loses power, and starts again.
+    ControllerRestarts,
+    /// An offset in the file of a stopped slave or follower becomes larger.
+    OffsetFlips,
+    /// An administrator creates a user while a broker is down.
+    UserCreated,
     /// All machines lose power at the same time.
     AllLosePower,
     /// A name server is killed, and starts again without its routes.
@@ -51,10 +69,27 @@ pub enum Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Brokers {
     Single,
-    /// A master and its slave. Acknowledged messages have two copies.
+    /// `SYNC_MASTER` and its slave.
     Pair,
-    /// Three brokers that elect their master.
+    /// `ASYNC_MASTER` and its slave.
+    AsyncPair,
+    /// Like `AsyncPair`, with `enableSlaveActingMaster`. There is no other master to send messages to.
+    ActingPair,
+    /// Three brokers that elect their master by Raft.
     Group,
+    /// Two or three brokers whose master one or three controllers elect.
+    Controlled,
+}
+
+impl Brokers {
+    pub const ALL: [Self; 6] = [
+        Self::Single,
+        Self::Pair,
+        Self::AsyncPair,
+        Self::ActingPair,
+        Self::Group,
+        Self::Controlled,
+    ];
 }
 
 /// The way in which a group consumes.
@@ -63,6 +98,8 @@ pub enum ConsumeMode {
     Push,
     /// Like `DefaultLitePullConsumer`.
     Pull,
+    /// A pull consumer that keeps its offsets itself, as broadcast consumers do.
+    OwnOffsets,
     Pop,
 }
 
@@ -107,9 +144,6 @@ pub struct Plan {
     pub planted: Option<Planted>,
 }
 
-/// The name of the slave.
-pub const SLAVE: &str = "slave";
-
 /// The delay levels of all simulated brokers in milliseconds. They are shorter than the default
 /// ones.
 pub const DELAY_LEVELS: [i64; 6] = [1000, 5000, 10_000, 15_000, 20_000, 30_000];
@@ -123,9 +157,10 @@ flushDelayOffsetInterval=400
 transactionTimeOut=600
 transactionCheckInterval=1000
 transactionCheckMax=200
+registerNameServerPeriod=10000
 ";
 
-const FAULTS: [Fault; 12] = [
+const FAULTS: [Fault; 13] = [
     Fault::Restart,
     Fault::KillProcess,
     Fault::PowerCut,
@@ -138,6 +173,7 @@ const FAULTS: [Fault; 12] = [
     Fault::ConsumerRestarts,
     Fault::OffsetsReset,
     Fault::NameServerRestarts,
+    Fault::ClockJumps,
 ];
 
 impl Plan {
@@ -204,30 +240,26 @@ impl Plan {
         .with_flush(flush)
     }
 
-    /// The plan for a master with a slave: like [`of`](Self::of), with the faults of a slave.
-    pub fn of_pair(seed: u64) -> Self {
-        let mut plan = Self::of(seed);
-        plan.brokers = Brokers::Pair;
-        if seed.is_multiple_of(4) {
-            plan.faults.push(Fault::CopyLost);
-        }
-        plan
-    }
-
-    /// Like [`of`](Self::of), for three brokers that elect their master.
-    pub fn of_group(seed: u64) -> Self {
-        let mut plan = Self::of(seed);
-        plan.brokers = Brokers::Group;
-        match seed % 4 {
-            0 => plan.faults.push(Fault::CutOff),
-            1 => plan.faults.push(Fault::AllLosePower),
+    /// Like [`of`](Self::of), for these brokers and with their faults.
+    pub fn of_brokers(brokers: Brokers, seed: u64) -> Self {
+        use Fault::*;
+        let mut plan = Self { brokers, ..Self::of(seed) };
+        let mut dice = Random(seed ^ 0xB0B);
+        let mut own = vec![CutOff, OneWay, Partition, Freeze, LeadMoves, CrashInMove];
+        match brokers {
+            Brokers::Single => return plan,
+            Brokers::Pair | Brokers::AsyncPair => own.push(CopyLost),
+            Brokers::ActingPair => own.push(LongOutage),
             // With `ASYNC_FLUSH` another member may lose the only other copy before it is flushed.
-            2 if plan.flush == Flush::Sync => plan.faults.push(Fault::CopyLost),
-            _ => {}
+            Brokers::Group if plan.flush == Flush::Sync => own.extend([AllLosePower, CopyLost]),
+            Brokers::Group => own.push(AllLosePower),
+            Brokers::Controlled => {
+                own.extend([AllLosePower, ControllerRestarts]);
+                // An election may undo the last deletion of a topic.
+                plan.has_short_lived_topic = false;
+            }
         }
-        if seed.is_multiple_of(3) {
-            plan.faults.push(Fault::LeadMoves);
-        }
+        plan.faults.extend((0..dice.below(3)).map(|_| *dice.pick(&own)));
         plan
     }
 
@@ -237,10 +269,11 @@ impl Plan {
     /// One seed in 25 has a pair and one in 101 a group, because these cost more time.
     pub fn short(seed: u64) -> Self {
         let mut plan = match seed {
-            _ if seed.is_multiple_of(101) => Self::of_group(seed),
-            _ if seed.is_multiple_of(25) => Self::of_pair(seed),
+            _ if seed.is_multiple_of(101) => Self::of_brokers(Brokers::Group, seed),
+            _ if seed.is_multiple_of(25) => Self::of_brokers(Brokers::Pair, seed),
             _ => Self::of(seed),
         };
+        plan.faults.retain(|fault| *fault != Fault::Partition);
         plan.pace = 10;
         plan.conf = SHORT_INTERVALS.to_owned();
         plan.faulty_ms /= 15;
@@ -303,20 +336,27 @@ impl Plan {
     pub fn promises(&self) -> Promises {
         let ordered = self.groups.iter().filter(|group| group.mode != ConsumeMode::Pop);
         let ordered_groups = ordered.map(|group| group.name.clone()).collect();
-        let other_copy = (self.brokers == Brokers::Pair).then(|| SLAVE.to_owned());
-        // A majority of the group has every acknowledged message.
-        let lost_by = if self.brokers == Brokers::Group { 2 } else { 1 };
-        Promises { ordered_groups, other_copy, lost_by, ..self.promises.clone() }
+        let copies = match self.brokers {
+            // The master may be the only member of its sync-state set.
+            Brokers::Single | Brokers::Controlled => Copies::One,
+            Brokers::Pair => Copies::Pair { is_sync: true },
+            Brokers::AsyncPair | Brokers::ActingPair => Copies::Pair { is_sync: false },
+            Brokers::Group => Copies::Majority,
+        };
+        Promises { ordered_groups, copies, ..self.promises.clone() }
     }
 
-    /// The broker's configuration file.
+    /// The lines of the configuration file that all brokers have.
     pub fn broker_conf(&self) -> String {
         let flush = match self.flush {
             Flush::Sync if self.planted == Some(Planted::AnswersBeforeFlush) => "ASYNC_FLUSH",
             Flush::Async => "ASYNC_FLUSH",
             Flush::Sync => "SYNC_FLUSH",
         };
-        let role = if self.brokers == Brokers::Pair { "brokerRole=SYNC_MASTER\n" } else { "" };
-        format!("flushDiskType={flush}\n{role}{DELAY_LEVELS_KEY}{}", self.conf)
+        let acts = self.brokers == Brokers::ActingPair;
+        format!(
+            "flushDiskType={flush}\nenableSlaveActingMaster={acts}\n{DELAY_LEVELS_KEY}{}",
+            self.conf
+        )
     }
 }

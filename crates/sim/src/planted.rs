@@ -5,10 +5,11 @@
 //! had the mistake.
 
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use skua_protocol::{Command, RequestCode};
+use skua_protocol::body::{LockBatchResponse, MessageQueue};
+use skua_protocol::{Command, RequestCode, json};
 use skua_store::disk::{
     Allocation, DiskFile, DiskLock, DiskResult, FileSystem, Listed, SimDisk, Space, WindowWriter,
 };
@@ -43,10 +44,17 @@ pub enum Planted {
     PopsCountAsAcknowledged,
     /// The broker registers only at its start, and does not wait for later registrations.
     RegistersOnce,
+    /// A connection between servers has no limit for silence.
+    SilentConnectionsStay,
+    /// A master without a lease refuses sends, but grants locks.
+    FenceCoversOnlySends,
+    /// A master that hands its role over takes a refusal for the fate of all its attempts.
+    RefusalUndoesEarlierAttempt,
 }
 
 impl Planted {
-    pub const ALL: [Self; 13] = [
+    /// The mistakes that histories of a single broker can show.
+    pub const OF_ONE_BROKER: [Self; 13] = [
         Self::LogNotSynced,
         Self::QueuesNotSynced,
         Self::AnswersBeforeFlush,
@@ -94,10 +102,17 @@ impl Planted {
         if self == Self::PullSkipsOne && is_pull {
             add_one(answer, "nextBeginOffset");
         }
+        let lacks_lease =
+            || answer.remark.as_ref().is_some_and(|why| why.contains("no controller"));
+        let is_lock = request == RequestCode::LockBatchMq as i32;
+        if self == Self::FenceCoversOnlySends && is_lock && lacks_lease() {
+            let granted = LockBatchResponse { locked: [MessageQueue::default()].into() };
+            *answer = Command::success().with_body(json::to_vec(&granted));
+        }
     }
 
     /// The bytes that are written to a file instead of `content`.
-    fn falsify(self, path: &Path, content: &[u8]) -> Option<Vec<u8>> {
+    pub fn falsify(self, path: &Path, content: &[u8]) -> Option<Vec<u8>> {
         let name = path.file_name()?.to_str()?;
         let (file, key) = match self {
             Self::OffsetsSavedEarly => ("consumerOffset.json", "\"offsetTable\""),
@@ -166,6 +181,14 @@ impl Disk for PlantedDisk {
 
     fn read_whole(&self, path: &Path) -> DiskResult<Option<Vec<u8>>> {
         self.disk.read_whole(path)
+    }
+
+    fn resolve(&self, path: &Path) -> Option<PathBuf> {
+        self.disk.resolve(path)
+    }
+
+    fn create_dir(&self, dir: &Path) -> DiskResult<()> {
+        self.disk.create_dir(dir)
     }
 
     fn list(&self, dir: &Path) -> DiskResult<Vec<Listed>> {

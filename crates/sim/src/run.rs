@@ -2,16 +2,17 @@
 
 use crate::checker::{Checker, Violation};
 use crate::cluster::Cluster;
-use crate::group;
 use crate::history::{History, What};
-use crate::machine::{Machine, OPERATOR};
-use crate::name_server::NameServer;
-use crate::plan::{Brokers, Plan, SLAVE};
-use crate::wire::Route;
-use crate::world::{START, World};
+use crate::machine::{Machine, Site};
+use crate::network::Network;
+use crate::plan::Plan;
+use crate::wire::Ports;
+use crate::world::{OPERATOR, START, World};
 
 /// Milliseconds after the last fault within which all messages must reach all groups.
 const HEALED_WITHIN_MS: i64 = 240_000;
+/// Milliseconds after the last fault within which a send must be acknowledged.
+const SERVED_WITHIN_MS: i64 = 60_000;
 /// Milliseconds for which producers continue after the last fault.
 const SENDS_AFTER_MS: i64 = 5000;
 /// Milliseconds between two checks whether everything is done.
@@ -29,24 +30,10 @@ pub struct Outcome {
 pub fn run(plan: &Plan) -> Outcome {
     let world = World::new(plan.seed, plan.pace);
     let history = History::new(&world);
-    let conf = plan.broker_conf();
-    let names: &[&str] = match plan.brokers {
-        Brokers::Single => &["broker-a"],
-        Brokers::Pair => &["broker-a", SLAVE],
-        Brokers::Group => &["n0", "n1", "n2"],
-    };
-    let name_servers: Vec<_> = names.iter().take(2).map(|_| NameServer::new(&world)).collect();
-    let new =
-        |name: &&str| Machine::new(&world, &history, &name_servers, name, &conf, plan.planted);
-    let machines: Vec<_> = names.iter().map(new).collect();
-    let route = Route::to(&machines[0]);
-    match plan.brokers {
-        Brokers::Single => {}
-        Brokers::Pair => machines[1].set_master(&machines[0]),
-        Brokers::Group => group::join(&machines, &route),
-    }
-    machines.iter().for_each(|machine| machine.start());
-    let cluster = Cluster::new(machines, &route, plan);
+    let ports = Ports::new(Network::new(&world));
+    let site =
+        Site { world: world.clone(), history: history.clone(), ports, planted: plan.planted };
+    let cluster = Cluster::new(&site, plan);
     world.spawn(OPERATOR, cluster.clone().begin());
     world.run_until(START.plus(20_000), || cluster.is_ready.get());
 
@@ -54,18 +41,19 @@ pub fn run(plan: &Plan) -> Outcome {
     if !plan.faults.is_empty() {
         world.spawn(faults, cluster.clone().fail());
     }
-    let faults_end = world.now().plus(plan.faulty_ms);
-    world.run_until(faults_end, || false);
+    world.run_until(world.now().plus(plan.faulty_ms), || false);
+    if cluster.is_in_long_fault.get() {
+        world.run_until(world.now().plus(HEALED_WITHIN_MS), || !cluster.is_in_long_fault.get());
+    }
+    let faults_end = world.now();
     world.kill(faults);
     cluster.heal();
     history.note(What::FaultsEnd);
     let mut checker = Checker::default();
-    for _ in 0..plan.pace {
+    // Connections that a fault has silenced need some time to end.
+    while !checker.has_served_since_faults() && world.now() < faults_end.plus(SERVED_WITHIN_MS) {
         world.run_until(world.now().plus(world.paced(SENDS_AFTER_MS)), || false);
         checker.read(&history.events());
-        if checker.has_served_since_faults() {
-            break;
-        }
     }
     cluster.sending_ends.set(true);
 
@@ -84,13 +72,13 @@ pub fn run(plan: &Plan) -> Outcome {
     if !is_done && let Some(topic) = cluster.topic_without_route() {
         history.note(What::NoRoute { topic });
     }
-    for copy in &cluster.machines[1..] {
+    for copy in &cluster.servers.brokers[1..] {
         let is_whole = cluster.is_copied();
         if !is_whole {
             let state = |machine: &Machine| {
-                machine.process().map(|process| (process.store.appended(), process.queue_ends()))
+                machine.running().map(|running| (running.store.appended(), running.queue_ends()))
             };
-            let (first, own) = (state(&cluster.machines[0]), state(copy));
+            let (first, own) = (state(&cluster.servers.brokers[0]), state(copy));
             history.note(What::Note(format!("ends of log and queues: {first:?} and {own:?}")));
         }
         history.note(What::Follows { slave: copy.name.clone(), is_whole });
@@ -98,7 +86,7 @@ pub fn run(plan: &Plan) -> Outcome {
     checker.read(&history.events());
     let violations = checker.finish(&promises);
     let steps = world.polls();
-    cluster.machines.iter().rev().for_each(|machine| machine.stop());
+    cluster.servers.all().for_each(|machine| machine.remove());
     world.end();
     Outcome { history, violations, steps }
 }

@@ -1,54 +1,154 @@
-//! Connections between clients and brokers.
+//! The ports of servers, and requests of the remoting protocol on the [`Network`].
 //!
-//! Requests of one connection arrive in the order in which they were sent, after a delay. A late
-//! answer does not delay the next request. When a process ends, its connections end, too.
+//! Requests travel as values, not as bytes. A late answer does not delay the next request.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::io;
 use std::net::SocketAddr;
-use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::task::Poll;
 
+use bytes::Bytes;
+use send_wrapper::SendWrapper;
+use skua_protocol::Command;
 use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, PeerError, Service};
-use skua_protocol::sync::lock;
-use skua_protocol::{Command, Millis};
+use tokio::sync::watch;
 
-use crate::machine::{Machine, Process};
+use crate::network::{Endpoint, Network, Socket};
 use crate::planted::Planted;
-use crate::world::World;
-use crate::world::channel::{Receiver, Sender, Signal, channel};
+use crate::process::Process;
+use crate::world::channel::{Sender, channel};
 
-/// A client as a server sees it.
-pub struct SimPeer {
-    id: u64,
-    /// One-way requests to the client that were not sent yet.
-    notices: Mutex<Vec<Command>>,
-    closed: AtomicBool,
+/// A request or an answer. The number is `None` for a one-way request.
+type Frame = (Option<u64>, Command);
+
+/// Who listens at which address. All clones are the same.
+#[derive(Clone)]
+pub struct Ports {
+    pub network: Network,
+    services: Table<Server>,
+    streams: Table<StreamPort>,
 }
 
-impl SimPeer {
-    pub fn new(world: &World) -> Arc<Self> {
-        let id = world.new_owner().0;
-        Arc::new(Self { id, notices: Mutex::default(), closed: AtomicBool::new(false) })
+type Table<T> = Rc<RefCell<BTreeMap<SocketAddr, Weak<T>>>>;
+
+/// A port for connections of bytes. It is open until it is dropped.
+pub struct StreamPort {
+    pub endpoint: Endpoint,
+    pub accept: Box<dyn Fn(Socket<Bytes>)>,
+}
+
+/// A port of the remoting protocol. It is open until it is dropped.
+pub struct Server {
+    process: Rc<Process>,
+    service: Arc<dyn Service>,
+    planted: Option<Planted>,
+    connections: RefCell<Vec<Weak<Socket<Frame>>>>,
+    /// Each request that is being served has a clone.
+    running: Rc<()>,
+}
+
+fn refused() -> io::Error {
+    io::ErrorKind::ConnectionRefused.into()
+}
+
+impl Ports {
+    pub fn new(network: Network) -> Self {
+        Self { network, services: Rc::default(), streams: Rc::default() }
     }
+
+    pub fn listen(&self, port: u16, listener: StreamPort) -> Rc<StreamPort> {
+        let listener = Rc::new(listener);
+        let addr = SocketAddr::new(listener.endpoint.host, port);
+        self.streams.borrow_mut().insert(addr, Rc::downgrade(&listener));
+        listener
+    }
+
+    pub async fn connect(&self, from: &Endpoint, to: SocketAddr) -> io::Result<Socket<Bytes>> {
+        self.network.until_reached(from.host, to.ip()).await;
+        let port = self.streams.borrow().get(&to).and_then(Weak::upgrade);
+        let port = port.filter(|_| (from.is_alive)()).ok_or_else(refused)?;
+        let (near, far) = self.network.connect(from, &port.endpoint, to.port());
+        (port.accept)(far);
+        Ok(near)
+    }
+
+    pub fn serve(
+        &self,
+        process: &Rc<Process>,
+        port: u16,
+        service: Arc<dyn Service>,
+        planted: Option<Planted>,
+    ) -> Rc<Server> {
+        let (connections, running) = Default::default();
+        let server =
+            Rc::new(Server { process: process.clone(), service, planted, connections, running });
+        self.services.borrow_mut().insert((process.host.ip, port).into(), Rc::downgrade(&server));
+        server
+    }
+
+    fn server(&self, from: &Endpoint, to: SocketAddr) -> io::Result<Rc<Server>> {
+        if !self.network.reaches(from.host, to.ip()) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        self.services.borrow().get(&to).and_then(Weak::upgrade).ok_or_else(refused)
+    }
+
+    /// Serves a request while time stands still, on a connection of its own. `None` if the answer
+    /// needs time.
+    pub fn call_at_once(
+        &self,
+        from: &Endpoint,
+        to: SocketAddr,
+        request: Command,
+    ) -> Option<Command> {
+        let server = self.server(from, to).ok()?;
+        let Server { process, service, .. } = &*server;
+        if !process.is_alive() || process.world().now() < process.frozen_until.get() {
+            return None;
+        }
+        let id = ConnectionId(process.world().new_owner().0);
+        let (socket, remote) = (SendWrapper::new(Weak::new()), SocketAddr::new(from.host, 1));
+        let peer: Arc<dyn Peer> = Arc::new(SimPeer { id, socket, local: to, remote });
+        let mut outcome = service.clone().serve(&peer, request, process.host.now());
+        let answer = loop {
+            match outcome {
+                Outcome::Reply(answer) => break Some(answer),
+                Outcome::Blocking(work) => outcome = work(),
+                Outcome::Later(_) => break None,
+            }
+        };
+        service.closed(id, process.host.now());
+        answer.filter(|_| process.is_alive())
+    }
+}
+
+/// A client as a server sees it.
+struct SimPeer {
+    id: ConnectionId,
+    socket: SendWrapper<Weak<Socket<Frame>>>,
+    local: SocketAddr,
+    remote: SocketAddr,
 }
 
 impl Peer for SimPeer {
     fn id(&self) -> ConnectionId {
-        ConnectionId(self.id)
+        self.id
     }
 
     fn remote_addr(&self) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, 1], 20_000 + (self.id % 40_000) as u16))
+        self.remote
     }
 
     fn local_addr(&self) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, 1], 10_911))
+        self.local
     }
 
     fn notify(&self, request: Command) -> bool {
-        lock(&self.notices).push(request);
-        !self.closed.load(Ordering::SeqCst)
+        self.socket.upgrade().map(|socket| socket.send((None, request))).is_some()
     }
 
     fn call(&self, _: Command, timeout_ms: u64) -> BoxFuture<Result<Command, PeerError>> {
@@ -56,249 +156,241 @@ impl Peer for SimPeer {
     }
 
     fn close(&self) {
-        self.closed.store(true, Ordering::SeqCst);
+        self.socket.upgrade().inspect(|socket| socket.shut_down());
     }
 }
 
-struct Sent {
-    arrives: Millis,
-    request: Command,
-    answer: Option<Sender<Command>>,
+/// The longest wait of a server that stops for its running requests.
+const DRAIN_MS: i64 = 5000;
+
+impl Server {
+    /// Closes the port, and the connections when their requests are answered.
+    pub async fn stop(self: Rc<Self>) {
+        let (world, running) = (self.process.world().clone(), self.running.clone());
+        let connections = self.connections.take();
+        drop(self);
+        let end = world.now().plus(DRAIN_MS);
+        while Rc::strong_count(&running) > 1 + connections.iter().filter_map(Weak::upgrade).count()
+            && world.now() < end
+        {
+            world.sleep(10).await;
+        }
+        connections.iter().filter_map(Weak::upgrade).for_each(|socket| socket.shut_down());
+        while connections.iter().any(|socket| socket.strong_count() > 0) {
+            world.sleep(10).await;
+        }
+    }
+
+    fn accept(&self, socket: Socket<Frame>) {
+        let socket = Rc::new(socket);
+        let mut connections = self.connections.borrow_mut();
+        connections.retain(|socket| socket.strong_count() > 0);
+        connections.push(Rc::downgrade(&socket));
+        let (process, service) = (self.process.clone(), self.service.clone());
+        let (planted, running) = (self.planted, self.running.clone());
+        self.process.spawn(async move {
+            let (host, world) = (&process.host, process.world());
+            let peer: Arc<dyn Peer> = Arc::new(SimPeer {
+                id: ConnectionId(world.new_owner().0),
+                socket: SendWrapper::new(Rc::downgrade(&socket)),
+                local: socket.local,
+                remote: socket.remote,
+            });
+            let ends = watch::Sender::new(());
+            while let Some((number, mut request)) = poll_fn(|cx| socket.poll_next(cx)).await {
+                let code = request.code;
+                let outcome = match planted.and_then(|planted| planted.receive(&mut request)) {
+                    Some(answer) => Outcome::Reply(answer),
+                    None => service.clone().serve(&peer, request, host.now()),
+                };
+                let (own, socket, running) =
+                    (process.clone(), Rc::downgrade(&socket), running.clone());
+                let ended = ends.subscribe();
+                process.spawn(async move {
+                    let Some(mut answer) = finish(&own, outcome, ended).await else { return };
+                    planted.inspect(|planted| planted.answer(code, &mut answer));
+                    if let Some(socket) = socket.upgrade().filter(|_| number.is_some()) {
+                        socket.send((number, answer));
+                    }
+                    drop(running);
+                });
+                // Answers that are ready go out before the end of the round.
+                world.yield_now().await;
+                service.round_ended();
+            }
+            service.closed(peer.id(), host.now());
+        });
+    }
 }
 
-/// Both ends of a connection. The client's end has `requests`.
-pub struct Connection {
-    peer: Arc<SimPeer>,
-    to_client: Sender<Command>,
+/// As in `remoting`, an answer that comes later is dropped when its connection has `ended`.
+async fn finish(
+    process: &Process,
+    mut outcome: Outcome,
+    mut ended: watch::Receiver<()>,
+) -> Option<Command> {
+    let world = process.world();
+    loop {
+        match outcome {
+            Outcome::Reply(answer) => return Some(answer),
+            Outcome::Later(later) => {
+                return tokio::select! {
+                    biased;
+                    answer = later => Some(answer),
+                    _ = ended.changed() => None,
+                };
+            }
+            Outcome::Blocking(work) => {
+                if world.one_in(4) {
+                    world.sleep(world.between(1, 5)).await;
+                }
+                outcome = work();
+            }
+        }
+    }
 }
 
 /// Why there is no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoAnswer {
-    /// The broker is down.
+    /// Nobody listens there.
     Refused,
-    /// The connection has ended. The broker may have handled the request.
+    /// The host does not answer. The request was not sent.
+    Unreachable,
+    /// The connection has ended. The server may have handled the request.
     Broken,
-    /// There was no answer in time. The broker may still handle the request.
+    /// There was no answer in time. The server may still handle the request.
     Timeout,
 }
 
 impl std::fmt::Display for NoAnswer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Self::Refused => "the broker is down",
+            Self::Refused => "the server is down",
+            Self::Unreachable => "the server cannot be reached",
             Self::Broken => "the connection broke",
             Self::Timeout => "no answer in time",
         })
     }
 }
 
-struct Open {
+/// The longest time for making a connection.
+const CONNECT_MS: i64 = 3000;
+
+/// The connections of one client, by address. They end when this is dropped.
+pub struct Pool {
+    ports: Ports,
     process: Rc<Process>,
-    requests: Sender<Sent>,
+    endpoint: Endpoint,
+    open: RefCell<BTreeMap<SocketAddr, Rc<Connection>>>,
+    /// Gets the requests of servers.
+    notices: Rc<dyn Fn(Command)>,
 }
 
-/// The master, as clients know it.
-pub struct Route {
-    master: RefCell<Rc<Machine>>,
+/// A client's end of a connection.
+pub struct Connection {
+    socket: Socket<Frame>,
+    /// `None` after the connection has ended.
+    waiting: RefCell<Option<BTreeMap<u64, Sender<Command>>>>,
+    /// Only for the connection's user: the server has passed its check.
+    pub is_checked: Cell<bool>,
 }
 
-impl Route {
-    pub fn to(machine: &Rc<Machine>) -> Rc<Self> {
-        Rc::new(Self { master: RefCell::new(machine.clone()) })
+impl Pool {
+    pub fn new(
+        ports: &Ports,
+        process: &Rc<Process>,
+        endpoint: Endpoint,
+        notices: impl Fn(Command) + 'static,
+    ) -> Self {
+        let (ports, process, notices) = (ports.clone(), process.clone(), Rc::new(notices));
+        Self { ports, process, endpoint, open: RefCell::default(), notices }
     }
 
-    pub fn master(&self) -> Rc<Machine> {
-        self.master.borrow().clone()
+    pub fn call_at_once(&self, to: SocketAddr, request: Command) -> Option<Command> {
+        self.ports.call_at_once(&self.endpoint, to, request).filter(|_| self.process.is_alive())
     }
 
-    pub fn set_master(&self, machine: &Rc<Machine>) {
-        *self.master.borrow_mut() = machine.clone();
-    }
-}
-
-/// A client's end of a connection. It connects again if necessary.
-pub struct Link {
-    world: World,
-    route: Rc<Route>,
-    open: RefCell<Option<Open>>,
-    notices: RefCell<Option<Receiver<Command>>>,
-    connected: Signal,
-    /// The longest delay of a message, in milliseconds.
-    latency_ms: i64,
-}
-
-impl Link {
-    pub fn new(route: &Rc<Route>) -> Rc<Self> {
-        let world = route.master().world.clone();
-        let latency_ms = if world.one_in(4) { 40 } else { 3 };
-        Rc::new(Self {
-            world,
-            route: route.clone(),
-            open: RefCell::default(),
-            notices: RefCell::default(),
-            connected: Signal::default(),
-            latency_ms,
-        })
-    }
-
-    /// Sends a request. The answer comes through the returned receiver.
-    fn send(&self, request: Command) -> Option<Receiver<Command>> {
-        let machine = self.route.master();
-        let process = machine.process()?;
-        let mut open = self.open.borrow_mut();
-        let is_current = open.as_ref().is_some_and(|open| Rc::ptr_eq(&open.process, &process));
-        if !is_current {
-            *open = Some(self.connect(&machine, process));
+    /// The open connection to `to`, or a new one if that needs no time.
+    pub fn connection_now(&self, to: SocketAddr) -> Result<Rc<Connection>, NoAnswer> {
+        if let Some(open) =
+            self.open.borrow().get(&to).filter(|open| open.waiting.borrow().is_some())
+        {
+            return Ok(open.clone());
         }
-        let (answer, answered) = channel();
-        let answer = (!request.is_one_way()).then_some(answer);
-        let arrives = self.world.now().plus(self.world.between(0, self.latency_ms));
-        open.as_ref()?.requests.send(Sent { arrives, request, answer });
-        Some(answered)
-    }
-
-    fn connect(&self, machine: &Rc<Machine>, process: Rc<Process>) -> Open {
-        let (requests, sent) = channel();
-        let (to_client, notices) = channel();
-        *self.notices.borrow_mut() = Some(notices);
-        self.connected.give();
-        let peer = SimPeer::new(&self.world);
-        let connection = Rc::new(Connection { peer, to_client });
-        process.connections.borrow_mut().push(connection.clone());
-        let served = serve(machine.clone(), process.clone(), connection, sent);
-        self.world.spawn(process.owner, served);
-        Open { process, requests }
-    }
-
-    pub async fn call(&self, request: Command, timeout_ms: i64) -> Result<Command, NoAnswer> {
-        let Some(answered) = self.send(request) else {
-            self.world.sleep(1).await;
-            return Err(NoAnswer::Refused);
-        };
-        match self.world.within(timeout_ms, answered.next()).await {
-            Some(Some(answer)) => Ok(answer),
-            Some(None) => Err(NoAnswer::Broken),
-            None => Err(NoAnswer::Timeout),
-        }
-    }
-
-    pub fn world(&self) -> &World {
-        &self.world
-    }
-
-    pub fn has_planted(&self, fault: Planted) -> bool {
-        self.route.master().planted == Some(fault)
-    }
-
-    /// Sends a one-way request.
-    pub fn tell(&self, request: Command) {
-        let _ = self.send(request.one_way());
-    }
-
-    /// The next request from the broker to this client.
-    pub async fn notice(&self) -> Command {
-        loop {
-            let notices = self.notices.borrow_mut().take();
-            let Some(notices) = notices else {
-                self.connected.wait().await;
-                continue;
-            };
-            if let Some(next) = notices.next().await {
-                self.notices.borrow_mut().get_or_insert(notices);
-                return next;
-            }
-        }
-    }
-}
-
-impl Process {
-    /// Sends the broker's requests to clients.
-    pub fn deliver_notices(&self) {
-        for connection in &*self.connections.borrow() {
-            let mut notices = lock(&connection.peer.notices);
-            for notice in notices.drain(..) {
-                connection.to_client.send(notice);
-            }
-        }
-    }
-}
-
-/// The broker's end of a connection.
-async fn serve(
-    machine: Rc<Machine>,
-    process: Rc<Process>,
-    connection: Rc<Connection>,
-    sent: Receiver<Sent>,
-) {
-    let world = machine.world.clone();
-    while let Some(Sent { arrives, mut request, answer }) = sent.next().await {
-        world.sleep_until(arrives).await;
-        let peer: Arc<dyn Peer> = connection.peer.clone();
-        let before = process.marks();
-        machine.disk.set_time(world.now());
-        let code = request.code;
-        let outcome = match machine.planted.and_then(|planted| planted.receive(&mut request)) {
-            Some(answer) => Outcome::Reply(answer),
-            None => process.broker.clone().serve(&peer, request, world.now()),
-        };
-        // Sometimes the rest of a round is left to the background work.
-        if !world.one_in(4) {
-            process.broker.round_ended();
-        }
-        let waits = !matches!(outcome, Outcome::Reply(_));
-        finish(&machine, &process, code, outcome, answer);
-        process.deliver_notices();
-        process.tell(before, waits);
-        machine.look_at_disk();
-        if world.is_dead(process.owner) {
-            return;
-        }
-    }
-    process.broker.closed(connection.peer.id(), world.now());
-    process.connections.borrow_mut().retain(|other| !Rc::ptr_eq(other, &connection));
-    process.deliver_notices();
-}
-
-/// Completes a request and sends the answer.
-fn finish(
-    machine: &Rc<Machine>,
-    process: &Rc<Process>,
-    code: i32,
-    mut outcome: Outcome,
-    answer: Option<Sender<Command>>,
-) {
-    let (machine, process) = (machine.clone(), process.clone());
-    let (world, owner) = (machine.world.clone(), process.owner);
-    let task = async move {
-        let mut reply = loop {
-            match outcome {
-                Outcome::Reply(reply) => break reply,
-                Outcome::Later(later) => break later.await,
-                Outcome::Blocking(work) => {
-                    if machine.world.one_in(4) {
-                        machine.world.sleep(machine.world.between(1, 5)).await;
+        let server = self.ports.server(&self.endpoint, to).map_err(|error| match error.kind() {
+            io::ErrorKind::TimedOut => NoAnswer::Unreachable,
+            _ => NoAnswer::Refused,
+        })?;
+        let far_end = server.process.endpoint(None);
+        let (socket, far) = self.ports.network.connect(&self.endpoint, &far_end, to.port());
+        server.accept(far);
+        let waiting = RefCell::new(Some(BTreeMap::new()));
+        let connection = Rc::new(Connection { socket, waiting, is_checked: Cell::new(false) });
+        self.open.borrow_mut().insert(to, connection.clone());
+        let (read, notices) = (Rc::downgrade(&connection), self.notices.clone());
+        self.process.spawn(poll_fn(move |context| {
+            while let Some(connection) = read.upgrade() {
+                match std::task::ready!(connection.socket.poll_next(context)) {
+                    Some((None, request)) => notices(request),
+                    Some((Some(number), answer)) => {
+                        let mut waiting = connection.waiting.borrow_mut();
+                        let waits = waiting.as_mut().and_then(|waiting| waiting.remove(&number));
+                        waits.inspect(|waits| waits.send(answer));
                     }
-                    let before = process.marks();
-                    machine.disk.set_time(machine.world.now());
-                    outcome = work();
-                    let waits = matches!(outcome, Outcome::Later(_));
-                    process.deliver_notices();
-                    process.tell(before, waits);
-                    machine.look_at_disk();
-                    if machine.world.is_dead(process.owner) {
-                        return;
+                    None => {
+                        connection.waiting.take();
+                        break;
                     }
                 }
             }
-        };
-        if let Some(planted) = machine.planted {
-            planted.answer(code, &mut reply);
+            Poll::Ready(())
+        }));
+        Ok(connection)
+    }
+
+    pub async fn connection(&self, to: SocketAddr, ms: i64) -> Result<Rc<Connection>, NoAnswer> {
+        let world = self.process.world();
+        match self.connection_now(to) {
+            Err(NoAnswer::Unreachable) => {
+                let reached = self.ports.network.until_reached(self.endpoint.host, to.ip());
+                world.within(ms.min(CONNECT_MS), reached).await.ok_or(NoAnswer::Unreachable)?;
+                self.connection_now(to)
+            }
+            Err(refused) => {
+                world.sleep(1).await;
+                Err(refused)
+            }
+            open => open,
         }
-        machine.world.sleep(machine.world.between(0, 2)).await;
-        if let Some(answer) = answer {
-            answer.send(reply);
-        }
-    };
-    world.spawn(owner, task);
+    }
+
+    /// The next call opens a new connection. The old one ends after its last call.
+    pub fn retire(&self, connection: &Rc<Connection>) {
+        self.open.borrow_mut().retain(|_, open| !Rc::ptr_eq(open, connection));
+    }
+
+    pub fn retire_all(&self) {
+        drop(self.open.take());
+    }
+
+    pub async fn call_on(
+        &self,
+        connection: &Connection,
+        request: Command,
+        ms: i64,
+    ) -> Result<Command, NoAnswer> {
+        let (world, (answer, answered)) = (self.process.world(), channel());
+        let number = world.new_owner().0;
+        connection.waiting.borrow_mut().as_mut().ok_or(NoAnswer::Broken)?.insert(number, answer);
+        connection.socket.send((Some(number), request));
+        world.within(ms, answered.next()).await.ok_or(NoAnswer::Timeout)?.ok_or(NoAnswer::Broken)
+    }
+}
+
+impl Connection {
+    /// Sends a one-way request.
+    pub fn tell(&self, request: Command) {
+        self.socket.send((None, request.one_way()));
+    }
 }

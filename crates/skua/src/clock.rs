@@ -1,5 +1,5 @@
-//! The wall clock. Only this module and `remoting` read it. All other code gets the time as an
-//! argument.
+//! The wall clock. In a server, this module, `remoting` and `proxy` read it. The other crates get
+//! the time as an argument.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -19,6 +19,7 @@ pub mod java_options;
 mod logging;
 mod playground;
 mod role;
+mod runtime;
 mod security;
 mod server;
 mod signals;
@@ -27,6 +28,7 @@ mod tools;
 use std::process::ExitCode;
 
 use clap::CommandFactory;
+use skua_node::with_causes;
 
 use crate::cli::{Cli, ClusterOf, Program, Raft, RaftOf};
 use crate::tools::{bundle, completion, generate};
@@ -128,11 +130,4 @@ pub fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
-}
-
-/// An error with its causes. Many errors have their cause in their own text; it is not repeated.
-fn with_causes(error: &anyhow::Error) -> String {
-    error.chain().skip(1).map(ToString::to_string).fold(error.to_string(), |text, cause| {
-        if text.contains(&cause) { text } else { format!("{text}: {cause}") }
-    })
 }

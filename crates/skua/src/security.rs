@@ -9,8 +9,8 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use ring::rand::{SecureRandom, SystemRandom};
 use skua_acl::Credentials;
-use skua_broker::inner_credentials;
 use skua_config::{Properties, Settings, TlsConfig};
+use skua_node::PeerAuth;
 use skua_remoting::tls::{
     ClientAuth, ClientTls, ClientTlsOptions, KeyFiles, Mode, ServerTls, ServerTlsOptions, TlsError,
 };
@@ -37,27 +37,6 @@ pub fn nonce() -> anyhow::Result<[u8; 32]> {
     Ok(bytes)
 }
 
-/// Credentials by which brokers recognise each other at the ports for replication and for groups that elect
-/// their master.
-#[derive(Clone, Default)]
-pub struct Brokers {
-    /// The account of `innerClientAuthenticationCredentials`.
-    pub account: Option<Credentials>,
-    /// This broker has access control, so these ports refuse strangers, too.
-    pub guarded: bool,
-}
-
-impl Brokers {
-    fn of(settings: &Settings) -> anyhow::Result<Self> {
-        let account =
-            inner_credentials(&settings.auth).context("innerClientAuthenticationCredentials")?;
-        let auth = &settings.auth;
-        let guarded =
-            auth.authentication_enabled || auth.authorization_enabled || settings.broker.acl_enable;
-        Ok(Self { account, guarded })
-    }
-}
-
 /// The options with which mqadmin and the small clients call others. The account is in
 /// the context, in `SKUA_ACCESS_KEY` and `SKUA_SECRET_KEY`, or in RocketMQ's `conf/tools.yml` under
 /// `ROCKETMQ_HOME`.
@@ -78,7 +57,7 @@ pub struct Tls {
     pub client: Option<Arc<ClientTls>>,
     /// Set if the role follows its master by TLS.
     pub replication: Option<Arc<ClientTls>>,
-    pub brokers: Brokers,
+    pub brokers: PeerAuth,
 }
 
 impl Tls {
@@ -104,14 +83,19 @@ impl Tls {
             server,
             replication: client.clone().filter(|_| replicates),
             client: client.filter(|_| by_tls),
-            brokers: Brokers::of(settings)?,
+            brokers: PeerAuth::of(settings)?,
         })
     }
 
     /// The options for calls to other servers, signed with the account of brokers.
     pub fn signed_calls(&self) -> ClientOptions {
         let hook = signing(self.brokers.account.clone());
-        ClientOptions { hook, tls: self.client.clone(), ..ClientOptions::default() }
+        ClientOptions {
+            hook,
+            tls: self.client.clone(),
+            limits_silence: true,
+            ..ClientOptions::default()
+        }
     }
 
     /// Reads renewed certificates until the task ends.

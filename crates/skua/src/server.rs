@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use skua_config::{Environment, Properties, Role, Settings, Warning};
+use skua_node::{Copies, MustRestart, group_options, host_and_port};
+use skua_remoting::ClientOptions;
 use skua_store::StoreOptions;
 
 use self::warnings::{
@@ -18,14 +20,14 @@ use crate::http::{self, Health, Http};
 use crate::logging::LogArgs;
 use crate::playground::{self, Playground};
 use crate::role::access;
-use crate::role::address::{host_and_port, wait_for_own_name};
+use crate::role::address::wait_for_own_name;
 use crate::role::broker::BrokerRole;
 use crate::role::controller::ControllerRole;
 use crate::role::namesrv::NameServer as NameServerRole;
 use crate::role::proxy::Proxy as ProxyRole;
 use crate::security::{Tls, tool_options};
 use crate::signals::{Signals, start_again_if};
-use crate::{files, java_options, logging, signals};
+use crate::{files, java_options, logging, runtime, signals};
 
 /// After this many tasks, a busy thread checks the sockets. Each task may serve two rounds of a
 /// connection's requests. With tokio's default of 61, a pull can wait for tens of milliseconds
@@ -182,7 +184,13 @@ fn serve_broker(
         stop_http(http);
         stopped.map(|()| again)
     })
+    .or_else(wants_restart)
     .and_then(start_again_if)
+}
+
+/// True if a start has failed only because the process must start again.
+fn wants_restart(error: anyhow::Error) -> anyhow::Result<bool> {
+    if error.is::<MustRestart>() { Ok(true) } else { Err(error) }
 }
 
 pub fn proxy(args: Proxy) -> anyhow::Result<()> {
@@ -342,6 +350,7 @@ pub fn standalone(args: Standalone) -> anyhow::Result<()> {
         stop_http(http);
         stopped.map(|()| again)
     })
+    .or_else(wants_restart)
     .and_then(start_again_if)
 }
 
@@ -376,9 +385,9 @@ pub fn store_options(place: &skua_storetool::StoreLocation) -> anyhow::Result<St
     let root = root.iter().map(|root| ("storePathRootDir", root.as_str()));
     let overrides: Vec<_> = root.collect();
     let settings = load(Role::Broker, place.config.as_deref(), &overrides, &env)?;
-    let mut options = crate::role::store_options::store_options(&settings)?;
+    let mut options = runtime::of_tool(ClientOptions::default()).store_options(&settings)?;
     if let Some(peer) = place.peer.as_deref() {
-        let copies = crate::role::healing::Copies::at([peer], crate::security::tool_options()?);
+        let copies = Copies::at(&runtime::of_tool(tool_options()?), [peer]);
         copies.ask(peer, 0, 1).with_context(|| format!("{peer} does not send its log"))?;
         options.other_copies = Some(std::sync::Arc::new(copies));
     }
@@ -389,7 +398,7 @@ pub fn store_options(place: &skua_storetool::StoreLocation) -> anyhow::Result<St
 pub fn restore_group(args: &RaftRestore) -> anyhow::Result<()> {
     let (env, _) = surroundings(None, &LogArgs::default())?;
     let settings = load(Role::Broker, Some(&args.config), &[], &env)?;
-    let options = crate::role::group_options(&settings)?;
+    let options = group_options(&settings)?;
     let options = options.context("enableDLegerCommitLog is not true there")?;
     let name = options.id;
     anyhow::ensure!(

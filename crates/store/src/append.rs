@@ -15,8 +15,8 @@ use skua_protocol::{Millis, PhysicalOffset, QueueOffset};
 use crate::commit_log::{AppendPart, Appended, ExpectedOffset};
 use crate::consume_queue::{Queue, check_storable, has_place, inner_messages, is_storable_topic};
 use crate::error::AppendError;
-use crate::gate::Epoch;
 use crate::multi_dispatch::{self, LMQ_QUEUE_ID, is_lmq};
+use crate::watermark::Epoch;
 use crate::{Store, torn};
 
 /// A thread keeps its encoding buffer for the next message unless it is larger than this.

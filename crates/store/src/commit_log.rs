@@ -32,10 +32,10 @@ use skua_protocol::{Millis, PhysicalOffset};
 
 use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult, Listed, WriteBy};
 use crate::error::{Failure, OpenError};
-use crate::gate::Epoch;
 use crate::handles::{FileKey, Handles};
 use crate::options::StoreOptions;
 use crate::signal::Signal;
+use crate::watermark::Epoch;
 use window::{ActiveWindow, HotWindow, Prepared};
 
 pub(crate) use append::{AppendPart, Appended, ExpectedOffset};
@@ -91,8 +91,9 @@ pub(crate) struct CommitLog {
     appended: AtomicU64,
     /// The offset of the first byte in `Tail::gathered`; `u64::MAX` if it is empty.
     gathered_from: AtomicU64,
-    /// Store time of the last record.
+    /// Store time of the last record, or a later time if that record was copied or recovered.
     last_timestamp: AtomicU64,
+    clock: OnceLock<append::Clock>,
     refusing: AtomicBool,
     failure: OnceLock<Failure>,
     window_wanted: AtomicBool,
@@ -163,6 +164,7 @@ impl CommitLog {
             appended: AtomicU64::new(0),
             gathered_from: AtomicU64::new(u64::MAX),
             last_timestamp: AtomicU64::new(0),
+            clock: OnceLock::new(),
             refusing: AtomicBool::new(false),
             failure: OnceLock::new(),
             window_wanted: AtomicBool::new(false),

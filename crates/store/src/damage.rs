@@ -67,7 +67,10 @@ pub(crate) fn judge(
     checkpoint: &Checkpoint,
     last_run: LastRun,
 ) -> DiskResult<Verdict> {
-    let next = next_record(log, at.end, at.last_timestamp)?;
+    let was_flushed = checkpoint.own.is_some_and(|marks| at.end < marks.flushed);
+    // Skua's log has no remains. An older record in it is from a clock that was set back.
+    let since = if was_flushed { Millis(0) } else { at.last_timestamp };
+    let next = next_record(log, at.end, since)?;
     let damage = |next: Option<&Next>| {
         let base = log.file_of(at.end).unwrap_or(at.end);
         let reason = if at.reason.is_empty() { "no record begins there" } else { at.reason };
@@ -79,7 +82,7 @@ pub(crate) fn judge(
             next: next.map(|next| PhysicalOffset(next.offset)),
         })
     };
-    if checkpoint.own.is_some_and(|marks| at.end < marks.flushed) {
+    if was_flushed {
         return Ok(damage(next.as_ref()));
     }
     let Some(next) = next else { return Ok(Verdict::Tail { lost_sectors: false }) };

@@ -1,9 +1,8 @@
 //! Stores messages on disk in RocketMQ's file formats: commit log, consume queues, index, timer.
 //!
 //! [`Store`] is the entry point: append, read, wait until bytes are durable, find messages by
-//! offset or time. The store starts no threads. The process gives it six, one each for
-//! [`Store::run_dispatch`], [`Store::run_index`], [`Store::run_flush`], [`Store::run_checkpoint`],
-//! [`Store::run_files`] and [`Store::run_timer`].
+//! offset or time. The store starts no threads. The process gives it one for each
+//! [`Worker`].
 //!
 //! Where to read on: `append.rs` and `commit_log.rs` store a message, `dispatch.rs` adds it to its
 //! queue, `read.rs` serves consumers, `start_check.rs` and `recovery.rs` are what a start does,
@@ -20,7 +19,6 @@ pub mod disk;
 mod dispatch;
 mod error;
 mod flush;
-mod gate;
 mod handles;
 mod index;
 pub mod inspect;
@@ -32,6 +30,7 @@ mod recovery;
 mod replica;
 mod retention;
 mod scrub;
+mod set_aside;
 mod signal;
 mod start_check;
 mod store;
@@ -40,6 +39,7 @@ mod timer;
 mod torn;
 mod unchecked;
 mod walk;
+mod watermark;
 
 pub use append::{Receipt, note_appends};
 pub use commit_log::{CHECKSUMS_FOLDER, Fetched, Healed, LOG_EXTENT_FILE, OtherCopies};
@@ -52,7 +52,6 @@ pub use error::{
     Unconfirmed,
 };
 pub use flush::Flushed;
-pub use gate::{Confirmed, EndedQueue, Epoch, LeadershipCheck};
 pub use index::{Found, KeyKind, KeyQuery};
 pub use multi_dispatch::{MultiDispatch, is_lmq};
 pub use options::{FileSize, FlushRules, IndexOptions, OnDamage, StoreOptions, TransferRules};
@@ -61,8 +60,11 @@ pub use recovery::Recovered;
 pub use replica::{OnFlush, OnRound};
 pub use retention::{DiskUse, NeededFrom, RetentionRules};
 pub use scrub::{LogHealth, heal_log};
+pub use set_aside::{REFILL_MARK, SetAsideError, aside_name, is_of_member, move_aside};
+pub use signal::{Step, run_steps};
 pub use start_check::{Obstacle, check_start, check_tables};
-pub use store::{IMPORT_MARK, OnArrival, OnTimerDelivery, Store};
+pub use store::{IMPORT_MARK, OnArrival, OnTimerDelivery, Store, Worker};
 pub use time::Boundary;
 pub use timer::{DueAction, TIMER_TOPIC, TimerCheckpoint, TimerOptions, TimerState, copy_timer};
 pub use unchecked::UncheckedRecord;
+pub use watermark::{Confirmed, EndedQueue, Epoch, LeadershipCheck};

@@ -12,14 +12,14 @@ use crate::commit_log::CommitLog;
 use crate::disk::{Disk, DiskError, DiskResult};
 use crate::error::{Failure, FlushError};
 use crate::flush::FlushMark;
-use crate::gate::Gate;
 use crate::replica::{OnFlush, OnRound};
 use crate::signal::Signal;
+use crate::watermark::Watermark;
 
 pub(crate) struct LogEnd {
     pub disk: Arc<dyn Disk>,
     pub log: Arc<CommitLog>,
-    pub gate: Arc<Gate>,
+    pub watermark: Arc<Watermark>,
     pub mark: Arc<FlushMark>,
     /// Readers see records before they are durable (`StoreOptions::shows_unflushed`).
     pub shows_unflushed: bool,
@@ -40,7 +40,7 @@ impl LogEnd {
     pub fn new(
         disk: Arc<dyn Disk>,
         log: Arc<CommitLog>,
-        gate: Arc<Gate>,
+        watermark: Arc<Watermark>,
         shows_unflushed: bool,
         failed_path: PathBuf,
     ) -> Self {
@@ -49,8 +49,8 @@ impl LogEnd {
             log,
             mark: Arc::default(),
             // In a group, the confirmed offset decides what readers see.
-            shows_unflushed: shows_unflushed || gate.is_in_group(),
-            gate,
+            shows_unflushed: shows_unflushed || watermark.is_raft(),
+            watermark,
             failed_path,
             failure_noted: Once::new(),
             flushing: Mutex::default(),
@@ -64,7 +64,7 @@ impl LogEnd {
     /// Returns the end of the visible part of the log. Records after it are not dispatched, and
     /// readers do not see them.
     pub fn visible(&self) -> u64 {
-        self.copyable().min(self.gate.confirmed())
+        self.copyable().min(self.watermark.confirmed())
     }
 
     /// Returns the end of the part of the log that other brokers may copy.

@@ -136,8 +136,11 @@ impl Recovery<'_> {
         }
         queues.note_gaps(false);
         let end = self.dispatcher.position;
-        let newest = self.checkpoint.physic_timestamp as i64;
-        let timestamp = Millis(self.dispatcher.timestamp.0.max(newest));
+        let Checkpoint { physic_timestamp, logics_timestamp, .. } = *self.checkpoint;
+        let timestamp = match scan.records {
+            0 => Millis(physic_timestamp.max(logics_timestamp) as i64),
+            _ => self.dispatcher.timestamp,
+        };
         let dispatched = match self.dispatcher.limit {
             u64::MAX => end,
             limit => end.min(limit),

@@ -44,7 +44,7 @@ impl Store {
         if self.is_controlled() {
             self.close_appends();
         }
-        if self.is_in_group() { self.appended() } else { PhysicalOffset(self.log.set_copy(true)) }
+        if self.is_raft() { self.appended() } else { PhysicalOffset(self.log.set_copy(true)) }
     }
 
     /// Makes the log this broker's own: from now on the store accepts messages and refuses copies.
@@ -54,7 +54,7 @@ impl Store {
     pub fn become_own(&self) {
         if self.is_controlled() {
             self.open_appends();
-        } else if !self.is_in_group() {
+        } else if !self.is_raft() {
             self.log.set_copy(false);
         }
     }
@@ -155,7 +155,7 @@ impl Store {
             false => self.log.fail(cause).into(),
         })?;
         if started {
-            self.gate.restart(at.0);
+            self.watermark.restart(at.0);
         }
         if started && dispatcher.position < at.0 {
             dispatcher.position = at.0;

@@ -1,68 +1,114 @@
-//! Wakes a thread that may be asleep. While it is awake, a wake-up costs only one atomic load.
+//! Lets background work sleep until it has something to do.
+//!
+//! Such work is a [`Step`], not a loop. So a thread can run it, and a simulation can, too.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use skua_protocol::sync::lock;
 
-/// One thread may sleep on this; any thread may wake it.
-#[derive(Debug, Default)]
-pub(crate) struct Signal {
-    asleep: AtomicBool,
-    woken: Mutex<bool>,
+/// Does the next piece of some background work, and may wait for the disk. Returns the longest
+/// pause until the next call, or `None` if the work has ended. The context's waker ends the pause.
+pub type Step = Box<dyn FnMut(&mut Context<'_>) -> Option<Duration> + Send>;
+
+/// Calls a [`Step`] on this thread until it has ended.
+pub fn run_steps(mut step: impl FnMut(&mut Context<'_>) -> Option<Duration>) {
+    let parker = Arc::<Parker>::default();
+    let waker = Waker::from(parker.clone());
+    while let Some(pause) = step(&mut Context::from_waker(&waker)) {
+        if !pause.is_zero() {
+            parker.park(pause);
+        }
+    }
+}
+
+/// Like `thread::park`, but other code on the thread cannot use up a wake-up.
+#[derive(Default)]
+struct Parker {
+    is_woken: Mutex<bool>,
     changed: Condvar,
 }
 
+impl Parker {
+    fn park(&self, limit: Duration) {
+        let waited = self.changed.wait_timeout_while(lock(&self.is_woken), limit, |woken| !*woken);
+        *waited.unwrap_or_else(PoisonError::into_inner).0 = false;
+    }
+}
+
+impl Wake for Parker {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        *lock(&self.is_woken) = true;
+        self.changed.notify_one();
+    }
+}
+
+/// One step may sleep on this; any thread may wake it. While it is awake, a wake-up costs only one
+/// atomic load.
+#[derive(Debug, Default)]
+pub(crate) struct Signal {
+    asleep: AtomicBool,
+    waker: Mutex<Option<Waker>>,
+}
+
 impl Signal {
-    /// Wakes the thread if it sleeps.
+    /// Wakes the step if it sleeps.
     ///
     /// The caller must store its news for the sleeper before this call, with `SeqCst`.
     pub(crate) fn wake(&self) {
-        if self.asleep.load(Ordering::SeqCst) {
-            *lock(&self.woken) = true;
-            self.changed.notify_one();
+        if self.asleep.load(Ordering::SeqCst)
+            && self.asleep.swap(false, Ordering::SeqCst)
+            && let Some(waker) = &*lock(&self.waker)
+        {
+            waker.wake_by_ref();
         }
     }
 
-    /// Sleeps until woken, for at most `limit`. Returns at once if `ready` returns true.
-    pub(crate) fn sleep(&self, limit: Duration, ready: impl FnOnce() -> bool) {
-        let mut woken = lock(&self.woken);
-        *woken = false;
+    /// Returns the step's pause: `limit`, or zero if `ready` returns true.
+    pub(crate) fn sleep(
+        &self,
+        context: &Context<'_>,
+        limit: Duration,
+        ready: impl FnOnce() -> bool,
+    ) -> Duration {
+        lock(&self.waker)
+            .get_or_insert_with(|| context.waker().clone())
+            .clone_from(context.waker());
         self.asleep.store(true, Ordering::SeqCst);
-        if !ready() && !limit.is_zero() {
-            let waited = self.changed.wait_timeout_while(woken, limit, |woken| !*woken);
-            drop(waited.unwrap_or_else(PoisonError::into_inner));
+        if limit.is_zero() || ready() {
+            self.asleep.store(false, Ordering::SeqCst);
+            return Duration::ZERO;
         }
-        self.asleep.store(false, Ordering::SeqCst);
+        limit
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::AtomicU64;
 
     use super::*;
 
     #[test]
     fn no_wake_up_is_lost_between_the_check_and_the_sleep() {
-        let signal = Arc::new(Signal::default());
-        let count = Arc::new(AtomicU64::new(0));
-        let sleeper = {
-            let (signal, count) = (Arc::clone(&signal), Arc::clone(&count));
-            std::thread::spawn(move || {
-                let mut seen = 0;
-                while seen < 20_000 {
-                    signal.sleep(Duration::from_secs(3600), || count.load(Ordering::SeqCst) > seen);
-                    seen = count.load(Ordering::SeqCst);
-                }
-            })
+        let (signal, count) = (Signal::default(), AtomicU64::new(0));
+        let step = |context: &mut Context<'_>| {
+            let seen = count.load(Ordering::SeqCst);
+            let has_grown = || count.load(Ordering::SeqCst) > seen;
+            (seen < 20_000).then(|| signal.sleep(context, Duration::from_secs(3600), has_grown))
         };
-        for _ in 0..20_000 {
-            count.fetch_add(1, Ordering::SeqCst);
-            signal.wake();
-        }
-        sleeper.join().expect("the sleeper saw every count");
+        std::thread::scope(|scope| {
+            scope.spawn(|| run_steps(step));
+            for _ in 0..20_000 {
+                count.fetch_add(1, Ordering::SeqCst);
+                signal.wake();
+            }
+        });
     }
 }

@@ -6,6 +6,7 @@ mod flush_thread;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::task::Context;
 use std::time::Duration;
 
 use skua_protocol::sync::lock;
@@ -20,7 +21,6 @@ use crate::disk::{Disk, DiskError, DiskLock, DiskResult, Space};
 use crate::dispatch::{Arrival, BitMap, Dispatcher};
 use crate::error::{Failure, FlushError, OpenError, ReadError};
 use crate::flush::{CheckpointClock, FlushClock, FlushMark, Flushed};
-use crate::gate::Gate;
 use crate::handles::Handles;
 use crate::index::{Index, Keys};
 use crate::log_end::LogEnd;
@@ -28,10 +28,11 @@ use crate::options::StoreOptions;
 use crate::recovery::{LastRun, Recovered, Recovery};
 use crate::retention::Retention;
 use crate::scrub::Scrub;
-use crate::signal::Signal;
+use crate::signal::{Signal, run_steps};
 use crate::start_check::check_start;
 use crate::timer::Timer;
 use crate::unchecked::UncheckedRecord;
+use crate::watermark::Watermark;
 
 /// Longest sleep of a thread that waits to be woken.
 const LONG_SLEEP: Duration = Duration::from_secs(3600);
@@ -46,6 +47,34 @@ pub type OnArrival = Box<dyn Fn(&[Arrival<'_>]) + Send + Sync>;
 /// Called for every delivered timer message with its topic, queue and record size in bytes.
 pub type OnTimerDelivery = Box<dyn Fn(&str, QueueId, u32) + Send + Sync>;
 
+/// The kinds of background work of a store. Each needs its own thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Worker {
+    Dispatch,
+    Index,
+    Flush,
+    Checkpoint,
+    Files,
+    Timer,
+}
+
+impl Worker {
+    pub const ALL: [Self; 6] =
+        [Self::Dispatch, Self::Index, Self::Flush, Self::Checkpoint, Self::Files, Self::Timer];
+
+    /// The name of the worker's thread.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Dispatch => "dispatch",
+            Self::Index => "index",
+            Self::Flush => "flush",
+            Self::Checkpoint => "checkpoint",
+            Self::Files => "files",
+            Self::Timer => "timer",
+        }
+    }
+}
+
 /// A broker's messages on disk. All methods may be called from any thread.
 ///
 /// Dropping the store without [`close`](Self::close) is like a crash of the process: no message is
@@ -58,7 +87,7 @@ pub struct Store {
     handles: Arc<Handles>,
     config_files: ConfigFiles,
     recovered: Recovered,
-    pub(crate) gate: Arc<Gate>,
+    pub(crate) watermark: Arc<Watermark>,
     on_arrival: OnceLock<OnArrival>,
     bit_map: Arc<OnceLock<BitMap>>,
     pub(crate) on_timer_delivery: OnceLock<OnTimerDelivery>,
@@ -74,6 +103,8 @@ pub struct Store {
     pub(crate) index: Option<Index>,
     /// Wakes the index thread after records were dispatched.
     pub(crate) index_wanted: Signal,
+    /// The last round of indexing found nothing to do.
+    pub(crate) is_index_idle: AtomicBool,
     pub(crate) end: Arc<LogEnd>,
     flush_clock: Mutex<FlushClock>,
     checkpoint_clock: Mutex<CheckpointClock>,
@@ -177,7 +208,9 @@ impl Store {
                 let _ = disk.remove(&abort);
             }
         })?;
-        let gate = Arc::new(Gate::new(&options, recovered.dispatched));
+        let (dispatched, end) = (dispatcher.position, log.appended());
+        assert!(dispatched <= end, "recovery dispatched up to {dispatched}, after the end {end}");
+        let watermark = Arc::new(Watermark::new(&options, recovered.dispatched));
         let open_index = |index| {
             let (disk, handles) = (Arc::clone(&disk), Arc::clone(&handles));
             let held = log.min()..recovered.end;
@@ -189,14 +222,14 @@ impl Store {
         let failed_path = disk_failed_path(&options);
         let shows_unflushed = options.shows_unflushed;
         let end =
-            LogEnd::new(disk.clone(), log.clone(), gate.clone(), shows_unflushed, failed_path);
+            LogEnd::new(disk.clone(), log.clone(), watermark.clone(), shows_unflushed, failed_path);
         let end = Arc::new(end);
         // The records that recovery read may be in the page cache only.
         end.mark.advance(recovered.from);
         end.flush()?;
         let checkpoint_clock = CheckpointClock::new(options.flush, now, recovered.from);
         let mut store = Self {
-            gate,
+            watermark,
             config_files: {
                 let (dir, end) = (options.root.join("config"), Arc::clone(&end));
                 ConfigFiles::new(Arc::clone(&disk), dir, Arc::new(move || end.flush()))
@@ -211,6 +244,7 @@ impl Store {
             dispatcher: Mutex::new(dispatcher),
             index,
             index_wanted: Signal::default(),
+            is_index_idle: AtomicBool::new(false),
             end,
             flush_clock: Mutex::new(FlushClock::new(options.flush, now)),
             checkpoint_clock: Mutex::new(checkpoint_clock),
@@ -465,15 +499,38 @@ impl Store {
         next.min(now.plus(FILES_INTERVAL_MS as i64))
     }
 
-    /// Runs the files thread until [`close`](Self::close).
-    pub fn run_files(&self, clock: impl Fn() -> Millis) {
-        while !self.is_closing() {
-            let next = self.files_due(clock());
-            // After a disk error no window is prepared, so the wish for one would stay for ever.
-            let is_wanted = || self.log.is_window_wanted() && self.failure().is_none();
-            let asked = || self.is_closing() || is_wanted();
-            self.log.files_wanted.sleep(until(next, clock()), asked);
+    fn files_step(&self, context: &Context<'_>, clock: &dyn Fn() -> Millis) -> Duration {
+        let next = self.files_due(clock());
+        // After a disk error no window is prepared, so the wish for one would stay for ever.
+        let is_wanted = || self.log.is_window_wanted() && self.failure().is_none();
+        let asked = || self.is_closing() || is_wanted();
+        self.log.files_wanted.sleep(context, until(next, clock()), asked)
+    }
+
+    /// Does the next piece of a worker's work. This is a [`Step`](crate::Step), which ends with
+    /// [`close`](Self::close). `clock` returns the current time.
+    pub fn step(
+        &self,
+        worker: Worker,
+        context: &Context<'_>,
+        clock: &dyn Fn() -> Millis,
+    ) -> Option<Duration> {
+        if self.is_closing() {
+            return None;
         }
+        match worker {
+            Worker::Dispatch => Some(self.dispatch_step(context)),
+            Worker::Index => self.index_step(context, clock()),
+            Worker::Flush => Some(self.flush_step(context, clock)),
+            Worker::Checkpoint => Some(self.checkpoint_step(context, clock)),
+            Worker::Files => Some(self.files_step(context, clock)),
+            Worker::Timer => self.timer_step(context, clock),
+        }
+    }
+
+    /// Runs a worker on this thread until [`close`](Self::close).
+    pub fn run(&self, worker: Worker, clock: impl Fn() -> Millis) {
+        run_steps(|context| self.step(worker, context, &clock));
     }
 
     // ---- the end

@@ -1,4 +1,4 @@
-//! Finding queue offsets by store time.
+//! Store times, and finding queue offsets by them.
 
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
@@ -19,6 +19,13 @@ pub enum Boundary {
 }
 
 impl Store {
+    /// Lets store times follow a clock that was set back. Without a clock they never decrease. An
+    /// append calls `clock` under the append lock, and only if its `now` is well before the last
+    /// store time. Only the first call has an effect.
+    pub fn set_clock(&self, clock: Box<dyn Fn() -> Millis + Send + Sync>) {
+        self.log.set_clock(clock);
+    }
+
     /// Returns the queue offset of the message at `time`; 0 if the queue has no messages, `None` if
     /// it cannot be read (Java: `getOffsetInQueueByTime`). Reads the disk.
     pub fn offset_by_time(

@@ -17,8 +17,6 @@ mod set_aside;
 mod topics;
 mod verify;
 
-pub use set_aside::{REFILL_MARK, aside_name, is_of_member, move_aside};
-
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;

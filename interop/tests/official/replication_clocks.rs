@@ -100,14 +100,11 @@ fn apart(ahead_ms: i64) {
     // The slave may deliver a message again that the master has delivered just before its end.
     let later = stored(&slave, "later").expect("they are there");
     assert!((2..=4).contains(&later), "{later}");
-    // The slave now uses its own clock, but store times never go back.
+    // The slave now uses its own clock, even if that is behind the old master's.
     send_all(&slave, 30);
     let [before, after] = [119, 149]
         .map(|offset| wait_until("a message", LIMIT, || stored_at(&slave, QUEUE, offset)));
-    assert!(
-        (after - before - ahead_ms.max(0)).abs() < 600_000 && after >= before,
-        "{before}, then {after}"
-    );
+    assert!((after - before - ahead_ms).abs() < 600_000, "{before}, then {after}");
     for round in 1..=2 {
         slave.crash();
         assert_eq!(stored(&slave, QUEUE), Some(120 + 30 * round), "all of it after a kill");

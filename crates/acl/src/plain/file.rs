@@ -7,7 +7,9 @@ use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::{Yaml, YamlLoader};
 
 use super::{Account, AddressError, Addresses, Permission, Rules};
-use crate::book::{Book, BookError, Decision, Entry, Policy, PolicyType, User, UserType};
+use crate::acl_table::{
+    AclTable, AclTableError, Decision, Entry, Policy, PolicyType, User, UserType,
+};
 use crate::resource::{Action, Resource, ResourceType};
 
 /// The longest accepted file. An account takes a few hundred bytes.
@@ -39,9 +41,9 @@ pub enum FileError {
     Member { access_key: String, key: &'static str, member: &'static str },
 }
 
-/// The result of copying the accounts of ACL 1.0 into a book.
+/// The result of copying the accounts of ACL 1.0 into an ACL table.
 pub struct Migrated {
-    pub book: Book,
+    pub acl_table: AclTable,
     pub users: usize,
 }
 
@@ -174,18 +176,18 @@ impl Rules {
 
     /// Copies the accounts into users with rules (Java: `AuthMigrator`). Accounts whose name a user
     /// already has are skipped.
-    pub fn migrate(&self, book: &Book) -> Result<Migrated, BookError> {
-        let mut migrated = Migrated { book: book.clone(), users: 0 };
+    pub fn migrate(&self, acl_table: &AclTable) -> Result<Migrated, AclTableError> {
+        let mut migrated = Migrated { acl_table: acl_table.clone(), users: 0 };
         let mut accounts: Vec<_> = self.accounts.values().collect();
         accounts.sort_by(|a, b| a.access_key.cmp(&b.access_key));
         for account in accounts {
-            if book.user(&account.access_key).is_some() {
+            if acl_table.user(&account.access_key).is_some() {
                 continue;
             }
             let kind = if account.admin { UserType::Super } else { UserType::Normal };
             let user = User::new(&account.access_key, &account.secret, kind);
-            migrated.book = migrated
-                .book
+            migrated.acl_table = migrated
+                .acl_table
                 .with_user(user)
                 .with_policies(&account.access_key, policies(account))?;
             migrated.users += 1;

@@ -1,7 +1,7 @@
 use skua_protocol::header::Fields;
 
 use super::*;
-use crate::book::Book;
+use crate::acl_table::AclTable;
 use crate::credentials::Credentials;
 
 /// The file that RocketMQ 4.9 contains, with one more account.
@@ -169,19 +169,19 @@ fn an_account_of_two_files_stays_as_the_first_has_it() {
 
 #[test]
 fn accounts_become_users_with_the_same_rights() {
-    let migrated = rules().migrate(&Book::default()).expect("few users");
+    let migrated = rules().migrate(&AclTable::default()).expect("few users");
     assert_eq!(migrated.users, 2);
-    let book = migrated.book;
-    assert_eq!(book.user("rocketmq2").expect("an admin").kind, UserTypeOf::Super);
+    let acl_table = migrated.acl_table;
+    assert_eq!(acl_table.user("rocketmq2").expect("an admin").kind, UserTypeOf::Super);
     let may = |kind, name: &str, actions: &'static [Action]| {
         let access = Access { kind, name: name.to_owned(), actions };
-        book.authorize("RocketMQ", &access, ABROAD.parse().expect("an address")).is_ok()
+        acl_table.authorize("RocketMQ", &access, ABROAD.parse().expect("an address")).is_ok()
     };
     assert!(may(ResourceType::Topic, "topicB", &[Action::Pub]));
     assert!(!may(ResourceType::Topic, "topicC", &[Action::Pub]));
     assert!(!may(ResourceType::Topic, "other", &[Action::Sub]));
     assert!(may(ResourceType::Group, "other", &[Action::Sub]));
-    assert_eq!(rules().migrate(&book).expect("again").users, 0);
+    assert_eq!(rules().migrate(&acl_table).expect("again").users, 0);
 }
 
-use crate::book::UserType as UserTypeOf;
+use crate::acl_table::UserType as UserTypeOf;

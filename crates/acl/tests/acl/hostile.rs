@@ -153,7 +153,7 @@ fn what_a_stranger_sends_panics_nothing_opens_nothing_and_costs_little() {
             let mut data = dice.pick(&corpus).clone();
             dice.mutate(&mut data, 50, inserted);
             let peak = peak_of(|| target(&data));
-            // The test's own doors need this much, and keys and trees grow with the input.
+            // The test's own authorizers need this much, and keys and trees grow with the input.
             let max = 512 * 1024 + 512 * data.len();
             assert!(peak <= max, "{name}: {} bytes of input held {peak} bytes", data.len());
         });
@@ -188,19 +188,19 @@ fn files_that_grow_by_themselves_are_refused() {
 /// fields or the borders between values.
 #[test]
 fn a_signed_request_that_was_changed_is_nobody_elses() {
-    let doors = targets::doors();
+    let authorizers = targets::authorizers();
     skua_seeds::each(20_000, |seed| {
         let mut dice = Random(seed);
         let (user, secret) = *dice.pick(&USERS);
         let codec = *dice.pick(&[HeaderCodec::Json, HeaderCodec::Binary]);
         let topic = if user == "bobbobbob" { "his" } else { "mine" };
         let good = send(user, secret, topic, codec);
-        for door in &doors {
-            assert_eq!(check(door, &good, HERE), Ok(()), "{user}");
+        for authorizer in &authorizers {
+            assert_eq!(check(authorizer, &good, HERE), Ok(()), "{user}");
         }
         let Some(changed) = changed(&good, &mut dice) else { return };
-        for door in &doors {
-            if check(door, &changed, HERE).is_err() {
+        for authorizer in &authorizers {
+            if check(authorizer, &changed, HERE).is_err() {
                 continue;
             }
             assert_eq!(changed.fields.get(ACCESS_KEY), Some(user), "{changed:?}");

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use skua_acl::binding::{BINDING, Unbound};
 use skua_acl::{
-    ACCESS_KEY, Arrival, Book, Credentials, Door, DoorRules, Refusal, SIGNATURE, Signer, User,
-    UserType, forwarded,
+    ACCESS_KEY, AclTable, Arrival, Authorizer, AuthorizerRules, Credentials, Refusal, SIGNATURE,
+    Signer, User, UserType, forwarded,
 };
 use skua_protocol::header::Fields;
 use skua_protocol::{Command, Millis, RequestCode};
@@ -30,22 +30,22 @@ fn inner() -> Credentials {
     Credentials::new("inner", "inner-pw")
 }
 
-fn rules() -> DoorRules {
-    DoorRules {
+fn rules() -> AuthorizerRules {
+    AuthorizerRules {
         cluster: "C".into(),
         authentication: true,
         authorization: true,
         brokers: Some(inner()),
-        ..DoorRules::default()
+        ..AuthorizerRules::default()
     }
 }
 
-fn door(rules: DoorRules) -> Door {
-    let book = Book::default()
+fn authorizer(rules: AuthorizerRules) -> Authorizer {
+    let acl_table = AclTable::default()
         .with_user(User::new("admin", "admin-pw", UserType::Super))
         .with_user(User::new("inner", "inner-pw", UserType::Super))
         .with_user(User::new("ann", "ann-pw", UserType::Normal));
-    Door::new(rules, Arc::new(ArcSwap::from_pointee(book)))
+    Authorizer::new(rules, Arc::new(ArcSwap::from_pointee(acl_table)))
 }
 
 fn request(code: RequestCode) -> Command {
@@ -59,29 +59,29 @@ fn signed_for(code: RequestCode, who: &Credentials, to: SocketAddr) -> Command {
 }
 
 /// The decision of the server at [`here`] at the time `now`.
-fn say(door: &Door, request: &Command, now: Millis) -> Result<Signer, Refusal> {
+fn say(authorizer: &Authorizer, request: &Command, now: Millis) -> Result<Signer, Refusal> {
     let arrival = Arrival { from: addr("192.0.2.9:4000"), to: here(), now };
-    door.admit(&mut request.clone(), arrival).map(|visitor| visitor.signer)
+    authorizer.admit(&mut request.clone(), arrival).map(|visitor| visitor.signer)
 }
 
 #[test]
 fn a_bound_signature_counts_once_at_one_place() {
-    let door = door(rules());
+    let authorizer = authorizer(rules());
     let good = signed_for(RequestCode::GetMinOffset, &admin(), here());
-    assert_eq!(say(&door, &good, NOW), Ok(Signer::Administrator));
+    assert_eq!(say(&authorizer, &good, NOW), Ok(Signer::Administrator));
 
     let elsewhere = signed_for(RequestCode::GetMinOffset, &admin(), addr("198.51.100.7:10911"));
     let refused = Refusal::Unbound(Unbound::Elsewhere(addr("198.51.100.7:10911")));
-    assert_eq!(say(&door, &elsewhere, NOW), Err(refused));
+    assert_eq!(say(&authorizer, &elsewhere, NOW), Err(refused));
     let later = Refusal::Unbound(Unbound::OtherTime(600_000));
-    assert_eq!(say(&door, &good, NOW.plus(600_000)), Err(later));
+    assert_eq!(say(&authorizer, &good, NOW.plus(600_000)), Err(later));
     let other = Command { code: RequestCode::AuthListUser as i32, ..good };
-    assert_eq!(say(&door, &other, NOW), Err(Refusal::Unbound(Unbound::OtherRequest)));
+    assert_eq!(say(&authorizer, &other, NOW), Err(Refusal::Unbound(Unbound::OtherRequest)));
 }
 
 #[test]
 fn nobody_takes_the_binding_away() {
-    let door = door(rules());
+    let authorizer = authorizer(rules());
     let good = signed_for(RequestCode::GetMinOffset, &admin(), here());
     let binding = good.fields.get(BINDING).expect("bound").to_owned();
     // The first signature is valid for all of these, because it does not cover names.
@@ -96,37 +96,37 @@ fn nobody_takes_the_binding_away() {
             moved.fields.push(*name, part);
             rest = after;
         }
-        let refused = say(&door, &moved, NOW);
+        let refused = say(&authorizer, &moved, NOW);
         assert_eq!(refused, Err(Refusal::Unbound(Unbound::OtherRequest)), "{names:?}");
     }
     let mut without = good;
     while without.fields.remove(BINDING).is_some() {}
-    assert_eq!(say(&door, &without, NOW), Err(Refusal::Signature));
+    assert_eq!(say(&authorizer, &without, NOW), Err(Refusal::Signature));
 }
 
 #[test]
 fn a_server_may_be_reached_at_other_addresses() {
     let outside = addr("203.0.113.5:30911");
     let request = signed_for(RequestCode::GetMinOffset, &admin(), outside);
-    assert!(say(&door(rules()), &request, NOW).is_err());
-    let known = DoorRules { addresses: vec![outside], ..rules() };
-    assert!(say(&door(known), &request, NOW).is_ok());
+    assert!(say(&authorizer(rules()), &request, NOW).is_err());
+    let known = AuthorizerRules { addresses: vec![outside], ..rules() };
+    assert!(say(&authorizer(known), &request, NOW).is_ok());
     // Port forwarding can lead from the operator's machine into this container.
     for (to, is_here) in [("127.0.0.1:10911", true), ("127.0.0.1:10912", false)] {
         let request = signed_for(RequestCode::GetMinOffset, &admin(), addr(to));
-        assert_eq!(say(&door(rules()), &request, NOW).is_ok(), is_here, "{to}");
+        assert_eq!(say(&authorizer(rules()), &request, NOW).is_ok(), is_here, "{to}");
     }
 }
 
 #[test]
 fn the_brokers_account_may_do_what_brokers_do() {
-    let door = door(rules());
+    let authorizer = authorizer(rules());
     let mut allowed = Vec::new();
     for &code in RequestCode::ALL {
         // Signed like a request of a RocketMQ broker.
         let mut request = request(code);
         inner().sign(&mut request);
-        match say(&door, &request, NOW) {
+        match say(&authorizer, &request, NOW) {
             Ok(_) => allowed.push(code),
             Err(Refusal::NotOfBrokers { user, .. }) => assert_eq!(user, "inner"),
             // The test cannot read the names in this body.
@@ -144,33 +144,36 @@ fn the_brokers_account_may_do_what_brokers_do() {
         assert!(administers.iter().all(|word| !name.contains(word)), "{name}");
     }
     // If this account is the only administrator, it keeps all rights.
-    let shared = DoorRules { brokers_administer: true, ..rules() };
+    let shared = AuthorizerRules { brokers_administer: true, ..rules() };
     let mut request = request(RequestCode::AuthListUser);
     inner().sign(&mut request);
-    assert_eq!(say(&self::door(shared), &request, NOW), Ok(Signer::Administrator));
+    assert_eq!(say(&self::authorizer(shared), &request, NOW), Ok(Signer::Administrator));
 }
 
 #[test]
 fn a_server_may_insist_on_bindings_of_those_who_may_much() {
-    let door = door(DoorRules { bound_only: true, authorization: false, ..rules() });
+    let authorizer =
+        authorizer(AuthorizerRules { bound_only: true, authorization: false, ..rules() });
     for (who, is_let_in) in
         [(admin(), false), (inner(), false), (Credentials::new("ann", "ann-pw"), true)]
     {
         let mut plain = request(RequestCode::GetMinOffset);
         who.sign(&mut plain);
-        assert_eq!(say(&door, &plain, NOW).is_ok(), is_let_in, "{who:?}");
-        assert!(say(&door, &signed_for(RequestCode::GetMinOffset, &who, here()), NOW).is_ok());
+        assert_eq!(say(&authorizer, &plain, NOW).is_ok(), is_let_in, "{who:?}");
+        assert!(
+            say(&authorizer, &signed_for(RequestCode::GetMinOffset, &who, here()), NOW).is_ok()
+        );
     }
 }
 
 #[test]
 fn only_brokers_say_for_whom_they_send() {
     let client = addr("10.1.2.3:5555");
-    let door = door(rules());
+    let authorizer = authorizer(rules());
     let arrive = |request: &Command, to| {
         let mut request = request.clone();
         let arrival = Arrival { from: addr("192.0.2.9:4000"), to, now: NOW };
-        door.admit(&mut request, arrival).expect("the client's own rights");
+        authorizer.admit(&mut request, arrival).expect("the client's own rights");
         assert!(forwarded::is_forwarded(&request), "it is not sent on again");
         forwarded::client(&request)
     };
@@ -193,12 +196,13 @@ fn only_brokers_say_for_whom_they_send() {
 
 #[test]
 fn only_brokers_and_administrators_read_the_log_and_only_with_a_bound_signature() {
-    let door = door(rules());
-    let reads = |who| say(&door, &signed_for(RequestCode::ReadLog, &who, here()), NOW).is_ok();
+    let authorizer = authorizer(rules());
+    let reads =
+        |who| say(&authorizer, &signed_for(RequestCode::ReadLog, &who, here()), NOW).is_ok();
     assert!(reads(inner()) && reads(admin()));
     assert!(!reads(Credentials::new("ann", "ann-pw")));
     let mut stolen = request(RequestCode::GetMinOffset);
     inner().sign(&mut stolen);
     stolen.code = RequestCode::ReadLog as i32;
-    assert_eq!(say(&door, &stolen, NOW), Err(Refusal::NotBound("inner".into())));
+    assert_eq!(say(&authorizer, &stolen, NOW), Err(Refusal::NotBound("inner".into())));
 }

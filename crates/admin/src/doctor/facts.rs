@@ -10,6 +10,8 @@ use skua_protocol::body::{HaRuntimeInfo, RaftStatus, ReplicasInfo};
 pub struct Facts {
     pub name_servers: Vec<NameServer>,
     pub brokers: Vec<Broker>,
+    /// The brokers of [`Seen::displaced`] that are not in `brokers`.
+    pub displaced: Vec<Broker>,
     pub controllers: Vec<Controllers>,
     pub files: Vec<ConfigFile>,
 }
@@ -43,6 +45,8 @@ pub struct NameServer {
 pub struct Seen {
     /// The address of each broker, as clients get it.
     pub brokers: BTreeMap<BrokerKey, String>,
+    /// Connected brokers whose id another address has taken. Only Skua's name servers tell this.
+    pub displaced: BTreeSet<(BrokerKey, String)>,
     pub topics: BTreeSet<String>,
 }
 
@@ -109,6 +113,18 @@ impl Answer {
 
     pub fn metric(&self, name: &str) -> Option<f64> {
         self.metrics.get(name)?.first().copied()
+    }
+
+    /// True if the broker says that it has this name and id now.
+    pub fn claims(&self, key: &BrokerKey) -> bool {
+        let is_configured = self.setting("brokerId") == Some(&key.id.to_string());
+        // An elected master may have another id in its settings.
+        let has_id = match &self.ha {
+            Some(ha) if ha.master => key.id == 0,
+            Some(_) => key.id != 0 && is_configured,
+            None => is_configured,
+        };
+        has_id && self.setting("brokerName") == Some(&key.name)
     }
 
     /// True if the broker is in a group that elects its master.

@@ -41,6 +41,8 @@ const GROUPS_MAX: usize = 200;
 const PAGE_MAX: u64 = 8 * 1024 * 1024;
 /// The HTTP port is by default `listenPort` plus this.
 const HTTP_PORT_STEP: u16 = 3;
+/// The field of request 106 that asks a name server for [`Seen::displaced`], and of its answer.
+const DISPLACED: &str = "displacedBrokers";
 /// Prefixes of topics that clients and brokers create for themselves.
 const SYSTEM_PREFIXES: [&str; 4] =
     [RETRY_PREFIX, DLQ_PREFIX, SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER];
@@ -61,13 +63,13 @@ pub async fn facts_through(
         .zip(seen)
         .map(|(addr, seen)| NameServer { addr, seen: seen.map_err(|cause| cause.to_string()) })
         .collect();
-    let addresses: BTreeSet<(BrokerKey, String)> = name_servers
-        .iter()
-        .filter_map(|server| server.seen.as_ref().ok())
-        .flat_map(|seen| seen.brokers.clone())
-        .collect();
+    let seen = || name_servers.iter().filter_map(|server| server.seen.as_ref().ok());
+    let routed: BTreeSet<(BrokerKey, String)> =
+        seen().flat_map(|seen| seen.brokers.clone()).collect();
+    let mut addresses = routed.clone();
+    addresses.extend(seen().flat_map(|seen| seen.displaced.clone()));
     let answers = client::all(addresses.iter().map(|(key, addr)| broker(cluster, key, addr))).await;
-    let brokers: Vec<Broker> = addresses
+    let (brokers, displaced): (Vec<Broker>, _) = addresses
         .into_iter()
         .zip(answers)
         .map(|((key, addr), answer)| Broker {
@@ -75,7 +77,7 @@ pub async fn facts_through(
             addr,
             answer: answer.map_err(|cause| cause.to_string()),
         })
-        .collect();
+        .partition(|broker| routed.contains(&(broker.key.clone(), broker.addr.clone())));
     let files = files
         .iter()
         .map(|path| ConfigFile {
@@ -93,7 +95,7 @@ pub async fn facts_through(
     let asked =
         managed.into_iter().map(|(listed, names)| controllers(cluster, &brokers, listed, names));
     let controllers = client::all(asked).await;
-    Facts { name_servers, brokers, controllers, files }
+    Facts { name_servers, brokers, displaced, controllers, files }
 }
 
 async fn controllers(
@@ -146,8 +148,17 @@ async fn controllers(
 }
 
 async fn name_server(cluster: &Cluster, addr: &str) -> Result<Seen, Failure> {
-    let info: ClusterInfo =
-        cluster.namesrv_at(addr, &GetBrokerClusterInfo {}, Vec::new()).await?.json()?;
+    let mut request = Command::request(&GetBrokerClusterInfo {});
+    request.fields.push(DISPLACED, "true");
+    let answer = cluster.call(addr, request).await?.accepted(Role::NameServer)?;
+    let info: ClusterInfo = answer.json()?;
+    let listed = answer.command.fields.get(DISPLACED).unwrap_or_default();
+    let listed: Vec<(String, String, i64, String)> =
+        serde_json::from_str(listed).unwrap_or_default();
+    let displaced = listed
+        .into_iter()
+        .map(|(cluster, name, id, addr)| (BrokerKey { cluster, name, id }, addr))
+        .collect();
     let topics: TopicList =
         cluster.namesrv_at(addr, &GetAllTopicListFromNameServer {}, Vec::new()).await?.json()?;
     let mut brokers = BTreeMap::new();
@@ -161,7 +172,7 @@ async fn name_server(cluster: &Cluster, addr: &str) -> Result<Seen, Failure> {
         }
     }
     let topics = topics.topic_list.iter().map(ToString::to_string).collect();
-    Ok(Seen { brokers, topics })
+    Ok(Seen { brokers, displaced, topics })
 }
 
 async fn broker(cluster: &Cluster, key: &BrokerKey, addr: &str) -> Result<Answer, Failure> {

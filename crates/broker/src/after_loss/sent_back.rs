@@ -13,6 +13,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId, json};
 
 use crate::files::{ConfigFile, LoadError};
+use crate::group_queue::GroupQueue;
 
 /// Name of the file under `config/`. The consumer keeps its old offset when the broker restarts.
 pub const FILE: &str = "sentBack.json";
@@ -39,7 +40,7 @@ pub struct SentBack {
     is_changed: AtomicBool,
 }
 
-fn key((group, topic, queue): (&str, &str, QueueId)) -> String {
+fn name(GroupQueue { topic, group, queue }: GroupQueue<&str, QueueId>) -> String {
     format!("{topic}@{group}@{}", queue.0)
 }
 
@@ -50,8 +51,8 @@ impl SentBack {
     }
 
     /// Notes that a consumer came with the offset `to`, although only those up to `from` are valid.
-    pub fn add(&self, place: (&str, &str, QueueId), from: i64, to: i64, now: Millis) {
-        let (key, mut doubts) = (key(place), lock(&self.doubts));
+    pub fn add(&self, queue: GroupQueue<&str, QueueId>, from: i64, to: i64, now: Millis) {
+        let (key, mut doubts) = (name(queue), lock(&self.doubts));
         let new = Doubt { from, to, began: now.0, plausible_since: None };
         let doubt = match doubts.get(&key) {
             // The wait does not restart, because some consumers connect again for each batch.
@@ -71,7 +72,7 @@ impl SentBack {
     /// doubt began. `pulled` gives the offset up to which the group has got messages.
     pub fn safe_instead_of(
         &self,
-        place: (&str, &str, QueueId),
+        queue: GroupQueue<&str, QueueId>,
         offset: i64,
         pulled: impl FnOnce() -> Option<i64>,
         now: Millis,
@@ -80,7 +81,7 @@ impl SentBack {
         if doubts.is_empty() {
             return None;
         }
-        let key = key(place);
+        let key = name(queue);
         let doubt = doubts.get_mut(&key).filter(|doubt| offset > doubt.from)?;
         let since = doubt.plausible_since.unwrap_or(now);
         doubt.plausible_since = (Some(offset) <= pulled()).then_some(since);

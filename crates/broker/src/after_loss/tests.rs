@@ -301,7 +301,12 @@ fn a_consumer_that_comes_back_to_a_follower_skips_no_new_message() {
     assert_eq!(pulled(&follower, 6), (6, 0));
     assert!(leader.store.open_appends().is_some());
     // The leader's clock is ahead.
-    drop(leader.broker.lead(2, START.plus(500)).expect("the disk is good"));
+    drop(
+        leader
+            .broker
+            .lead(2, crate::Succession::MayLackRecords, START.plus(500))
+            .expect("the disk is good"),
+    );
     let new = NewRecord::own("T", QueueId(0), leader.broker.store_host(), START);
     (0..10).for_each(|_| leader.append(&new));
     leader.store.confirm(leader.store.appended());

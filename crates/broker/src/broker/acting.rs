@@ -12,24 +12,31 @@ pub mod members;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use skua_config::Settings;
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
+use skua_store::Store;
 
 use super::Broker;
-use super::transactions::{Decision, Ended, HalfMessage};
-use crate::escaped::{ENTRIES_MAX, Key};
+use super::revive::Pops;
+use super::slave::{Slave, SlaveState};
+use super::transactions::{Decision, Ended, HalfMessage, TransactionContext};
+use crate::delay::DelayLevels;
+use crate::escaped::{ENTRIES_MAX, Escaped, Key};
+use crate::group_queue::GroupQueue;
+use crate::identity::Identity;
+use crate::outside::Outside;
+use crate::pop::PopState;
 use crate::pop::record::Ack;
+use crate::role::RoleState;
+use crate::settings::LiveSettings;
+use crate::static_topics::StaticTopics;
+use crate::tables::Tables;
 use crate::transaction::WorkError;
 use backlog::Backlog;
 pub use escape::{ESCAPED, Escape};
 
 #[derive(Default)]
 pub(crate) struct Acting {
-    /// `brokerNotActiveTimeoutMillis` at the start; `None` if the mode is off.
-    pub timeout_ms: Option<i64>,
-    /// The name servers know no broker of this name with a lower id.
-    is_lowest: AtomicBool,
     /// A broker with a lower id has asked for the list, so this slave does not act before this time.
     yields_until: AtomicI64,
     /// Messages are on their way, and are not in the list yet.
@@ -38,40 +45,43 @@ pub(crate) struct Acting {
 }
 
 impl Acting {
-    pub fn new(settings: &Settings) -> Self {
-        let keys = &settings.broker;
-        let timeout_ms =
-            keys.enable_slave_acting_master.then_some(keys.broker_not_active_timeout_millis);
-        Self { timeout_ms, ..Self::default() }
+    /// Whether this slave acts for its master.
+    fn is_acting(&self, slave: &Slave<'_>, now: Millis) -> bool {
+        slave.slave_state.is_lowest.load(Ordering::SeqCst)
+            && now.0 >= self.yields_until.load(Ordering::SeqCst)
+            && slave.lacks_master()
     }
 }
 
-impl Broker {
-    /// Whether the name servers have removed the master, and it has sent nothing for as long.
-    pub(super) fn has_silent_master(&self) -> bool {
-        let is_silent = |ms| self.clock.now().since(self.slave_view().heard) >= ms;
-        self.acting.is_lowest.load(Ordering::SeqCst)
-            && self.acting.timeout_ms.is_some_and(is_silent)
-    }
+/// Does the due work of a dead master.
+pub(crate) struct ActingSlave<'a> {
+    pub(super) acting: &'a Acting,
+    pub(super) slave_state: &'a SlaveState,
+    pub(super) escaped: &'a Escaped,
+    pub(super) store: &'a Store,
+    pub(super) tables: &'a Tables,
+    pub(super) static_topics: &'a StaticTopics,
+    pub(super) delay: &'a DelayLevels,
+    pub(super) pop: &'a PopState,
+    pub(super) identity: &'a Identity,
+    pub(super) role: &'a RoleState,
+    pub(super) settings: &'a LiveSettings,
+    pub(super) outside: &'a dyn Outside,
+    pub(super) slave: Slave<'a>,
+    pub(super) pops: Pops<'a>,
+    pub(super) transactions: TransactionContext<'a>,
+}
 
-    /// Whether this slave acts for its master.
-    pub(crate) fn is_acting(&self, now: Millis) -> bool {
-        self.acting.is_lowest.load(Ordering::SeqCst)
-            && now.0 >= self.acting.yields_until.load(Ordering::SeqCst)
-            && self.lacks_master()
-    }
-
-    /// Does the due work of an acting slave, and saves the list of settled messages. The caller
-    /// passes the result to [`escape`](Self::escape), and that result to the next call as `sent`.
-    /// Waits for the disk. Must not run twice at the same time.
-    pub fn act(&self, sent: Vec<Escape>, now: Millis) -> Result<Vec<Escape>, WorkError> {
+impl ActingSlave<'_> {
+    /// Saves the list of settled messages, and returns the messages that are due.
+    pub(crate) fn act(&self, sent: Vec<Escape>, now: Millis) -> Result<Vec<Escape>, WorkError> {
         let mut backlog = lock(&self.acting.backlog);
         if let Some(backlog) = &mut *backlog {
             backlog.put_back(sent, now);
         }
         self.save_escaped()?;
         let end = self.store.appended();
-        let acts = self.is_acting(now) && !self.slave_view().diverged;
+        let acts = self.acting.is_acting(&self.slave, now) && !self.slave_state.view().diverged;
         if backlog.take_if(|backlog| !acts || backlog.log_end != end).is_some() {
             tracing::info!(
                 settled = self.escaped.count(),
@@ -81,7 +91,7 @@ impl Broker {
         if !acts || self.store.dispatched() < end {
             return Ok(Vec::new());
         }
-        let escapes = self.settings().broker.enable_remote_escape;
+        let escapes = self.settings.load().broker.enable_remote_escape;
         let Some(known) = &mut *backlog else {
             // A master that comes back must not wait until the log is read.
             drop(backlog);
@@ -100,7 +110,7 @@ impl Broker {
     }
 
     /// Makes the list of settled messages durable.
-    pub fn save_escaped(&self) -> Result<(), WorkError> {
+    pub(crate) fn save_escaped(&self) -> Result<(), WorkError> {
         Ok(self.escaped.save(self.store.min_physical_offset())?)
     }
 
@@ -114,7 +124,8 @@ impl Broker {
             return Err(WorkError::TooManyEscaped(ENTRIES_MAX));
         }
         let mut backlog = lock(&self.acting.backlog);
-        let settled = backlog.as_mut().filter(|_| self.is_acting(now)).map(settle);
+        let settled =
+            backlog.as_mut().filter(|_| self.acting.is_acting(&self.slave, now)).map(settle);
         drop(backlog);
         self.save_escaped()?;
         settled.ok_or(WorkError::ChangingHands)
@@ -134,14 +145,39 @@ impl Broker {
     /// Acknowledges popped messages at an acting slave. Waits for the disk.
     pub(crate) fn ack_acting(&self, ack: &Ack, now: Millis) -> Result<(), WorkError> {
         self.settle_acting(now, |backlog| {
+            let queue = GroupQueue { topic: &*ack.topic, group: &*ack.group, queue: ack.queue_id };
             for &offset in ack.offsets() {
-                let key = Key::popped((&ack.topic, &ack.group, ack.queue_id), offset, ack.pop_time);
+                let key = Key::popped(queue, offset, ack.pop_time);
                 // Invented receipts must not fill the list.
                 if backlog.popped.remove(&key) {
                     self.escaped.add(key, backlog.log_end);
                 }
             }
         })
+    }
+}
+
+impl Broker {
+    /// Whether this slave acts for its master.
+    pub(crate) fn is_acting(&self, now: Millis) -> bool {
+        self.acting.is_acting(&self.slave(), now)
+    }
+
+    /// Does the due work of an acting slave, and saves the list of settled messages. The caller
+    /// passes the result to [`escape`](Self::escape), and that result to the next call as `sent`.
+    /// Waits for the disk. Must not run twice at the same time.
+    pub fn act(&self, sent: Vec<Escape>, now: Millis) -> Result<Vec<Escape>, WorkError> {
+        self.acting_slave().act(sent, now)
+    }
+
+    /// Sends the result of [`act`](Self::act), and returns it for the next call.
+    pub async fn escape(&self, due: Vec<Escape>) -> Vec<Escape> {
+        self.acting_slave().escape(due).await
+    }
+
+    /// Makes the list of settled messages durable.
+    pub fn save_escaped(&self) -> Result<(), WorkError> {
+        self.acting_slave().save_escaped()
     }
 }
 

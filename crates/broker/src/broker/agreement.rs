@@ -14,11 +14,17 @@ use skua_protocol::names::TABLES_TOPIC;
 use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
-use skua_store::{AppendError, Epoch, ReadLimits, ReadStatus, Unconfirmed};
+use skua_store::{AppendError, Epoch, ReadLimits, ReadStatus, Store, Unconfirmed};
 
-use super::Broker;
-use crate::deleted_topics::Deletions;
+use super::queues::TopicQueues;
+use super::scheduler::{GATHER_MS, Scheduler};
+use super::slave::SlaveState;
+use crate::clock::Clock;
+use crate::deleted_topics::{DeletedTopics, Deletions};
+use crate::identity::Identity;
+use crate::role::RoleState;
 use crate::table_change::{Change, LoggedTable};
+use crate::tables::Tables;
 use crate::tables::log::{Step, TableLog};
 use crate::transaction::WorkError;
 
@@ -26,9 +32,6 @@ pub const QUEUE: QueueId = QueueId(0);
 
 /// How long an answer waits for the others. Java: `maxWaitAckTimeMs` of DLedger.
 pub const WAIT_MS: i64 = 2_500;
-
-/// How long changes are collected if no answer waits for them.
-pub const GATHER_MS: i64 = 50;
 
 /// How long a leader with a full disk keeps offsets that no other member has. Meanwhile a member
 /// with disk space can become leader.
@@ -71,18 +74,33 @@ impl From<Unconfirmed> for NotLogged {
     }
 }
 
-impl Broker {
+/// Writes table changes to the log of a Raft group, or applies the changes in that log.
+pub(crate) struct Agreement<'a> {
+    pub(super) tables: &'a Tables,
+    pub(super) store: &'a Store,
+    pub(super) deleted_topics: &'a DeletedTopics,
+    pub(super) slave_state: &'a SlaveState,
+    pub(super) identity: &'a Identity,
+    pub(super) role: &'a RoleState,
+    pub(super) clock: &'a Clock,
+    pub(super) queues: TopicQueues<'a>,
+    pub(super) scheduler: Scheduler<'a>,
+}
+
+impl Agreement<'_> {
     /// Whether this broker leads its group and has read the records of every earlier leader, so
     /// that its tables are the group's.
+    #[inline]
     pub(crate) fn leads_tables(&self) -> bool {
         lock(&self.tables.log).leads(self.store.epoch())
     }
 
     /// True if this broker has lost leadership, or lost and regained it, since it became master.
-    /// Then it does not know yet what another leader has done.
+    /// Then it does not know yet what another leader has done. False outside of a group.
+    #[inline]
     pub(crate) fn has_lost_leadership(&self) -> bool {
         let mastered = self.tables.mastered.load(Ordering::SeqCst);
-        self.store.epoch().is_none_or(|epoch| epoch.0 != mastered)
+        self.store.is_raft() && self.store.epoch().is_none_or(|epoch| epoch.0 != mastered)
     }
 
     /// Ends when the group has agreed on all table changes so far. If the answer has table entries,
@@ -198,27 +216,18 @@ impl Broker {
         log.leads(self.store.epoch()).then(|| log.next())
     }
 
-    /// How many records this follower has read.
-    pub(crate) fn tables_read(&self) -> u64 {
-        lock(&self.tables.log).next()
-    }
-
     /// Whether an offset was set back in a record that a follower has not read, if it has read
     /// `read` records.
     pub(crate) fn offsets_set_back_since(&self, read: u64) -> bool {
-        self.store.is_in_group() && read < lock(&self.tables.log).set_back_at()
+        self.store.is_raft() && read < lock(&self.tables.log).set_back_at()
     }
 
     /// This follower serves no messages until it has read `records` records.
     pub(crate) fn follow_up_to(&self, records: u64) {
         self.tables.must_follow.fetch_max(records, Ordering::SeqCst);
-        if self.lacks_records() {
+        if self.tables.lacks_records() {
             self.tables_arrived();
         }
-    }
-
-    pub(super) fn lacks_records(&self) -> bool {
-        self.tables.followed.load(Ordering::SeqCst) < self.tables.must_follow.load(Ordering::SeqCst)
     }
 
     /// Applies a copy of the master's table. In a group the copy includes `at` records. It is
@@ -228,30 +237,22 @@ impl Broker {
         at: Option<u64>,
         take: impl FnOnce() -> Result<(), E>,
     ) -> Result<(), E> {
-        if !self.store.is_in_group() {
+        if !self.store.is_raft() {
             return take();
         }
         let mut log = lock(&self.tables.log);
         log.copied(at.unwrap_or(0));
-        self.set_old_queues(log.is_behind_copy());
-        match at.is_some_and(|at| log.takes_copy(at)) && !self.is_master() {
-            true => take(),
-            false => Ok(()),
-        }
-    }
-
-    /// Writes table changes to the log soon, even if no answer waits for them.
-    pub(crate) fn wake_to_log_tables(&self, now: Millis) {
-        if self.store.is_in_group() && self.clock.log_tables.at().is_none() {
-            let at = now.plus(GATHER_MS);
-            self.clock.log_tables.set(at);
-            self.clock.wake_at(at);
+        self.slave_state.set_old_queues(log.is_behind_copy());
+        if at.is_some_and(|at| log.takes_copy(at)) && !self.role.is_master() {
+            take()
+        } else {
+            Ok(())
         }
     }
 
     /// A record of table changes can be read. Followers apply it at once.
     pub(crate) fn tables_arrived(&self) {
-        if !self.is_master() {
+        if !self.role.is_master() {
             let now = self.clock.now();
             self.clock.log_tables.set(now);
             self.clock.wake_at(now);
@@ -260,10 +261,10 @@ impl Broker {
 
     /// Writes collected changes to the log, or applies the changes in it.
     pub(crate) fn run_tables(&self, now: Millis) -> Option<Millis> {
-        if !self.store.is_in_group() {
+        if !self.store.is_raft() {
             return None;
         }
-        self.clock.log_tables.run_due(now, || self.write_or_follow_tables(now))
+        self.clock.log_tables.run_due(GATHER_MS, now, || self.write_or_follow_tables(now))
     }
 
     fn write_or_follow_tables(&self, now: Millis) {
@@ -271,7 +272,7 @@ impl Broker {
         if !log.leads(self.store.epoch()) {
             // A master that has lost its leadership must not apply the records of its successor
             // yet.
-            if !self.is_master() {
+            if !self.role.is_master() {
                 self.follow_tables(&mut log);
             }
         } else {
@@ -281,13 +282,13 @@ impl Broker {
             if log.leads(self.store.epoch()) {
                 self.keep_deletions(log.agreed_up_to(max));
             }
-            if self.is_master()
+            if self.role.is_master()
                 && self.tables.has_changes()
                 && let Err(cause) = self.append_changes(&mut log, now)
             {
                 tracing::warn!(%cause, "table changes are not in the log yet");
                 drop(log);
-                self.wake_to_log_tables(now);
+                self.scheduler.wake_to_log_tables(now);
             }
         }
     }
@@ -324,8 +325,8 @@ impl Broker {
         }
         self.tables.followed.store(log.next(), Ordering::SeqCst);
         if took {
-            self.set_old_queues(log.is_behind_copy());
-            self.wake_to_save_offsets(self.clock.now());
+            self.slave_state.set_old_queues(log.is_behind_copy());
+            self.scheduler.wake_to_save_offsets(self.clock.now());
         }
     }
 
@@ -353,7 +354,7 @@ impl Broker {
         if let Some(loss) = change.loss {
             // The records that this follower waits for may be lost.
             self.tables.must_follow.store(0, Ordering::SeqCst);
-            self.follow_loss(loss);
+            self.tables.old_offsets.follow_loss(loss, self.clock.now());
         }
         self.tables.apply_logged(change, |deleted| {
             let end = PhysicalOffset(message.physical_offset as u64);
@@ -368,14 +369,14 @@ impl Broker {
             if let Err(error) = self.tables.topics.save() {
                 tracing::error!(%error, "topics from the group's log are not saved");
             }
-            self.tell_store_topic_kinds();
-            drop(self.register_topics());
+            self.queues.tell_store_topic_kinds();
+            drop(self.scheduler.register_topics());
         });
     }
 
     /// This broker becomes leader. Applies the whole log, and records its own changes from now on.
     pub(crate) fn lead_tables(&self) {
-        if !self.store.is_in_group() {
+        if !self.store.is_raft() {
             return;
         }
         let mut log = lock(&self.tables.log);
@@ -391,7 +392,7 @@ impl Broker {
         // that are missing, because the group never agreed on those.
         self.tables.begin_journals();
         drop(log);
-        self.wake_to_log_tables(self.clock.now());
+        self.scheduler.wake_to_log_tables(self.clock.now());
     }
 
     /// Writes all changes to the log now. Returns false if that fails.
@@ -414,9 +415,9 @@ impl Broker {
     pub(super) fn ensure_own_topic(&self, topic: &str, now: Millis) -> Result<(), WorkError> {
         if !self.tables.topics.contains(topic) {
             self.tables.topics.ensure(TopicConfig::new(topic, 1, PERM_READ | PERM_WRITE), now)?;
-            drop(self.register_topics());
+            drop(self.scheduler.register_topics());
         }
-        let is_logged = !self.store.is_in_group()
+        let is_logged = !self.store.is_raft()
             || !self.tables.has_config_changes()
             || self.log_tables(now) && !self.has_lost_leadership();
         if is_logged { Ok(()) } else { Err(WorkError::TopicNotLogged(topic.to_owned())) }

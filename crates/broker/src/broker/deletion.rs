@@ -7,24 +7,37 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwapOption;
-use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 use skua_protocol::names::{RETRY_PREFIX, TABLES_TOPIC};
 use skua_protocol::record::{NewRecord, Record};
-use skua_protocol::service::Outcome;
-use skua_protocol::sync::{lock, try_lock};
-use skua_protocol::{Command, Millis, PhysicalOffset, QueueId, json};
-use skua_store::{ReadLimits, Receipt};
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
+use skua_store::{ReadLimits, Receipt, Store};
 
-use super::Broker;
-use super::agreement::WAIT_MS;
-use crate::deleted_topics::Deletions;
+use super::agreement::Agreement;
+use super::lite_topics::{LiteDeleter, LiteTopics};
+use super::queues::TopicQueues;
+use super::revive::Pops;
+use super::scheduler::Scheduler;
+use super::statistics::Statistics;
+use crate::clock::is_due;
+use crate::deleted_topics::{DeletedTopics, Deletions};
 use crate::error::RequestError;
+use crate::filters::Filters;
+use crate::identity::Identity;
+use crate::limits::Limits;
+use crate::lite::clients::BrokerView;
+use crate::lite::is_parent;
 use crate::oneshot::{Receiver, Sender, oneshot};
+use crate::pop::PopState;
 use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
+use crate::role::RoleState;
+use crate::settings::LiveSettings;
+use crate::static_topics::StaticTopics;
+use crate::tables::Tables;
 
 /// The queue of [`TABLES_TOPIC`] that has the records.
 pub const QUEUE: QueueId = QueueId(1);
@@ -57,14 +70,14 @@ struct Logged {
 
 /// The deletions of this master that are in the log but not done, by their queue offset.
 #[derive(Default)]
-pub(super) struct StartedDeletions {
+pub(crate) struct StartedDeletions {
     all: Mutex<BTreeMap<u64, Started>>,
     /// Saves sends the lock.
     has_any: AtomicBool,
     /// The deletion that a master without elections is doing now.
     at_once: ArcSwapOption<Deletion>,
     /// Held during that deletion.
-    turn: Mutex<()>,
+    pub(super) turn: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -79,6 +92,18 @@ impl StartedDeletions {
         self.has_any.load(Ordering::SeqCst) && lock(&self.all).values().any(|it| has(&it.deletion))
             || self.at_once.load().as_deref().is_some_and(has)
     }
+
+    /// Refuses a topic or lite queue that is being deleted.
+    pub(crate) fn check_topic_stays(&self, topic: &str) -> Result<(), RequestError> {
+        let goes = self.any(|it| it.topics.contains(topic) || it.expired.contains_key(topic));
+        if goes { Err(RequestError::BeingDeleted(topic.to_owned())) } else { Ok(()) }
+    }
+
+    /// Refuses a subscription group that is being deleted.
+    pub(crate) fn check_group_stays(&self, group: &str) -> Result<(), RequestError> {
+        let goes = self.any(|it| it.groups.contains_key(group));
+        if goes { Err(RequestError::BeingDeleted(group.to_owned())) } else { Ok(()) }
+    }
 }
 
 /// The topics whose deletion this record reports as done.
@@ -89,43 +114,37 @@ pub(super) fn deleted_by(record: &Record<'_>) -> Deletions {
     json::from_trusted::<Logged>(record.body()).unwrap_or_default().deleted
 }
 
-impl Broker {
+/// Deletes topics, lite topics and subscription groups from every part that knows them.
+pub(crate) struct Deleter<'a> {
+    pub(super) deletions: &'a StartedDeletions,
+    pub(super) store: &'a Store,
+    pub(super) tables: &'a Tables,
+    pub(super) deleted_topics: &'a DeletedTopics,
+    pub(super) static_topics: &'a StaticTopics,
+    pub(super) filters: &'a Filters,
+    pub(super) limits: &'a Limits,
+    pub(super) pop: &'a PopState,
+    pub(super) identity: &'a Identity,
+    pub(super) role: &'a RoleState,
+    pub(super) settings: &'a LiveSettings,
+    pub(super) agreement: Agreement<'a>,
+    pub(super) lite_topics: LiteTopics<'a>,
+    pub(super) pops: Pops<'a>,
+    pub(super) queues: TopicQueues<'a>,
+    pub(super) scheduler: Scheduler<'a>,
+    pub(super) stats: Statistics<'a>,
+}
+
+impl Deleter<'_> {
     /// Whether a group or a controller chooses the master.
     pub(crate) fn has_elections(&self) -> bool {
-        self.store.is_in_group() || self.store.is_controlled()
-    }
-
-    /// Refuses a topic or lite queue that is being deleted.
-    pub(crate) fn check_topic_stays(&self, topic: &str) -> Result<(), RequestError> {
-        let goes =
-            self.deletions.any(|it| it.topics.contains(topic) || it.expired.contains_key(topic));
-        if goes { Err(RequestError::BeingDeleted(topic.to_owned())) } else { Ok(()) }
-    }
-
-    /// Refuses a subscription group that is being deleted.
-    pub(crate) fn check_group_stays(&self, group: &str) -> Result<(), RequestError> {
-        let goes = self.deletions.any(|it| it.groups.contains_key(group));
-        if goes { Err(RequestError::BeingDeleted(group.to_owned())) } else { Ok(()) }
-    }
-
-    /// Keeps a master without elections from deleting; `None` if it is deleting now. An elected
-    /// master deletes only in [`run_due`](Self::run_due).
-    pub(super) fn pause_deletions(&self) -> Option<MutexGuard<'_, ()>> {
-        try_lock(&self.deletions.turn)
-    }
-
-    /// The groups whose popped messages come back through this retry topic.
-    pub(crate) fn popping_groups<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a str> {
-        let name = topic.strip_prefix(RETRY_PREFIX).filter(|_| self.tables.topics.contains(topic));
-        let name = name.unwrap_or_default();
-        let groups = name.match_indices('_').map(|(end, _)| &name[..end]);
-        groups.filter(move |group| self.tables.offsets.committed(group, topic, 0).is_some())
+        self.store.is_raft() || self.store.is_controlled()
     }
 
     /// The retry topics that are deleted together with `topics`.
     pub(crate) fn pop_retry_topics(&self, topics: &BTreeSet<String>) -> Vec<String> {
         let mut retries = Vec::new();
-        if !self.settings().broker.clear_retry_topic_when_delete_topic {
+        if !self.settings.load().broker.clear_retry_topic_when_delete_topic {
             return retries;
         }
         for (topic, group) in self.tables.offsets.committed_pairs() {
@@ -136,7 +155,7 @@ impl Broker {
             // The retry topic of another group can have the same name.
             let retry = retry_topic_v1(&topic, &group);
             if !self.tables.groups.contains(&format!("{group}_{topic}"))
-                && self.popping_groups(&retry).all(|popping| *popping == *group)
+                && self.tables.popping_groups(&retry).all(|popping| *popping == *group)
             {
                 retries.push(retry);
             }
@@ -157,35 +176,9 @@ impl Broker {
         deletion
     }
 
-    /// Deletes, and answers the request for that. May wait for the disk.
-    pub(crate) fn serve_deletion(
-        self: &Arc<Self>,
-        deletion: Deletion,
-        now: Millis,
-    ) -> Result<Outcome, RequestError> {
-        let Some((receipt, done)) = self.delete(deletion, now)? else {
-            return Ok(Outcome::Reply(Command::success()));
-        };
-        let broker = self.clone();
-        Ok(Outcome::Later(Box::pin(async move {
-            let limit = broker.clock.sleep_until(broker.clock.now().plus(WAIT_MS));
-            let done = Box::pin(async {
-                broker.store.confirmed_when(receipt.end, receipt.epoch).await.ok()?;
-                done.await;
-                // The answer also waits for the second record.
-                broker.store.note_log();
-                Some(Command::success())
-            });
-            match select(done, limit).await {
-                Either::Left((Some(answer), _)) => answer,
-                _ => RequestError::NotAgreed.answer(),
-            }
-        })))
-    }
-
     /// Deletes at once. An elected master only starts: it returns the receipt of the first record,
     /// and a future for the end of the work.
-    pub(super) fn delete(
+    pub(crate) fn delete(
         &self,
         deletion: Deletion,
         now: Millis,
@@ -197,9 +190,6 @@ impl Broker {
             let deleted = self.delete_here(&deletion, now);
             self.deletions.at_once.store(None);
             return deleted.map(|()| None);
-        }
-        if self.lacks_lease() {
-            return Err(RequestError::NoLease(self.settings().broker.controller_timeout_ms));
         }
         let epoch = self.tables.topics.version().state_version;
         let logged = Logged { started: Some(deletion.clone()), epoch, ..Logged::default() };
@@ -221,8 +211,8 @@ impl Broker {
     }
 
     /// A former master must not go on, because its queues may belong to a new topic already.
-    pub(super) fn check_may_delete(&self) -> Result<(), RequestError> {
-        let is_former = self.is_slave() || (self.store.is_in_group() && self.has_lost_leadership());
+    fn check_may_delete(&self) -> Result<(), RequestError> {
+        let is_former = self.role.is_slave() || self.agreement.has_lost_leadership();
         if self.has_elections() && is_former { Err(RequestError::NoMaster) } else { Ok(()) }
     }
 
@@ -235,7 +225,7 @@ impl Broker {
             // A queue has only confirmed records.
             self.store.max_offset(TABLES_TOPIC, QUEUE).filter(|end| end.0 > at)?;
             self.check_may_delete().ok()?;
-            if now < first.not_before {
+            if !is_due(first.not_before, AGAIN_MS, now) {
                 return Some(first.not_before);
             }
             first.not_before = now.plus(AGAIN_MS);
@@ -260,7 +250,7 @@ impl Broker {
     ) -> Result<(), RequestError> {
         self.delete_here(deletion, now)?;
         // A member that has the second record must have the changed tables, too.
-        if !self.log_tables(now) {
+        if !self.agreement.log_tables(now) {
             return Err(RequestError::NotAgreed);
         }
         let mut deleted = self.deleted_topics.all();
@@ -295,7 +285,7 @@ impl Broker {
                 let was_served = (logged.epoch + 1..epoch).contains(&copied_epoch);
                 deletion
                     .topics
-                    .retain(|topic| !was_served && !self.has_messages_from(topic, position));
+                    .retain(|topic| !was_served && !self.queues.has_messages_from(topic, position));
                 deletion.expired.clear();
                 deletion.groups.clear();
             }
@@ -333,10 +323,10 @@ impl Broker {
             if *with_offsets {
                 self.tables.offsets.remove_group(group);
             }
-            self.forget_group_counts(group);
+            self.stats.forget_group_counts(group);
             self.limits.forget_group(group);
         }
-        self.wake_to_save_offsets(now);
+        self.scheduler.wake_to_save_offsets(now);
         Ok(())
     }
 
@@ -346,8 +336,8 @@ impl Broker {
         self.tables.topics.remove(topic, now)?;
         // A running pop could write its check point and its offset after they are removed.
         self.pop.wait_for_running_pops();
-        self.forget_pops_of(topic, now)?;
-        self.tell_store_topic_kinds();
+        self.pops.forget_pops_of(topic, now)?;
+        self.queues.tell_store_topic_kinds();
         self.static_topics.remove(topic, now)?;
         self.limits.forget_topic(topic);
         self.tables.offsets.remove_topic(topic);
@@ -355,11 +345,41 @@ impl Broker {
         self.filters.topic_deleted(topic);
         // Save at once. After a crash, groups would otherwise go on at offsets of the deleted
         // topic.
-        self.tables.save_offsets(&self.store)?;
+        self.tables.save_offsets(self.store)?;
         self.check_may_delete()?;
-        self.delete_queues(topic)?;
+        self.queues.delete_queues(topic)?;
         self.store.forget_timer_metrics(topic);
         tracing::info!(topic, "topic deleted");
         Ok(())
+    }
+
+    /// Deletes the lite topics of a topic, if it is a parent.
+    fn delete_lites_of(&self, topic: &str, now: Millis) -> Result<(), RequestError> {
+        if !self.tables.topics.get(topic).is_some_and(|topic| is_parent(&topic)) {
+            return Ok(());
+        }
+        self.lite_topics.queues_of(topic).iter().try_for_each(|queue| self.delete_lite(queue, now))
+    }
+
+    fn delete_lite(&self, queue: &str, now: Millis) -> Result<(), RequestError> {
+        self.check_may_delete()?;
+        // The table has no such entry, but this makes the followers of a group empty the queue.
+        self.tables.topics.remove(queue, now)?;
+        self.store.delete_topic(queue)?;
+        tracing::info!(queue, "lite topic deleted");
+        self.pop.wait_for_running_pops();
+        self.lite_topics.forget(queue, now);
+        Ok(())
+    }
+}
+
+impl LiteDeleter for Deleter<'_> {
+    fn stays(&self, queue: &str) -> bool {
+        self.deletions.check_topic_stays(queue).is_ok()
+    }
+
+    fn delete_expired(&self, queues: &[(String, u64)], now: Millis) -> Result<(), RequestError> {
+        let expired = queues.iter().cloned().collect();
+        self.delete(Deletion { expired, ..Deletion::default() }, now).map(drop)
     }
 }

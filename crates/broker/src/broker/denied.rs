@@ -3,25 +3,24 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use skua_acl::{ACCESS_KEY, Door, Refusal, forwarded};
+use skua_acl::{ACCESS_KEY, Authorizer, Refusal, forwarded};
 use skua_protocol::service::Peer;
 use skua_protocol::{Command, Millis, RequestCode};
-use skua_store::UncheckedRecord;
+use skua_store::{Store, UncheckedRecord};
 
-use super::Broker;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::error::code::refusal_code;
 
 /// Counts and logs a refusal, and returns the answer.
 pub fn deny(
-    door: &Door,
+    authorizer: &Authorizer,
     request: &Command,
     from: SocketAddr,
     refusal: &Refusal,
     now: Millis,
 ) -> Command {
-    if let Some(unlogged) = door.denials.count(refusal.check(), now) {
+    if let Some(unlogged) = authorizer.denials.count(refusal.check(), now) {
         let who = request.fields.get(ACCESS_KEY).unwrap_or("nobody");
         let what = RequestCode::from_i32(request.code).map_or("UNKNOWN", RequestCode::name);
         tracing::warn!(
@@ -33,30 +32,29 @@ pub fn deny(
     if forwarded::is_forwarded(request) { forwarded::mark_denied(answer) } else { answer }
 }
 
-impl Broker {
-    /// Returns the bytes of a record that the handler found by an offset or an id. The sender of
-    /// `request` needs the right to the record's real topic. `None` if there is no such message.
-    pub(crate) fn open_record(
-        &self,
-        peer: &dyn Peer,
-        request: &Command,
-        found: UncheckedRecord,
-        now: Millis,
-    ) -> Result<Option<Bytes>, RequestError> {
-        if !self.store.has_written(&found)? {
-            return Ok(None);
-        }
-        if !self.door.is_shut() {
-            return Ok(Some(found.for_broker()));
-        }
-        let from = sender(peer, request);
-        found.for_sender(|record| {
-            self.door.check_record(request, from.ip(), record).map_err(|refusal| {
-                deny(&self.door, request, from, &refusal, now);
-                RequestError::Denied(refusal)
-            })
-        })
+/// Returns the bytes of a record that the handler found by an offset or an id. The sender of
+/// `request` needs the right to the record's real topic. `None` if there is no such message.
+pub(crate) fn open_record(
+    store: &Store,
+    authorizer: &Authorizer,
+    peer: &dyn Peer,
+    request: &Command,
+    found: UncheckedRecord,
+    now: Millis,
+) -> Result<Option<Bytes>, RequestError> {
+    if !store.has_written(&found)? {
+        return Ok(None);
     }
+    if !authorizer.is_enabled() {
+        return Ok(Some(found.for_broker()));
+    }
+    let from = sender(peer, request);
+    found.for_sender(|record| {
+        authorizer.check_record(request, from.ip(), record).map_err(|refusal| {
+            deny(authorizer, request, from, &refusal, now);
+            RequestError::Denied(refusal)
+        })
+    })
 }
 
 #[cfg(test)]

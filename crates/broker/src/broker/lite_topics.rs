@@ -5,27 +5,53 @@ use std::sync::atomic::Ordering;
 use skua_protocol::request::NotifyUnsubscribeLite;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId};
+use skua_store::Store;
 
-use super::Broker;
-use super::deletion::Deletion;
-use crate::clock::earlier;
+use super::scheduler::Scheduler;
+use crate::clock::{Clock, earlier, is_due};
 use crate::error::RequestError;
+use crate::group_queue::GroupQueue;
 use crate::lite::clients::{BrokerView, Change, Effect, GroupFacts, LiteClients, Rules};
-use crate::lite::{QUEUE, bound_topic, expiration, is_parent, is_wildcard, lite_of, parent_of};
+use crate::lite::{
+    Lite, QUEUE, bound_topic, expiration, is_parent, is_wildcard, lite_of, parent_of,
+};
 use crate::pop::polls::ANY_QUEUE;
+use crate::role::RoleState;
+use crate::settings::LiveSettings;
+use crate::tables::Tables;
 use crate::topic_table::attributes::{
     LITE_EVENTS_MAX, LITE_RESET_EXCLUSIVE, LITE_RESET_UNSUBSCRIBE, LITE_SUB_EXCLUSIVE,
     LITE_SUB_MODEL,
 };
-use crate::waiting::LITE_NOTIFICATIONS;
+use crate::waiting::{LITE_NOTIFICATIONS, Waiting};
 
 const QUEUE_ID: QueueId = QueueId(0);
 /// Most expired lite topics in one record of the log.
 const EXPIRED_MAX: usize = 200;
 
-impl BrokerView for Broker {
+/// Deletes the lite topics that have expired.
+pub(crate) trait LiteDeleter {
+    /// False if the queue is being deleted already.
+    fn stays(&self, queue: &str) -> bool;
+    /// Deletes each queue, unless it has grown beyond the given end.
+    fn delete_expired(&self, queues: &[(String, u64)], now: Millis) -> Result<(), RequestError>;
+}
+
+/// Gives the messages of lite topics to their subscribers, and finds expired lite topics.
+pub(crate) struct LiteTopics<'a> {
+    pub(super) lite: &'a Lite,
+    pub(super) store: &'a Store,
+    pub(super) tables: &'a Tables,
+    pub(super) waiting: &'a Waiting,
+    pub(super) role: &'a RoleState,
+    pub(super) settings: &'a LiveSettings,
+    pub(super) clock: &'a Clock,
+    pub(super) scheduler: Scheduler<'a>,
+}
+
+impl BrokerView for LiteTopics<'_> {
     fn group(&self, group: &str) -> GroupFacts {
-        let settings = self.settings();
+        let settings = self.settings.load();
         let most = usize::try_from(settings.broker.max_client_event_count).unwrap_or(0).max(1);
         let Some(config) = self.tables.groups.get(group) else {
             return GroupFacts { events_max: most, ..GroupFacts::default() };
@@ -62,9 +88,9 @@ impl BrokerView for Broker {
     }
 }
 
-impl Broker {
+impl LiteTopics<'_> {
     fn lite_rules(&self) -> Rules {
-        let settings = &self.settings().broker;
+        let settings = &self.settings.load().broker;
         Rules {
             by_events: settings.enable_lite_event_mode,
             subscriptions_max: usize::try_from(settings.max_lite_subscription_count).unwrap_or(0),
@@ -115,7 +141,7 @@ impl Broker {
                 }
                 self.tables.offsets.reset(&group, &queue, QUEUE, offset);
                 self.lite.orders.clear(&queue, &group, QUEUE);
-                self.wake_to_save_offsets(now);
+                self.scheduler.wake_to_save_offsets(now);
             }
             Effect::NotifyExcluded { peer, client, group, queue } => {
                 let Some(lite) = lite_of(&queue) else { return };
@@ -144,9 +170,9 @@ impl Broker {
         self.with_lite(now, |clients, at| clients.dispatch(Some(group), queue, None, at));
     }
 
-    pub(crate) fn run_lite(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_lite(&self, deleter: &impl LiteDeleter, now: Millis) -> Option<Millis> {
         let (free, release) = self.lite.orders.run_due(now);
-        for (queue, group, _) in free {
+        for GroupQueue { topic: queue, group, .. } in free {
             self.lite_is_free(&queue, &group, now);
         }
         let due = self.with_lite(now, |clients, at| {
@@ -154,20 +180,22 @@ impl Broker {
             clients.due()
         });
         let next = earlier(self.waiting.lite_pops.run_due(now), release);
-        earlier(earlier(next, due), self.lite_expiry(now))
+        earlier(earlier(next, due), self.lite_expiry(deleter, now))
     }
 
     /// Deletes expired lite topics (Java: `LiteLifecycleManager`).
-    fn lite_expiry(&self, now: Millis) -> Option<Millis> {
-        let settings = self.settings();
+    fn lite_expiry(&self, deleter: &impl LiteDeleter, now: Millis) -> Option<Millis> {
+        let settings = self.settings.load();
         let lives = settings.broker.min_lite_ttl;
-        if !settings.store.enable_lmq || self.is_slave() {
+        if !settings.store.enable_lmq || self.role.is_slave() {
             return None;
         }
-        let due =
-            self.lite.expiry_due.load(Ordering::Relaxed).max(self.clock.started.plus(lives).0);
-        if due > now.0 {
-            return Some(Millis(due));
+        let interval_ms = settings.broker.lite_ttl_check_interval.max(1_000);
+        let due = Millis(self.lite.expiry_due.load(Ordering::Relaxed));
+        for (at, interval_ms) in [(self.clock.started.plus(lives), lives), (due, interval_ms)] {
+            if !is_due(at, interval_ms, now) {
+                return Some(at);
+            }
         }
         self.lite.orders.forget(now);
         let mut expired = Vec::new();
@@ -182,21 +210,17 @@ impl Broker {
             for queue in self.queues_of(&parent.config.topic_name) {
                 let last = self.max_offset(&queue) - 1;
                 let silent = |at: Millis| now.since(at) > lives.max(minutes * 60_000);
-                if self.lite_store_time(&queue, last).is_some_and(silent)
-                    && self.check_topic_stays(&queue).is_ok()
-                {
+                if self.lite_store_time(&queue, last).is_some_and(silent) && deleter.stays(&queue) {
                     expired.push((queue, last as u64 + 1));
                 }
             }
         }
         for some in expired.chunks(EXPIRED_MAX) {
-            let deletion =
-                Deletion { expired: some.iter().cloned().collect(), ..Deletion::default() };
-            if let Err(error) = self.delete(deletion, now) {
+            if let Err(error) = deleter.delete_expired(some, now) {
                 tracing::warn!(%error, "expired lite topics are not deleted");
             }
         }
-        let next = now.plus(settings.broker.lite_ttl_check_interval.max(1_000));
+        let next = now.plus(interval_ms);
         self.lite.expiry_due.store(next.0, Ordering::Relaxed);
         Some(next)
     }
@@ -207,26 +231,12 @@ impl Broker {
         self.store.store_time(queue, QUEUE_ID, skua_protocol::QueueOffset(offset))
     }
 
-    /// Deletes the lite topics of a topic, if it is a parent.
-    pub(super) fn delete_lites_of(&self, topic: &str, now: Millis) -> Result<(), RequestError> {
-        if !self.tables.topics.get(topic).is_some_and(|topic| is_parent(&topic)) {
-            return Ok(());
-        }
-        self.queues_of(topic).iter().try_for_each(|queue| self.delete_lite(queue, now))
-    }
-
-    pub(super) fn delete_lite(&self, queue: &str, now: Millis) -> Result<(), RequestError> {
-        self.check_may_delete()?;
-        // The table has no such entry, but this makes the followers of a group empty the queue.
-        self.tables.topics.remove(queue, now)?;
-        self.store.delete_topic(queue)?;
-        tracing::info!(queue, "lite topic deleted");
-        self.pop.wait_for_running_pops();
+    /// Forgets the offsets, pops and subscriptions of a deleted lite topic.
+    pub(super) fn forget(&self, queue: &str, now: Millis) {
         for group in self.tables.offsets.groups_of(queue) {
             self.lite.orders.clear(queue, &group, QUEUE);
         }
         self.tables.offsets.remove_topic(queue);
         self.with_lite(now, |clients, _| clients.forget(queue));
-        Ok(())
     }
 }

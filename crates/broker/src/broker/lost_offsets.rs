@@ -1,18 +1,22 @@
 //! Corrects offsets from before a loss of messages. [`crate::after_loss`] says why.
 
-use std::sync::Arc;
-
 use skua_config::FlushDiskType;
 use skua_protocol::body::{ConsumeType, MessageModel};
 use skua_protocol::names::TABLES_TOPIC;
-use skua_protocol::request::QueryConsumerOffsetResponse;
-use skua_protocol::service::{ConnectionId, Outcome};
-use skua_protocol::{Command, Millis, PhysicalOffset, QueueId, QueueOffset, ResponseCode};
+use skua_protocol::service::ConnectionId;
+use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{DiskError, ReadStatus, Store};
 
-use super::{Broker, agreement};
+use super::agreement;
+use super::scheduler::Scheduler;
 use crate::after_loss::KEPT_MS;
-use crate::table_change::Loss;
+use crate::client::Consumers;
+use crate::clock::Clock;
+use crate::delay::DelayLevels;
+use crate::group_queue::GroupQueue;
+use crate::role::RoleState;
+use crate::settings::LiveSettings;
+use crate::tables::Tables;
 
 /// How long a client may commit offsets from before the loss. A client that is silent for longer
 /// has lost its queues to other clients (`channelExpiredTimeout`).
@@ -23,7 +27,7 @@ const NEAR_MESSAGES: i64 = 1000;
 
 /// Whether `offset` is from after the loss: the message before it was stored after the loss, or
 /// does not exist.
-fn is_new(
+pub(crate) fn is_new(
     store: &Store,
     topic: &str,
     queue: QueueId,
@@ -34,22 +38,27 @@ fn is_new(
         return false;
     };
     let end = store.max_offset(topic, queue).map_or(0, |end| end.0);
-    let place = |last| store.physical_offset(topic, queue, QueueOffset(last));
-    last >= end || place(last).is_some_and(|at| at >= log_end)
+    let position = |last| store.physical_offset(topic, queue, QueueOffset(last));
+    last >= end || position(last).is_some_and(|at| at >= log_end)
 }
 
-impl Broker {
+/// Judges the offsets that consumers bring, and corrects the saved ones.
+pub(crate) struct LostOffsets<'a> {
+    pub(super) store: &'a Store,
+    pub(super) tables: &'a Tables,
+    pub(super) consumers: &'a Consumers,
+    pub(super) role: &'a RoleState,
+    pub(super) settings: &'a LiveSettings,
+    pub(super) clock: &'a Clock,
+}
+
+impl LostOffsets<'_> {
     /// Where the log ended after the loss. A slave judges offsets only for a while, because it
     /// cannot tell old offsets from those that consumers bring from the master.
     fn end_at_loss(&self) -> Option<PhysicalOffset> {
         let old = &self.tables.old_offsets;
-        old.log_end().filter(|_| self.is_master() || old.recent_loss(self.clock.now()).is_some())
-    }
-
-    /// The master of this slave reports a loss. First pulls are checked from now on.
-    pub(crate) fn follow_loss(&self, loss: Loss) {
-        self.tables.old_offsets.add(loss);
-        self.tables.old_offsets.go_on(self.clock.now());
+        old.log_end()
+            .filter(|_| self.role.is_master() || old.recent_loss(self.clock.now()).is_some())
     }
 
     /// Whether this follower has lost power, and has unread records that may report a loss. A
@@ -57,19 +66,19 @@ impl Broker {
     pub(crate) fn may_learn_of_loss(
         &self,
         connection: ConnectionId,
-        (group, topic, queue): (&str, &str, QueueId),
+        GroupQueue { topic, group, queue }: GroupQueue<&str, QueueId>,
     ) -> bool {
         let logged =
             || self.store.max_offset(TABLES_TOPIC, agreement::QUEUE).map_or(0, |max| max.0);
-        self.is_slave()
+        self.role.is_slave()
             && self.may_have_lost()
             && self.tables.offsets.last_puller(group, topic, queue.0 as i32) != Some(connection)
-            && logged() > self.tables_read()
+            && logged() > self.tables.records_read()
     }
 
     /// Whether this is a slave that lacks the message before `offset`. It may be late, or lost.
     pub(crate) fn is_behind(&self, topic: &str, queue: QueueId, offset: i64) -> bool {
-        self.is_slave()
+        self.role.is_slave()
             && offset > self.store.max_offset(topic, queue).map_or(0, |end| end.0 as i64)
     }
 
@@ -79,11 +88,12 @@ impl Broker {
     pub(crate) fn old_offset_of_pull(
         &self,
         connection: ConnectionId,
-        (group, topic, queue): (&str, &str, QueueId),
+        key: GroupQueue<&str, QueueId>,
         offset: i64,
         consumed: Option<i64>,
         waits: bool,
     ) -> Option<(i64, ReadStatus)> {
+        let GroupQueue { topic, group, queue } = key;
         let log_end = self.end_at_loss()?;
         if self.is_behind(topic, queue, offset) {
             // The consumer gets nothing now, and its next pull is checked again.
@@ -99,14 +109,14 @@ impl Broker {
         });
         let committed = self.tables.offsets.committed(group, topic, id).filter(|_| !is_broadcast);
         let consumed = consumed.max(committed);
-        let is_old = self.is_old(connection, (group, topic, queue), offset, log_end);
+        let is_old = self.is_old(connection, key, offset, log_end);
         let end = is_old.then(|| self.store.offset_by_position(topic, queue, log_end).ok());
         // An offset that was committed after the loss is valid.
         let end = end.flatten().map(|end| (end.0 as i64).max(committed.unwrap_or(0)));
         // Without a committed offset, each new connection would go back to the loss for ever.
         let is_doubted = |end| consumed.is_some() || self.is_near_loss(topic, queue, offset, end);
         let Some(end) = end.filter(|end| offset > *end && is_doubted(*end)) else {
-            self.tables.old_offsets.note_pull(connection, (group, topic, id));
+            self.tables.old_offsets.note_pull(connection, key.into());
             return None;
         };
         // A push consumer whose offset is moved drops the messages that it has not consumed yet.
@@ -119,7 +129,7 @@ impl Broker {
         };
         // A push consumer forgets its old offset, and a broadcast consumer commits none.
         if !is_push && !is_broadcast {
-            self.tables.sent_back.add((group, topic, queue), end, offset, self.clock.now());
+            self.tables.sent_back.add(key, end, offset, self.clock.now());
         }
         tracing::warn!(
             group,
@@ -150,43 +160,45 @@ impl Broker {
     fn is_old(
         &self,
         connection: ConnectionId,
-        (group, topic, queue): (&str, &str, QueueId),
+        key: GroupQueue<&str, QueueId>,
         offset: i64,
         log_end: PhysicalOffset,
     ) -> bool {
+        let GroupQueue { topic, queue, .. } = key;
         let id = queue.0 as i32;
-        !self.tables.old_offsets.has_pulled(connection, (group, topic, id))
+        !self.tables.old_offsets.has_pulled(connection, key.into())
             && !self.tables.old_offsets.knows(connection, topic, id, offset)
-            && is_new(&self.store, topic, queue, offset, log_end)
+            && is_new(self.store, topic, queue, offset, log_end)
     }
 
     /// Whether a client commits an offset that it can only know from before the loss.
     pub(crate) fn is_old_commit(
         &self,
         connection: ConnectionId,
-        (group, topic, queue): (&str, &str, QueueId),
+        key: GroupQueue<&str, QueueId>,
         offset: i64,
         now: Millis,
     ) -> bool {
+        let GroupQueue { topic, group, queue } = key;
         let id = queue.0 as i32;
         let pulls_here = || self.tables.offsets.last_puller(group, topic, id) == Some(connection);
         if self.store.recovered().was_killed && self.is_behind(topic, queue, offset) {
             return true;
         }
-        if self.is_slave() && self.store.is_in_group() {
+        if self.role.is_slave() && self.store.is_raft() {
             // A member cannot judge the offset before it leads, but it would keep the offset then.
             return (self.may_have_lost() || self.tables.old_offsets.recent_loss(now).is_some())
                 && !pulls_here();
         }
         let Some(log_end) = self.end_at_loss() else { return false };
-        let (old, place) = (&self.tables.old_offsets, (group, topic, id));
+        let old = &self.tables.old_offsets;
         // A paused consumer does not pull, but it repeats its commit.
         let is_old = !pulls_here()
             && (now.since(old.began()) < OLD_COMMITS_MS
-                || old.repeats_old_commit(connection, place, offset))
-            && self.is_old(connection, (group, topic, queue), offset, log_end);
+                || old.repeats_old_commit(connection, key.into(), offset))
+            && self.is_old(connection, key, offset, log_end);
         if is_old {
-            old.note_old_commit(connection, place, offset);
+            old.note_old_commit(connection, key.into(), offset);
         }
         is_old
     }
@@ -196,17 +208,18 @@ impl Broker {
     pub(crate) fn safe_commit(
         &self,
         connection: ConnectionId,
-        place @ (group, topic, queue): (&str, &str, QueueId),
+        key: GroupQueue<&str, QueueId>,
         offset: i64,
         now: Millis,
     ) -> i64 {
+        let GroupQueue { topic, group, queue } = key;
         let (offsets, old, id) = (&self.tables.offsets, &self.tables.old_offsets, queue.0 as i32);
         let pulled = || offsets.pulled(group, topic, id);
-        let doubt = self.tables.sent_back.safe_instead_of(place, offset, pulled, now);
+        let doubt = self.tables.sent_back.safe_instead_of(key, offset, pulled, now);
         let Some((safe, began)) = doubt else { return offset };
         // A tool does not pull. But a consumer that has just connected again has not pulled either.
         let is_tool = offsets.last_puller(group, topic, id) != Some(connection)
-            && !old.has_pulled(connection, (group, topic, id))
+            && !old.has_pulled(connection, key.into())
             && (old.knows(connection, topic, id, offset) || now.since(began) >= KEPT_MS);
         if is_tool {
             return offset;
@@ -214,54 +227,30 @@ impl Broker {
         offsets.committed(group, topic, id).unwrap_or(safe).clamp(safe, offset)
     }
 
-    /// The queue whose offset a client asks for; `None` if that does not matter.
-    pub(crate) fn asked_offset(&self, request: &Command) -> Option<(String, i32)> {
-        self.tables.old_offsets.log_end()?;
-        let queue = request.fields.get("queueId")?.parse().ok()?;
-        Some((request.fields.get("topic")?.to_owned(), queue))
-    }
-
-    /// Remembers the offset in the answer for this connection, if it is from after the loss.
-    pub(crate) fn remember_answer(
-        self: &Arc<Self>,
-        connection: ConnectionId,
-        (topic, queue): (String, i32),
-        outcome: Outcome,
-    ) -> Outcome {
-        let Some(log_end) = self.tables.old_offsets.log_end() else { return outcome };
-        let broker = self.clone();
-        outcome.inspect(move |answer: &Command| {
-            if answer.code != ResponseCode::Success as i32 {
-                return;
-            }
-            // Three answers have this field, with the same meaning.
-            let Ok(QueryConsumerOffsetResponse { offset }) = answer.header() else { return };
-            if let Some(id) = broker.queue(&topic, queue)
-                && is_new(&broker.store, &topic, id, offset, log_end)
-            {
-                broker.tables.old_offsets.remember(connection, &topic, queue, offset);
-            }
-        })
-    }
-
     /// With `ASYNC_FLUSH`, members that lose power together may lose what they have agreed on.
     fn may_have_lost(&self) -> bool {
-        self.settings().store.flush_disk_type == FlushDiskType::AsyncFlush
+        self.settings.load().store.flush_disk_type == FlushDiskType::AsyncFlush
             && self.store.may_lack_confirmed()
     }
 
     /// Prepares the leader of a group for consumers that know more than the log holds.
     pub(crate) fn lead_after_loss(&self, now: Millis) {
         self.tables.offsets.forget_pulls();
-        match self.may_have_lost() {
-            true => self.tables.old_offsets.begin(self.store.appended(), now),
-            false => self.tables.old_offsets.go_on(now),
+        if self.may_have_lost() {
+            self.tables.old_offsets.begin(self.store.appended(), now);
+        } else {
+            self.tables.old_offsets.go_on(now);
         }
     }
 
     /// Sets every saved offset after the end of its queue to that end. Call this before the broker
     /// serves anybody as master.
-    pub(crate) fn correct_offsets(&self, now: Millis) -> Result<(), DiskError> {
+    pub(crate) fn correct_offsets(
+        &self,
+        delay: &DelayLevels,
+        scheduler: Scheduler<'_>,
+        now: Millis,
+    ) -> Result<(), DiskError> {
         let end_of = |topic: &str, queue: i32| match u32::try_from(queue) {
             Ok(queue) => self.store.end_of_queue(topic, QueueId(queue)).map(|end| end.0 as i64),
             Err(_) => Ok(i64::MAX),
@@ -282,17 +271,17 @@ impl Broker {
             }
         }
         let pops = self.tables.orders.forget_after(end_of)?;
-        let delays = self.delay.correct(&self.store)?;
+        let delays = delay.correct(self.store)?;
         if corrected + pops + delays > 0 {
             // Save at once. After another crash the queue may have grown beyond the old offsets.
             let saved = self
                 .tables
-                .save_offsets(&self.store)
+                .save_offsets(self.store)
                 .and(self.tables.orders.save())
-                .and(self.delay.save());
+                .and(delay.save());
             if let Err(error) = saved {
                 tracing::error!(%error, "corrected offsets are not saved yet");
-                self.save_offsets_after(now);
+                scheduler.save_offsets_after(now);
             }
             tracing::warn!(
                 consumers = corrected,

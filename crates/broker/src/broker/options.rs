@@ -58,9 +58,10 @@ const DEFINITIONS: [&str; 5] =
 /// Definitions do not wait, because a slow flush would stop every new consumer and topic. In a Raft
 /// group they do, because there they follow from the log.
 pub(super) fn config_file(store: &Store, name: &'static str) -> ConfigFile {
-    let files = match DEFINITIONS.contains(&name) && !store.is_in_group() {
-        true => store.config_files().without_log_flush(),
-        false => store.config_files(),
+    let files = if DEFINITIONS.contains(&name) && !store.is_raft() {
+        store.config_files().without_log_flush()
+    } else {
+        store.config_files()
     };
     ConfigFile::new(Arc::new(StoreFiles(files)), name)
 }

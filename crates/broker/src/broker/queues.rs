@@ -1,22 +1,50 @@
 //! The queues in the store: which may exist, which are deleted, and which groups still need.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use skua_protocol::names::SCHEDULE_TOPIC;
 use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
-use skua_store::is_lmq;
+use skua_store::{Store, is_lmq};
 
-use super::Broker;
-use crate::deleted_topics::{Deletions, EmptyError};
+use crate::delay::DelayLevels;
+use crate::deleted_topics::{DeletedTopics, Deletions, EmptyError};
+use crate::role::RoleState;
+use crate::settings::LiveSettings;
+use crate::tables::Tables;
 
 /// Requests may name queue ids up to this, because a topic may have had more queues than it has
 /// now.
 const QUEUES_ASKED_MAX: i32 = 1024;
 
-impl Broker {
+/// Counts the choices of a queue.
+#[derive(Default)]
+pub(crate) struct RoundRobin(AtomicU32);
+
+impl RoundRobin {
+    /// Chooses one of a topic's queues in turn, for a message whose sender names none.
+    pub fn next_queue(&self, queues: i32) -> i32 {
+        match u32::try_from(queues) {
+            Ok(queues @ 1..) => (self.0.fetch_add(1, Ordering::Relaxed) % queues) as i32,
+            _ => 0,
+        }
+    }
+}
+
+/// Keeps the queues in the store in line with the table of topics.
+#[derive(Clone, Copy)]
+pub(crate) struct TopicQueues<'a> {
+    pub(super) store: &'a Store,
+    pub(super) tables: &'a Tables,
+    pub(super) deleted_topics: &'a DeletedTopics,
+    pub(super) role: &'a RoleState,
+    pub(super) settings: &'a LiveSettings,
+}
+
+impl TopicQueues<'_> {
     /// The queue if it may have messages. Requests may name any topic and queue. Queues that cannot
     /// exist must not use memory in the store.
-    pub(crate) fn queue(&self, topic: &str, queue: i32) -> Option<QueueId> {
+    #[inline]
+    pub(crate) fn find(&self, topic: &str, queue: i32) -> Option<QueueId> {
         let found = self.tables.topics.get(topic)?;
         if is_lmq(topic) && self.store.max_offset(topic, QueueId(0)).is_none() {
             return None;
@@ -27,20 +55,10 @@ impl Broker {
         u32::try_from(queue).ok().filter(|_| queue < most).map(QueueId)
     }
 
-    /// Chooses one of a topic's queues in turn, for a message whose sender names none.
-    pub(crate) fn any_queue(&self, queues: i32) -> i32 {
-        match u32::try_from(queues) {
-            Ok(queues @ 1..) => {
-                (self.queue_counter.fetch_add(1, Ordering::Relaxed) % queues) as i32
-            }
-            _ => 0,
-        }
-    }
-
     /// Tells the store which topics have batch queues, and which are compacted. The store must know
     /// this before it gets their first message.
     pub(crate) fn tell_store_topic_kinds(&self) {
-        let compacts = self.settings().store.enable_compaction;
+        let compacts = self.settings.load().store.enable_compaction;
         let mut compacted = Vec::new();
         self.tables.topics.for_each(|topic| {
             if topic.config.has_batch_queues() {
@@ -61,7 +79,7 @@ impl Broker {
     /// Deletes the topic's queues, here and at slaves.
     pub(crate) fn delete_queues(&self, topic: &str) -> Result<(), EmptyError> {
         let end = self.store.delete_topic(topic)?;
-        if !self.store.is_in_group() {
+        if !self.store.is_raft() {
             let deletion = Deletions::from([(topic.to_owned(), end.0)]);
             self.deleted_topics.add(deletion, self.store.min_physical_offset())?;
         }
@@ -70,11 +88,11 @@ impl Broker {
 
     /// Empties the queues of topics that were deleted at the master of this slave, and forgets the
     /// offsets of their groups. The log here must have everything that the master's had.
-    pub fn take_deletions(&self, masters: Deletions) -> Result<(), EmptyError> {
+    pub(crate) fn take_deletions(&self, masters: Deletions) -> Result<(), EmptyError> {
         let known = self.deleted_topics.all();
         let is_new = |(topic, end): &(String, u64)| known.get(topic) != Some(end);
         let new: Deletions = masters.into_iter().filter(is_new).collect();
-        if new.is_empty() || self.is_master() {
+        if new.is_empty() || self.role.is_master() {
             return Ok(());
         }
         for (topic, end) in &new {
@@ -86,7 +104,7 @@ impl Broker {
 
     /// The smallest physical offset that an existing group, or the delivery of delayed messages,
     /// still needs; `None` if all messages are consumed. Reads the disk.
-    pub fn needed_from(&self) -> Option<PhysicalOffset> {
+    pub(crate) fn needed_from(&self, delay: &DelayLevels) -> Option<PhysicalOffset> {
         let mut needed: Option<PhysicalOffset> = None;
         let mut note = |topic: &str, queue: i32, next: i64| {
             let Ok(queue) = u32::try_from(queue) else { return };
@@ -102,7 +120,7 @@ impl Broker {
                 }
             }
         }
-        for (level, next, _) in self.delay.progress(&self.store) {
+        for (level, next, _) in delay.progress(self.store) {
             note(SCHEDULE_TOPIC, level as i32 - 1, next);
         }
         needed

@@ -2,23 +2,34 @@
 //! the decisions.
 
 use std::sync::atomic::Ordering;
+use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use skua_protocol::names::{PREFIXED_TOPIC_LEN_MAX, RETRY_PREFIX, SYSTEM_GROUP_PREFIX};
 use skua_protocol::record::{NewRecord, Record};
-use skua_protocol::sync::lock;
+use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, QueueId};
-use skua_store::{AppendError, ReadLimits, ReadStatus};
+use skua_store::{AppendError, ReadLimits, ReadStatus, Store};
 
-use super::Broker;
-use crate::clock::earlier;
+use super::agreement::Agreement;
+use super::scheduler::Scheduler;
+use super::statistics::Statistics;
+use crate::clock::{Clock, earlier, is_due};
+use crate::escaped::Escaped;
+use crate::group_queue::GroupQueue;
+use crate::identity::Identity;
+use crate::pop::PopState;
 use crate::pop::receipt::{normal_topic, retry_topic_v1, retry_topic_v2};
 use crate::pop::record::{
     Ack, Entry, Outgoing, Stored, is_retried_for, is_retried_for_other, revived_properties,
 };
 use crate::pop::resume::{Mark, Resume};
 use crate::pop::revive::{Due, Revival};
+use crate::role::RoleState;
+use crate::settings::LiveSettings;
 use crate::stats::Traffic;
+use crate::tables::Tables;
+use crate::waiting::Waiting;
 
 /// Entries in one read.
 const ENTRIES_AT_A_TIME: u32 = 64;
@@ -51,9 +62,28 @@ pub fn revive_group() -> String {
     format!("{SYSTEM_GROUP_PREFIX}REVIVE_GROUP")
 }
 
-impl Broker {
+/// Writes and reads the revive topic, and delivers popped messages again.
+pub(crate) struct Pops<'a> {
+    pub(super) pop: &'a PopState,
+    pub(super) store: &'a Store,
+    pub(super) tables: &'a Tables,
+    pub(super) waiting: &'a Waiting,
+    pub(super) escaped: &'a Escaped,
+    pub(super) identity: &'a Identity,
+    pub(super) role: &'a RoleState,
+    pub(super) settings: &'a LiveSettings,
+    pub(super) clock: &'a Clock,
+    /// Held while a master without elections deletes.
+    pub(super) deletion_turn: &'a Mutex<()>,
+    pub(super) agreement: Agreement<'a>,
+    pub(super) scheduler: Scheduler<'a>,
+    pub(super) stats: Statistics<'a>,
+}
+
+impl Pops<'_> {
     /// Stores entries in a queue of the revive topic. With `on_connection`, the connection
     /// dispatches them after its answers.
+    #[inline]
     pub(crate) fn append_pop_entries(
         &self,
         revive_queue: i32,
@@ -66,12 +96,13 @@ impl Broker {
         let topic = &self.pop.revive_topic;
         let records: Vec<_> =
             outgoing.records(topic, queue, self.identity.store_host, now).collect();
-        match on_connection {
-            true => self.store.append_batch_only(&records, now)?,
-            false => self.store.append_batch(&records, now)?,
+        if on_connection {
+            self.store.append_batch_only(&records, now)?
+        } else {
+            self.store.append_batch(&records, now)?
         };
         for entry in entries {
-            self.count_pop_entry(entry, |stats| &stats.pop_entries_written);
+            self.stats.count_pop_entry(entry, |stats| &stats.pop_entries_written);
         }
         Ok(())
     }
@@ -88,7 +119,9 @@ impl Broker {
             *lock(revival) = self.unread_revival(queue);
             let mut resume = Resume::default();
             self.read_entries(queue, |stored| resume.note(stored.as_ref()));
-            for ((topic, group, queue), next) in resume.next_offsets().filter(|_| offsets_are_old) {
+            for (GroupQueue { topic, group, queue }, next) in
+                resume.next_offsets().filter(|_| offsets_are_old)
+            {
                 let committed = self.tables.offsets.committed(group, topic, *queue);
                 if committed.is_none_or(|committed| committed < next) {
                     self.tables.offsets.commit(group, topic, *queue, next, now);
@@ -155,6 +188,7 @@ impl Broker {
     }
 
     /// Handles a new entry in the revive topic.
+    #[inline]
     pub(crate) fn revive_entry_arrived(&self) {
         let at = self.clock.now().plus(READ_AFTER_MS);
         let read_at = &self.pop.read_at;
@@ -169,12 +203,15 @@ impl Broker {
     /// to call this again.
     pub(crate) fn run_pops(&self, now: Millis) -> Option<Millis> {
         let (free, mut next) = self.tables.orders.run_due(now);
-        for (topic, group, queue) in free {
-            self.wake_pops(&topic, &group, queue);
+        for GroupQueue { topic, group, queue } in free {
+            self.waiting.wake_pops(&topic, &group, queue);
         }
         // The master handles the check points that a slave has copied.
-        if self.is_master() && self.escaped.is_complete(now) {
+        if self.role.is_master() && self.escaped.is_complete(now) {
             next = earlier(next, self.follow_revive_topic(now));
+            for revival in &self.pop.revivals {
+                next = earlier(next, lock(revival).follow_clock(now, || self.clock.catch_up()));
+            }
         }
         next
     }
@@ -183,7 +220,7 @@ impl Broker {
         let read_at = Millis(self.pop.read_at.load(Ordering::SeqCst));
         let barrier = *lock(&self.pop.barrier);
         let due = barrier.is_some() || self.next_due_pop().is_some_and(|due| due <= now);
-        if read_at > now && !due {
+        if !is_due(read_at, READ_AFTER_MS, now) && !due {
             let read_at = (read_at.0 != i64::MAX).then_some(read_at);
             return earlier(read_at, self.next_due_pop());
         }
@@ -210,7 +247,7 @@ impl Broker {
             };
             *lock(&self.pop.barrier) = None;
             for queue in 0..self.pop.revivals.len() as i32 {
-                next = earlier(next, self.revive_due(queue, time, now));
+                next = earlier(next, self.revive_due(queue, time.min(now), now));
                 self.shorten(queue, now);
                 lock(&self.pop.revivals[queue as usize]).forget_early_acks(now);
             }
@@ -251,7 +288,7 @@ impl Broker {
                         let stored = self.entry_of(&record);
                         each(&stored);
                         if let Some(Stored { entry, .. }) = &stored {
-                            self.count_pop_entry(entry, |stats| &stats.pop_entries_read);
+                            self.stats.count_pop_entry(entry, |stats| &stats.pop_entries_read);
                         }
                         revival.note(record.queue_offset(), stored);
                     }
@@ -418,11 +455,11 @@ impl Broker {
         match self.store.append_batch(&records, now) {
             Ok(receipts) => {
                 self.pop.note_unconfirmed(&receipts);
-                self.count_revived(&due.topic, &due.group);
-                self.count_pop_entry(&done, |stats| &stats.pop_entries_written);
+                self.stats.count_revived(&due.topic, &due.group);
+                self.stats.count_pop_entry(&done, |stats| &stats.pop_entries_written);
                 let bytes = receipts.first().map_or(0, |receipt| u64::from(receipt.size));
                 if let Some(topic) = self.tables.topics.get(&retry_topic) {
-                    self.count_put(&topic, Traffic { queue: 0, messages: 1, bytes }, now);
+                    self.stats.count_put(&topic, Traffic { queue: 0, messages: 1, bytes }, now);
                 }
                 Ok(())
             }
@@ -434,13 +471,15 @@ impl Broker {
     fn ensure_retry_topic(&self, topic: &str, group: &str, now: Millis) -> Result<String, Refused> {
         let name = if topic.starts_with(RETRY_PREFIX) {
             topic.to_owned()
-        } else if self.settings().broker.enable_retry_topic_v2 {
+        } else if self.settings.load().broker.enable_retry_topic_v2 {
             retry_topic_v2(topic, group)
         } else {
             retry_topic_v1(topic, group)
         };
         let is_new = !self.tables.topics.contains(&name);
-        self.ensure_own_topic(&name, now).map_err(|error| Refused::ForNow(error.to_string()))?;
+        self.agreement
+            .ensure_own_topic(&name, now)
+            .map_err(|error| Refused::ForNow(error.to_string()))?;
         if is_new && self.tables.offsets.committed(group, &name, 0).is_none() {
             self.tables.offsets.commit(group, &name, 0, 0, now);
         }
@@ -483,16 +522,14 @@ impl Broker {
             if settled >= 0 && self.tables.offsets.committed(&group, topic, queue) != Some(settled)
             {
                 self.tables.offsets.commit(&group, topic, queue, settled, now);
-                self.wake_to_save_offsets(now);
+                self.scheduler.wake_to_save_offsets(now);
             }
         }
     }
 
-    /// Wakes pops and notifications of a group, because the queue may have a message for them.
-    pub(crate) fn wake_pops(&self, topic: &str, group: &str, queue: i32) {
-        for waiting in [&self.waiting.pops, &self.waiting.notifications] {
-            waiting.more(topic, group, crate::pop::polls::ANY_QUEUE);
-            waiting.more(topic, group, queue);
-        }
+    /// Keeps a master without elections from deleting; `None` if it is deleting now. An elected
+    /// master deletes only in the timed work.
+    fn pause_deletions(&self) -> Option<MutexGuard<'_, ()>> {
+        try_lock(self.deletion_turn)
     }
 }

@@ -14,7 +14,7 @@ use skua_protocol::{Millis, PhysicalOffset};
 
 use super::Broker;
 use crate::error::SettingsError;
-use crate::role::{Changed, LeadError, Role};
+use crate::role::{Changed, LeadError, Role, Succession};
 use crate::table_change::LoggedTable;
 
 impl Broker {
@@ -24,12 +24,17 @@ impl Broker {
 
     /// Whether this broker accepts messages.
     pub fn is_master(&self) -> bool {
-        self.role.get() == Role::Master
+        self.role.is_master()
     }
 
-    /// Whether this broker accepts no messages.
-    pub(crate) fn is_slave(&self) -> bool {
-        !self.is_master()
+    /// Whether this broker leads its group, and has the group's tables.
+    pub(crate) fn leads_tables(&self) -> bool {
+        self.agreement().leads_tables()
+    }
+
+    /// True if this broker has lost leadership, or lost and regained it, since it became master.
+    pub(crate) fn has_lost_leadership(&self) -> bool {
+        self.agreement().has_lost_leadership()
     }
 
     /// Ends when the role or the master's address has changed.
@@ -41,7 +46,7 @@ impl Broker {
     pub fn master_address(&self) -> Option<String> {
         match self.role() {
             Role::Master => Some(self.identity.address.clone()),
-            Role::Slave(_) => self.outside().master(),
+            Role::Slave(_) => self.outside.master(),
             Role::Neither(_) => None,
         }
     }
@@ -90,8 +95,8 @@ impl Broker {
         // Wait for the timed work to end, because only then its results are noted.
         let _running = lock(&self.clock.running);
         self.store.set_timer_delivers(false);
-        self.transactions.shutdown(self, now);
-        self.log_tables(now);
+        self.transactions.shutdown(&self.transaction_context(), now);
+        self.agreement().log_tables(now);
         self.store.become_copy()
     }
 
@@ -105,8 +110,8 @@ impl Broker {
         }
         self.role.set(Role::Neither(id));
         self.controlled.note_topics_known(self.store.dispatched().0);
-        self.yield_tables();
-        drop(self.register_all());
+        self.agreement().yield_tables();
+        drop(self.scheduler().register_all());
         self.store.set_timer_delivers(false);
         end
     }
@@ -124,23 +129,14 @@ impl Broker {
     ///
     /// The registration at the name servers begins before this returns. The future ends when it is
     /// done.
-    pub fn lead(&self, epoch: i64, now: Millis) -> Result<BoxFuture<()>, LeadError> {
-        let is_first = self.store.is_controlled() && epoch == 1;
-        self.become_master(epoch, !is_first || self.store.recovered().was_killed, now)
-    }
-
-    /// Like [`lead`](Self::lead), after the old master has handed over its whole log. The offsets of
-    /// consumers stay valid, unless there was an earlier loss.
-    pub fn take_over(&self, now: Millis) -> Result<BoxFuture<()>, LeadError> {
-        self.become_master(0, self.tables.old_offsets.log_end().is_some(), now)
-    }
-
-    fn become_master(
+    pub fn lead(
         &self,
         epoch: i64,
-        may_have_lost: bool,
+        succession: Succession,
         now: Millis,
     ) -> Result<BoxFuture<()>, LeadError> {
+        let may_have_lost =
+            succession == Succession::MayLackRecords || self.tables.old_offsets.log_end().is_some();
         let _changing = lock(&self.role.changing);
         if self.is_master() {
             return Ok(Box::pin(std::future::ready(())));
@@ -151,14 +147,14 @@ impl Broker {
         if dispatched < appended {
             return Err(LeadError::Behind { appended, dispatched });
         }
-        self.lead_tables();
+        self.agreement().lead_tables();
         // Deletions that the log has not reached are lost with the old master's last records.
         let reached = self.deleted_topics.reached(PhysicalOffset(appended));
-        if let Err(error) = self.take_deletions(reached) {
+        if let Err(error) = self.queues().take_deletions(reached) {
             tracing::error!(%error, "the queues of a deleted topic are not empty");
         }
         self.deleted_topics.announce(Default::default());
-        self.resume_deletions(epoch);
+        self.deleter().resume_deletions(epoch);
         self.tables.locks.lead(now);
         // A Java broker that is elected next registers with its epoch, which must be greater.
         let next = self.tables.topics.version().state_version.saturating_add(1);
@@ -167,12 +163,12 @@ impl Broker {
         self.tables.offsets.become_master();
         self.delay.rescan();
         // The consumer offsets may be older than the last pops.
-        self.recover_pops(true, now);
+        self.pops().recover_pops(true, now);
         // In a group the log has the offsets, each after the messages that it depends on.
-        if self.store.is_in_group() {
-            self.lead_after_loss(now);
+        if self.store.is_raft() {
+            self.lost_offsets().lead_after_loss(now);
         } else {
-            self.correct_offsets(now)?;
+            self.lost_offsets().correct_offsets(&self.delay, self.scheduler(), now)?;
             // Consumers may have seen messages of the old master that were not copied.
             self.tables.offsets.forget_pulls();
             if may_have_lost {
@@ -182,9 +178,9 @@ impl Broker {
         self.start_accepting(now);
         if self.tables.old_offsets.has_changes() {
             // Before the next messages, so that the members know of the loss if they keep those.
-            self.log_tables(now);
+            self.agreement().log_tables(now);
         }
-        let told = self.register_all();
+        let told = self.scheduler().register_all();
         tracing::info!(end = appended, "this broker is the master now");
         Ok(told)
     }
@@ -194,7 +190,7 @@ impl Broker {
         self.store.become_own();
         self.role.set(Role::Master);
         self.store.set_timer_delivers(true);
-        self.outside().wake(now);
+        self.outside.wake(now);
     }
 
     /// Makes this broker a slave with this id. Offsets that were committed here stay if the
@@ -207,23 +203,24 @@ impl Broker {
             self.role.note_loss();
         }
         self.store.set_timer_delivers(false);
-        match self.store.is_controlled() {
+        if self.store.is_controlled() {
             // An operator may have set offsets back at the new master meanwhile.
-            true => self.tables.offsets.keep_local_commits(),
-            false => self.tables.offsets.become_slave(),
+            self.tables.offsets.keep_local_commits();
+        } else {
+            self.tables.offsets.become_slave();
         }
         self.role.set(Role::Slave(id));
-        self.yield_tables();
-        drop(self.register_all());
-        self.outside().wake(now);
+        self.agreement().yield_tables();
+        drop(self.scheduler().register_all());
+        self.outside.wake(now);
         tracing::info!(id, was_master = was == Role::Master, "this broker is a slave now");
     }
 
     /// Saves the role for the next start, if there is a configuration file.
     pub fn note_role(&self, role: BrokerRole, id: i64) -> Result<(), SettingsError> {
         let settings = self.settings().with_role(role, id)?;
-        self.outside().save_settings(&settings)?;
-        self.set_settings(settings);
+        self.outside.save_settings(&settings)?;
+        self.settings.set(settings);
         Ok(())
     }
 }

@@ -235,7 +235,7 @@ fn everything_is_there_again_after_a_restart() {
     test.send("Orders", 0, "", "x");
     test.beat(&test.peer, "g", vec![SubscriptionData::by_tags("Orders", "*", test.now)]);
     test.broker.tables.offsets.commit("g", "Orders", 0, 1, test.now);
-    test.broker.wake_to_save_offsets(test.now);
+    test.broker.scheduler().wake_to_save_offsets(test.now);
     let next = test.run_after(0).expect("offsets are to be saved");
     assert!(next <= test.now.plus(5_000));
     let test = test.restart();
@@ -251,7 +251,7 @@ fn everything_is_there_again_after_a_restart() {
 #[test]
 fn committed_offsets_are_on_disk_within_their_interval() {
     let mut test = as_probed();
-    test.broker.wake_to_save_offsets(test.now);
+    test.broker.scheduler().wake_to_save_offsets(test.now);
     test.run_after(5_000);
     let files = test.store.config_files();
     let saved = files.read("consumerOffset.json").expect("readable").expect("written");
@@ -323,7 +323,7 @@ fn hostile_requests_are_answered_and_cost_nothing() {
         let fields = [("topic", "NoSuchTopic".to_owned()), ("queueId", queue.to_string())];
         test.raw(max, fields.into_iter().collect(), "");
     }
-    assert!(test.broker.queue("NoSuchTopic", 0).is_none());
+    assert!(test.broker.queues().find("NoSuchTopic", 0).is_none());
 }
 
 #[test]

@@ -31,11 +31,14 @@ impl Broker {
         let broker = Arc::downgrade(self);
         self.store.on_timer_delivery(Box::new(move |topic, queue, bytes| {
             if let Some(broker) = broker.upgrade() {
-                broker.count_timer_delivery(topic, queue, bytes);
+                broker.stats().count_timer_delivery(topic, queue, bytes);
             }
         }));
         let broker = Arc::downgrade(self);
-        self.store.keep_needed(Box::new(move || broker.upgrade()?.needed_from()));
+        self.store.keep_needed(Box::new(move || {
+            let broker = broker.upgrade()?;
+            broker.queues().needed_from(&broker.delay)
+        }));
     }
 
     /// Handles messages that can be read now. The store's dispatch calls this.
@@ -67,15 +70,15 @@ impl Broker {
         };
         self.waiting.arrived(arrival, &record);
         if lite::is_queue(arrival.topic) {
-            self.lite_arrived(arrival.topic, self.clock.now());
+            self.lite_topics().lite_arrived(arrival.topic, self.clock.now());
         }
         if arrival.topic == self.pop.revive_topic {
-            self.revive_entry_arrived();
+            self.pops().revive_entry_arrived();
         }
         if arrival.topic == TABLES_TOPIC {
             match arrival.queue_id {
                 deletion::QUEUE => self.clock.wake_at(self.clock.now()),
-                _ => self.tables_arrived(),
+                _ => self.agreement().tables_arrived(),
             }
         }
         if arrival.topic == SCHEDULE_TOPIC
@@ -93,30 +96,31 @@ impl Broker {
         self.clock.set(now);
         // From here on, `wake_at` reports earlier deadlines.
         self.clock.next_run.clear();
-        let mut next = self.end_waits(now);
+        let mut next = self.waiting.end_waits(&self.clock, now);
         // A slave copies delivered messages from its master.
         if self.is_master() && self.escaped.is_complete(now) {
-            let delivered = |topic: &str, put: Traffic| self.count_delivery(topic, put, now);
+            let delivered =
+                |topic: &str, put: Traffic| self.stats().count_delivery(topic, put, now);
             next = earlier(next, self.delay.run_due(&self.store, &delivered, now));
         }
-        next = earlier(next, self.run_pops(now));
-        next = earlier(next, self.run_lite(now));
-        next = earlier(next, self.transactions.run_due(self, now));
+        next = earlier(next, self.pops().run_pops(now));
+        next = earlier(next, self.lite_topics().run_lite(&self.deleter(), now));
+        next = earlier(next, self.transactions.run_due(&self.transaction_context(), now));
         next = earlier(next, self.tables.locks.run_due(now));
         if self.tables.locks.has_changes() {
-            self.wake_to_log_tables(now);
+            self.scheduler().wake_to_log_tables(now);
         }
-        let notify = |group: &str| self.notifies_group(group);
+        let notify = |group: &str| self.clients().notifies_group(group);
         next = earlier(next, self.consumers.run_due(now, notify));
-        self.expire_filters(now);
-        let span_ms = self.dead_filters_ms();
+        self.clients().expire_filters(now);
+        let span_ms = self.settings.dead_filters_ms();
         next = earlier(next, self.filters.run_due(span_ms, now));
         next = earlier(next, self.producers.run_due(now));
-        next = earlier(next, self.run_deletions(now));
-        next = earlier(next, self.run_tables(now));
-        next = earlier(next, self.save_offsets_due(now));
-        next = earlier(next, self.sample_due(now));
-        next = earlier(next, lock(&self.cold_data).run_due(&self.cold_rules(), now));
+        next = earlier(next, self.deleter().run_deletions(now));
+        next = earlier(next, self.agreement().run_tables(now));
+        next = earlier(next, self.scheduler().save_offsets_due(&self.role, now));
+        next = earlier(next, self.stats().sample_due(now));
+        next = earlier(next, lock(&self.cold_data).run_due(&self.settings.cold_rules(), now));
         if self.audit_log.has_unsaved() {
             self.audit_log.save();
         }
@@ -132,40 +136,9 @@ impl Broker {
         let is_busy = matches!(self.clock.running.try_lock(), Err(TryLockError::WouldBlock));
         if is_busy {
             self.clock.set(now);
-            self.end_waits(now);
+            self.waiting.end_waits(&self.clock, now);
         }
         is_busy
-    }
-
-    /// Wakes the requests whose time is over, and returns the next limit. Never waits for the disk.
-    fn end_waits(&self, now: Millis) -> Option<Millis> {
-        let mut next = self.clock.deadlines.run_due(now);
-        next = earlier(next, self.waiting.pulls.run_due(now));
-        next = earlier(next, self.waiting.pops.run_due(now));
-        earlier(next, self.waiting.notifications.run_due(now))
-    }
-
-    fn save_offsets_due(&self, now: Millis) -> Option<Millis> {
-        self.clock.save_offsets.run_due(now, || {
-            if let Err(error) = self.tables.save_consumed(&self.store, &self.role, now) {
-                tracing::error!(%error, "consumer offsets not saved");
-                self.wake_to_save_offsets(now);
-            }
-        })
-    }
-
-    /// How long the filters of a group are kept after the group has ended. Only bit maps need them then.
-    fn dead_filters_ms(&self) -> i64 {
-        let settings = &self.settings().broker;
-        match settings.enable_calc_filter_bit_map {
-            true => settings.filter_data_clean_time_span,
-            false => 0,
-        }
-    }
-
-    /// Marks the SQL filters of groups that have no members any more.
-    pub(crate) fn expire_filters(&self, now: Millis) {
-        self.filters.groups_ended(|group| self.consumers.get(group).is_some(), now);
     }
 
     /// Ends all waiting requests, and writes every table. From now on clients that know `GO_AWAY`
@@ -174,8 +147,8 @@ impl Broker {
         self.clock.set(now);
         self.stopping.store(true, Ordering::SeqCst);
         self.waiting.shutdown();
-        let span_ms = self.dead_filters_ms();
-        self.transactions.shutdown(self, now);
+        let span_ms = self.settings.dead_filters_ms();
+        self.transactions.shutdown(&self.transaction_context(), now);
         self.audit_log.save();
         let saved = [
             ("filters of consumers", self.filters.save(span_ms, now)),
@@ -194,3 +167,6 @@ impl Broker {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,20 +7,29 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwapOption, Guard};
+use skua_acl::Authorizer;
 use skua_config::Settings;
 use skua_protocol::names::{HALF_TOPIC, OP_HALF_TOPIC, TRANSACTION_GROUP};
-use skua_protocol::properties::{REAL_QID, REAL_TOPIC};
+use skua_protocol::properties::{self, REAL_QID, REAL_TOPIC};
 use skua_protocol::record::{FLAG_TRANSACTION_COMMIT, FLAG_TRANSACTION_MASK, NewRecord, Record};
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, PhysicalOffset, properties};
+use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{AppendError, Epoch, Receipt, Store};
 
-use super::{Broker, later};
-use crate::clock::earlier;
-use crate::escaped::Key;
-use crate::role::Role;
+use super::agreement::Agreement;
+use super::delay::Delays;
+use super::scheduler::Scheduler;
+use super::statistics::Statistics;
+use crate::client::Producers;
+use crate::clock::{Clock, earlier, is_due};
+use crate::delay::DelayLevels;
+use crate::escaped::{Escaped, Key};
+use crate::identity::Identity;
+use crate::role::{Role, RoleState};
+use crate::settings::LiveSettings;
 use crate::stats::Traffic;
+use crate::tables::Tables;
 use crate::transaction::WorkError;
 use crate::transaction::half_queue::{HalfQueue, HalfState, Rules, TransactionOffsets};
 use crate::transaction::work::{self, Copied, Queues as _, Round, Turn};
@@ -64,6 +73,30 @@ pub enum Ended {
     Before,
 }
 
+/// The parts of the broker that [`Transactions`] uses.
+pub(crate) struct TransactionContext<'a> {
+    pub(super) store: &'a Store,
+    pub(super) tables: &'a Tables,
+    pub(super) escaped: &'a Escaped,
+    pub(super) producers: &'a Producers,
+    pub(super) authorizer: &'a Authorizer,
+    pub(super) identity: &'a Identity,
+    pub(super) role: &'a RoleState,
+    pub(super) settings: &'a LiveSettings,
+    pub(super) clock: &'a Clock,
+    pub(super) delay: &'a DelayLevels,
+    pub(super) delays: Delays<'a>,
+    pub(super) agreement: Agreement<'a>,
+    pub(super) scheduler: Scheduler<'a>,
+    pub(super) stats: Statistics<'a>,
+}
+
+impl TransactionContext<'_> {
+    fn settings(&self) -> Guard<Arc<Settings>> {
+        self.settings.load()
+    }
+}
+
 #[derive(Default)]
 pub struct Transactions {
     /// `None` on a slave, and until the queue is read from the store.
@@ -104,22 +137,26 @@ impl Transactions {
     }
 
     /// A half message was stored at this offset. A round must look at it.
-    pub fn half_stored(&self, broker: &Broker, offset: u64, settings: &Settings, now: Millis) {
+    pub fn half_stored(&self, clock: &Clock, offset: u64, settings: &Settings, now: Millis) {
         // Set this first, because a round that ends takes the time of the next round and then reads
         // `end`.
         self.end.fetch_max(offset + 1, Ordering::AcqRel);
-        self.arm(broker, settings, now);
+        self.arm(clock, settings, now);
     }
 
-    fn arm(&self, broker: &Broker, settings: &Settings, now: Millis) {
+    fn arm(&self, clock: &Clock, settings: &Settings, now: Millis) {
         let at = now.plus(settings.broker.transaction_check_interval);
         if self.round_due.fetch_min(at.0, Ordering::AcqRel) > at.0 {
-            broker.clock.wake_at(at);
+            clock.wake_at(at);
         }
     }
 
     /// The half queue. Reads it from the store if necessary.
-    fn queue(&self, broker: &Broker, now: Millis) -> Result<Arc<Mutex<HalfQueue>>, WorkError> {
+    fn queue(
+        &self,
+        broker: &TransactionContext<'_>,
+        now: Millis,
+    ) -> Result<Arc<Mutex<HalfQueue>>, WorkError> {
         if let Some(queue) = self.queue.load_full() {
             return Ok(queue);
         }
@@ -138,7 +175,7 @@ impl Transactions {
     /// Commits a half message, which stores it for its consumers, or rolls it back.
     pub fn end(
         &self,
-        broker: &Broker,
+        broker: &TransactionContext<'_>,
         half: &HalfMessage,
         ending: Ending,
         now: Millis,
@@ -152,7 +189,7 @@ impl Transactions {
     /// only for an append, unless they read it again from the disk.
     pub fn try_end(
         &self,
-        broker: &Broker,
+        broker: &TransactionContext<'_>,
         half: &HalfMessage,
         ending: Ending,
         now: Millis,
@@ -167,7 +204,7 @@ impl Transactions {
 
     /// The number of open transactions of each topic. Reads the disk. Messages that are not read
     /// count for the empty name.
-    pub fn open_by_topic(&self, broker: &Broker) -> BTreeMap<String, u64> {
+    pub fn open_by_topic(&self, broker: &TransactionContext<'_>) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::new();
         let Some(queue) = self.queue.load_full() else { return counts };
         let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE).map_or(0, |end| end.0);
@@ -187,7 +224,7 @@ impl Transactions {
     /// Takes back a message that was given up, and asks its producer again.
     pub fn resume(
         &self,
-        broker: &Broker,
+        broker: &TransactionContext<'_>,
         record: &Record<'_>,
         now: Millis,
     ) -> Result<(), WorkError> {
@@ -197,15 +234,15 @@ impl Transactions {
         let (offset, identity) = queues.resume(record, now)?;
         queue.resumed(identity, offset);
         drop(queue);
-        self.arm(broker, &broker.settings(), now);
+        self.arm(broker.clock, &broker.settings(), now);
         Ok(())
     }
 
     /// Does all work that is due. Returns when to call this again. Must not run twice at the same
     /// time.
-    pub fn run_due(&self, broker: &Broker, now: Millis) -> Option<Millis> {
+    pub fn run_due(&self, broker: &TransactionContext<'_>, now: Millis) -> Option<Millis> {
         let settings = broker.settings();
-        match broker.role() {
+        match broker.role.get() {
             Role::Master if !broker.escaped.is_complete(now) => return None,
             Role::Master => {}
             // Keep the queue, because some of its state may still have to be written.
@@ -226,17 +263,18 @@ impl Transactions {
 
     fn work(
         &self,
-        broker: &Broker,
+        broker: &TransactionContext<'_>,
         settings: &Settings,
         now: Millis,
     ) -> Result<Option<Millis>, WorkError> {
         let shared = self.queue(broker, now)?;
         let queues = StoredQueues { broker };
         let op_size_max = op_size_max(settings);
+        let op_interval_ms = i64::from(settings.broker.transaction_op_batch_interval);
         loop {
             let mut queue = lock(&shared);
             match op_due(&queue, settings) {
-                Some(at) if at <= now => {
+                Some(at) if is_due(at, op_interval_ms, now) => {
                     work::write_op(&mut queue, &queues, op_size_max, now)?;
                 }
                 _ => break,
@@ -250,7 +288,7 @@ impl Transactions {
     /// Reads the queue again, and keeps what is already known.
     fn read_again(
         &self,
-        broker: &Broker,
+        broker: &TransactionContext<'_>,
         shared: &Mutex<HalfQueue>,
         now: Millis,
     ) -> Result<(), WorkError> {
@@ -269,7 +307,7 @@ impl Transactions {
     /// Continues the current round, or begins one if it is due.
     fn round(
         &self,
-        broker: &Broker,
+        broker: &TransactionContext<'_>,
         settings: &Settings,
         shared: &Arc<Mutex<HalfQueue>>,
         now: Millis,
@@ -286,7 +324,7 @@ impl Transactions {
             Some(round) => round,
             None => {
                 let due = self.round_due.load(Ordering::Acquire);
-                if due > now.0 {
+                if !is_due(Millis(due), settings.broker.transaction_check_interval, now) {
                     return Ok((due != NEVER).then_some(Millis(due)));
                 }
                 self.round_due.store(NEVER, Ordering::Release);
@@ -296,7 +334,7 @@ impl Transactions {
                     );
                     self.read_again(broker, shared, now)?;
                 }
-                work::begin_round(shared, &queues, now, &rules)
+                work::begin_round(shared, &queues, &rules)
             }
         };
         *under_way = Some(round);
@@ -309,23 +347,33 @@ impl Transactions {
         let queue = lock(shared);
         let is_behind = queue.next() < end.max(self.end.load(Ordering::Acquire));
         if is_behind || queue.has_copies() || queue.has_immune() {
-            self.arm(broker, settings, now);
+            self.arm(broker.clock, settings, now);
         }
         let due = self.round_due.load(Ordering::Acquire);
         Ok((due != NEVER).then_some(Millis(due)))
     }
 
     /// Commits the queue's offsets as consumer offsets. Returns when to look again.
-    fn keep_progress(&self, broker: &Broker, queue: &mut HalfQueue, now: Millis) -> Option<Millis> {
+    fn keep_progress(
+        &self,
+        broker: &TransactionContext<'_>,
+        queue: &mut HalfQueue,
+        now: Millis,
+    ) -> Option<Millis> {
         let is_kept = self.keep_agreed(broker, queue, now);
         (!is_kept || queue.has_progress()).then(|| now.plus(LOOK_AGAIN_MS))
     }
 
     /// Returns false if the group has not yet agreed on the records that the offsets depend on.
-    fn keep_agreed(&self, broker: &Broker, queue: &mut HalfQueue, now: Millis) -> bool {
-        let store = &broker.store;
+    fn keep_agreed(
+        &self,
+        broker: &TransactionContext<'_>,
+        queue: &mut HalfQueue,
+        now: Millis,
+    ) -> bool {
+        let store = broker.store;
         let epoch = store.epoch();
-        if store.is_in_group() && broker.has_lost_leadership() {
+        if broker.agreement.has_lost_leadership() {
             return false;
         }
         let mut under_way = lock(&self.under_way);
@@ -345,13 +393,13 @@ impl Transactions {
             commit(HALF_TOPIC, progress.half);
             commit(OP_HALF_TOPIC, progress.op);
             *kept = Some(progress);
-            broker.wake_to_save_offsets(now);
+            broker.scheduler.wake_to_save_offsets(now);
         }
         true
     }
 
     /// Whether the offsets were set by an operator.
-    fn offsets_were_set(&self, broker: &Broker) -> bool {
+    fn offsets_were_set(&self, broker: &TransactionContext<'_>) -> bool {
         let committed = |topic| broker.tables.offsets.committed(TRANSACTION_GROUP, topic, 0);
         let (half, op) = (committed(HALF_TOPIC), committed(OP_HALF_TOPIC));
         let same = |there: Option<i64>, kept: u64| there.is_none_or(|there| there == kept as i64);
@@ -360,7 +408,7 @@ impl Transactions {
     }
 
     /// Writes all known decisions and offsets, for the next start and for Java's broker.
-    pub fn shutdown(&self, broker: &Broker, now: Millis) {
+    pub fn shutdown(&self, broker: &TransactionContext<'_>, now: Millis) {
         let Some(shared) = self.queue.load_full() else { return };
         let mut queue = lock(&shared);
         if let Err(error) = write_ops(broker, &mut queue, now) {
@@ -373,7 +421,7 @@ impl Transactions {
 
 /// Reads the open transactions from the store of a slave.
 pub(super) fn for_each_open(
-    broker: &Broker,
+    broker: &TransactionContext<'_>,
     now: Millis,
     mut each: impl FnMut(HalfMessage),
 ) -> Result<(), WorkError> {
@@ -391,7 +439,7 @@ pub(super) fn for_each_open(
 }
 
 /// Asks a producer about a transaction that is old enough, without storing its half message again.
-pub(super) fn ask_in_place(broker: &Broker, message: &HalfMessage, now: Millis) {
+pub(super) fn ask_in_place(broker: &TransactionContext<'_>, message: &HalfMessage, now: Millis) {
     let queues = StoredQueues { broker };
     let half = queues.half(message);
     let from = match half.immunity_ms {
@@ -400,8 +448,9 @@ pub(super) fn ask_in_place(broker: &Broker, message: &HalfMessage, now: Millis) 
     };
     if now > from {
         let queue_offset = message.record().queue_offset().max(0) as u64;
-        let place = Copied { queue_offset, physical_offset: PhysicalOffset(half.place) };
-        queues.ask(message, half.checks.unwrap_or(0).saturating_add(1), place);
+        let position =
+            Copied { queue_offset, physical_offset: PhysicalOffset(half.physical_offset) };
+        queues.ask(message, half.checks.unwrap_or(0).saturating_add(1), position);
     }
 }
 
@@ -415,9 +464,9 @@ fn op_due(queue: &HalfQueue, settings: &Settings) -> Option<Millis> {
 }
 
 /// The offsets of `CID_RMQ_SYS_TRANS`, limited to the messages in the queues.
-fn stored_progress(broker: &Broker) -> TransactionOffsets {
+fn stored_progress(broker: &TransactionContext<'_>) -> TransactionOffsets {
     let of = |topic| {
-        let store = &broker.store;
+        let store = broker.store;
         let end = store.max_offset(topic, HALF_QUEUE).map_or(0, |end| end.0);
         let first = store.min_offset(topic, HALF_QUEUE).map_or(0, |first| first.0);
         broker.tables.offsets.take_reset(TRANSACTION_GROUP, topic, HALF_QUEUE.0 as i32);
@@ -432,7 +481,11 @@ fn stored_progress(broker: &Broker) -> TransactionOffsets {
 }
 
 /// Writes all decisions that are in no op message yet.
-fn write_ops(broker: &Broker, queue: &mut HalfQueue, now: Millis) -> Result<(), WorkError> {
+fn write_ops(
+    broker: &TransactionContext<'_>,
+    queue: &mut HalfQueue,
+    now: Millis,
+) -> Result<(), WorkError> {
     let size_max = op_size_max(&broker.settings());
     while work::write_op(queue, &StoredQueues { broker }, size_max, now)? {}
     Ok(())
@@ -442,7 +495,7 @@ type Append = fn(&Store, &NewRecord<'_>, Millis) -> Result<Receipt, AppendError>
 
 /// Holds the queue while the message is stored, so that no other thread settles it meanwhile.
 fn settle(
-    broker: &Broker,
+    broker: &TransactionContext<'_>,
     mut queue: MutexGuard<'_, HalfQueue>,
     half: &HalfMessage,
     Ending { decision, is_awaited }: Ending,
@@ -469,7 +522,7 @@ fn settle(
         deliver(broker, &record, append, now)?;
     }
     queue.settle(live);
-    broker.count_transaction(&record, decision == Decision::Commit, now);
+    broker.stats.count_transaction(&record, decision == Decision::Commit, now);
     if decision == Decision::RollBack && is_awaited {
         // A commit leaves a message in the log. Only the op message says that a transaction was
         // rolled back.
@@ -484,7 +537,7 @@ fn settle(
 
 /// Stores a committed message in its real topic, or in the queue for its delay.
 fn deliver(
-    broker: &Broker,
+    broker: &TransactionContext<'_>,
     half: &Record<'_>,
     append: Append,
     now: Millis,
@@ -498,10 +551,12 @@ fn deliver(
     let mut encoded = given.without(&[properties::CRC32, REAL_TOPIC, REAL_QID]);
     let mut stored_topic = topic;
     let waits = if level > 0 {
-        Some(later::by_level(broker, broker.delay.level(level), topic, queue_id))
+        Some(broker.delays.by_level(broker.delay.level(level), topic, queue_id))
     } else {
-        later::by_timer(broker, &broker.settings(), given, topic, queue_id, now)
-            .map_err(|error| WorkError::Later(error.to_string()))?
+        broker
+            .delays
+            .by_timer(&broker.settings(), given, topic, queue_id, now)
+            .map_err(|error| WorkError::Delay(error.to_string()))?
     };
     if let Some(waits) = &waits {
         (stored_topic, queue_id) = (waits.topic, waits.queue);
@@ -517,10 +572,10 @@ fn deliver(
         properties: &encoded,
         ..NewRecord::copy_of(half)
     };
-    let receipt = append(&broker.store, &record, now)?;
+    let receipt = append(broker.store, &record, now)?;
     if let Some(topic) = broker.tables.topics.get(stored_topic) {
         let put = Traffic { queue: queue_id, messages: 1, bytes: u64::from(receipt.size) };
-        broker.count_put(&topic, put, now);
+        broker.stats.count_put(&topic, put, now);
     }
     Ok(())
 }

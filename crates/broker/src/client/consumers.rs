@@ -10,6 +10,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
 use super::{Member, SCAN_EVERY_MS};
+use crate::clock::is_due;
 use crate::filter::Filter;
 use crate::swap_map::SwapMap;
 
@@ -215,7 +216,7 @@ impl Consumers {
         let mut notices = Vec::new();
         let next = {
             let mut writer = lock(&self.writer);
-            if writer.next_scan.is_none_or(|at| at > now) {
+            if writer.next_scan.is_none_or(|at| !is_due(at, SCAN_EVERY_MS, now)) {
                 return writer.next_scan;
             }
             for group in self.all() {

@@ -12,6 +12,7 @@ use skua_protocol::{Command, Millis};
 
 use super::requests::Requests;
 use super::{Member, SCAN_EVERY_MS};
+use crate::clock::is_due;
 use crate::swap_map::SwapMap;
 
 /// Bytes for the members of all groups, and for one member without its names.
@@ -155,7 +156,7 @@ impl Producers {
         let mut silent = Vec::new();
         let next = {
             let mut writer = lock(&self.writer);
-            if writer.next_scan.is_none_or(|at| at > now) {
+            if writer.next_scan.is_none_or(|at| !is_due(at, SCAN_EVERY_MS, now)) {
                 return writer.next_scan;
             }
             for (name, group) in self.all() {

@@ -32,11 +32,11 @@ struct Groups {
 
 impl Groups {
     fn has_room(&self, group: &str, expression: &str) -> bool {
-        let has_place = match self.by_name.get(group) {
+        let has_slot = match self.by_name.get(group) {
             Some(topics) => topics.len() < TOPICS_MAX,
             None => self.by_name.len() < GROUPS_MAX,
         };
-        has_place && self.bytes + expression.len() <= BYTES_MAX
+        has_slot && self.bytes + expression.len() <= BYTES_MAX
     }
 
     fn expire(&mut self, expire_after_ms: i64, now: Millis) {

@@ -35,9 +35,9 @@ impl Requests {
     pub fn note(&self, request: Properties<'_>, user: &str) {
         let key = self.key(request);
         let Table { users, by_user } = &mut *lock(&self.table);
-        let Entry::Vacant(place) = users.entry(key) else { return };
+        let Entry::Vacant(entry) = users.entry(key) else { return };
         let own = by_user.entry(user.into());
-        place.insert(own.key().clone());
+        entry.insert(own.key().clone());
         let own = own.or_default();
         if own.len() >= OF_USER_MAX
             && let Some(oldest) = own.pop_front()

@@ -8,6 +8,7 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::sync::lock;
 
 use super::{ConsumerOffsets, GroupOffsets, SEPARATOR};
+use crate::group_queue::GroupQueue;
 use crate::table_change::{Change, LoggedTable, OFFSETS_MAX, OffsetChanges};
 
 /// The changes since the last [`LoggedTable::take_changes`]. Has no values,
@@ -20,8 +21,7 @@ pub(super) struct Journal {
 
 #[derive(Default)]
 struct Changes {
-    /// Topic, group, queue.
-    keys: Vec<(Box<str>, Box<str>, i32)>,
+    keys: Vec<GroupQueue<Box<str>>>,
     topics: Vec<String>,
     groups: Vec<String>,
 }
@@ -32,7 +32,11 @@ impl Journal {
     }
 
     pub fn push(&self, topic: &str, group: &str, queue: i32) {
-        lock(&self.changes).keys.push((topic.into(), group.into(), queue));
+        lock(&self.changes).keys.push(GroupQueue {
+            topic: topic.into(),
+            group: group.into(),
+            queue,
+        });
     }
 
     pub fn removed_topic(&self, topic: &str) {
@@ -101,7 +105,7 @@ impl LoggedTable for ConsumerOffsets {
             (keys, topics, std::mem::take(&mut changes.groups))
         };
         let mut taken = OffsetChanges { removed_topics, removed_groups, ..Default::default() };
-        for (topic, group, queue) in keys {
+        for GroupQueue { topic, group, queue } in keys {
             let (offset, is_back) = self.with_mut(&group, &topic, |progress| {
                 let marks = progress.marks_mut(queue);
                 (marks.logged, marks.pending) = (true, false);

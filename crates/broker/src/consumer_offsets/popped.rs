@@ -7,6 +7,7 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::sync::lock;
 
 use super::{ConsumerOffsets, GroupOffsets, Marks};
+use crate::group_queue::GroupQueue;
 
 /// The most pops of a topic and group that are remembered one by one. Above this number, the last
 /// pops of a queue are merged.
@@ -48,7 +49,7 @@ impl ConsumerOffsets {
     /// far the group has agreed on the log.
     pub fn note_pop(
         &self,
-        (group, topic, queue): (&str, &str, i32),
+        GroupQueue { topic, group, queue }: GroupQueue<&str>,
         from: i64,
         end: PhysicalOffset,
         confirmed: PhysicalOffset,
@@ -80,7 +81,7 @@ mod tests {
         let offsets = ConsumerOffsets::new(1, Millis(0));
         let pop = |from: i64, end: u64, confirmed: u64| {
             let (end, confirmed) = (PhysicalOffset(end), PhysicalOffset(confirmed));
-            offsets.note_pop(("g", "T", 0), from, end, confirmed);
+            offsets.note_pop(GroupQueue { topic: "T", group: "g", queue: 0 }, from, end, confirmed);
             offsets.commit("g", "T", 0, from + 10, Millis(0));
         };
         pop(0, 100, 0);

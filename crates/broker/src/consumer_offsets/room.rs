@@ -95,9 +95,10 @@ impl Room {
             return Ok(());
         }
         let own = lock(&self.holders).get(holder).copied().unwrap_or(0);
-        match may_take(LEN_MAX, taken + len, own + len) {
-            true => Ok(()),
-            false => Err(OffsetsFull { taken, own, queues }),
+        if may_take(LEN_MAX, taken + len, own + len) {
+            Ok(())
+        } else {
+            Err(OffsetsFull { taken, own, queues })
         }
     }
 }

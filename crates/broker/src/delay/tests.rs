@@ -137,7 +137,11 @@ fn what_a_group_has_not_agreed_on_is_delivered_again() {
     };
     let lead = |test: &TestBroker, term| {
         assert!(test.store.open_appends().is_some());
-        drop(test.broker.lead(term, test.now).expect("nothing fails on this disk"));
+        drop(
+            test.broker
+                .lead(term, crate::Succession::MayLackRecords, test.now)
+                .expect("nothing fails on this disk"),
+        );
     };
     lead(&test, 1);
     test.create_topic(TopicConfig::new("T", 1, 6));

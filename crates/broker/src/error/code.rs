@@ -1,6 +1,6 @@
 //! The response code of each error.
 
-use skua_acl::{BookError, Refusal};
+use skua_acl::{AclTableError, Refusal};
 use skua_protocol::ResponseCode;
 use skua_store::AppendError;
 
@@ -14,7 +14,7 @@ impl RequestError {
     pub fn code(&self) -> ResponseCode {
         use RequestError as E;
         match self {
-            E::NotSupported(_) | E::FeatureNotSupported(_) => ResponseCode::RequestCodeNotSupported,
+            E::NotSupported(_) => ResponseCode::RequestCodeNotSupported,
             E::Name(_)
             | E::SystemTopic(_)
             | E::MixedType
@@ -183,13 +183,13 @@ impl RequestError {
 }
 
 /// Java: refusals by its managers are `NO_PERMISSION`, refusals by its handlers are `SYSTEM_ERROR`.
-fn users_code(error: &BookError) -> ResponseCode {
+fn users_code(error: &AclTableError) -> ResponseCode {
     match error {
-        BookError::CreateSuper
-        | BookError::MakeSuper
-        | BookError::UnknownSubject(_)
-        | BookError::NoAcl
-        | BookError::Full { .. } => ResponseCode::SystemError,
+        AclTableError::CreateSuper
+        | AclTableError::MakeSuper
+        | AclTableError::UnknownSubject(_)
+        | AclTableError::NoAcl
+        | AclTableError::Full { .. } => ResponseCode::SystemError,
         _ => ResponseCode::NoPermission,
     }
 }
@@ -210,8 +210,5 @@ pub fn append_code(error: &AppendError) -> ResponseCode {
 
 /// Java: ACL 1.0 ends a request by an exception.
 pub(crate) fn refusal_code(refusal: &Refusal) -> ResponseCode {
-    match refusal.is_plain() {
-        true => ResponseCode::SystemError,
-        false => ResponseCode::NoPermission,
-    }
+    if refusal.is_plain() { ResponseCode::SystemError } else { ResponseCode::NoPermission }
 }

@@ -114,14 +114,14 @@ pub struct Subscription {
     queues: BTreeSet<Name>,
     updated: Millis,
     /// Counts `queues` for the user who has made the subscription.
-    places: Share,
+    slots: Share,
     _client: Share,
 }
 
 impl Subscription {
     fn change<T>(&mut self, change: impl FnOnce(&mut BTreeSet<Name>) -> T) {
         change(&mut self.queues);
-        self.places.set(self.queues.len() as u64);
+        self.slots.set(self.queues.len() as u64);
     }
 }
 
@@ -143,7 +143,7 @@ pub struct LiteClients {
     /// The number of pairs of client and lite topic.
     pairs: usize,
     /// The pairs and the clients of each user, or else of each address.
-    places: Shares,
+    slots: Shares,
     clients: Shares,
     events: BTreeMap<Member, Events>,
     unresponsive: HashMap<Member, Millis>,
@@ -206,10 +206,11 @@ impl LiteClients {
         if known.is_none() && !self.clients.has_room(CLIENTS_MAX as u64, of.holder, 1) {
             return Err(SubscribeError::TooMany(CLIENTS_MAX));
         }
-        let holder = known.map_or(of.holder, |known| known.places.holder());
-        match self.places.has_room(rules.subscriptions_max as u64, holder, more as u64) {
-            true => Ok(()),
-            false => Err(SubscribeError::TooMany(rules.subscriptions_max)),
+        let holder = known.map_or(of.holder, |known| known.slots.holder());
+        if self.slots.has_room(rules.subscriptions_max as u64, holder, more as u64) {
+            Ok(())
+        } else {
+            Err(SubscribeError::TooMany(rules.subscriptions_max))
         }
     }
 
@@ -219,7 +220,7 @@ impl LiteClients {
         let new = || Subscription {
             queues: BTreeSet::new(),
             updated: at.now,
-            places: self.places.take(holder.clone(), 0),
+            slots: self.slots.take(holder.clone(), 0),
             _client: self.clients.take(holder.clone(), 1),
         };
         let subscription = self.subscriptions.entry(of.clone()).or_insert_with(new);

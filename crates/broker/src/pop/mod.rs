@@ -115,7 +115,7 @@ impl PopState {
             let of_group = |group: &str| {
                 self.revivals.iter().map(|revival| lock(revival).pending_of(group)).sum()
             };
-            may_take(whole, taken, self.users.held(holder, taken, of_group))
+            may_take(whole, taken, self.users.used_by(holder, taken, of_group))
         }
     }
 

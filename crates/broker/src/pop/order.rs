@@ -13,6 +13,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
+use crate::group_queue::GroupQueue;
 use crate::table_change::{Change, Journal, LoggedTable, ORDERS_MAX, OrderInfo, TableChanges};
 
 /// Name of the file under `config/`.
@@ -89,7 +90,7 @@ pub enum Acked {
     Unknown,
 }
 
-type Key = (String, String, i32);
+type Key = GroupQueue<String>;
 
 #[derive(Default)]
 struct Table {
@@ -164,7 +165,7 @@ impl Table {
     fn plan(&mut self, topic: &str, group: &str, queue: i32) {
         let info = self.infos.get(&key(topic, group)).and_then(|queues| queues.get(&queue));
         if let Some(at) = info.and_then(|info| info.blocked_until(0)) {
-            let key = (topic.to_owned(), group.to_owned(), queue);
+            let key = GroupQueue { topic: topic.to_owned(), group: group.to_owned(), queue };
             if let Some(before) = self.planned.insert(key.clone(), at) {
                 self.releases.remove(&(before, key.clone()));
             }
@@ -225,10 +226,14 @@ impl Orders {
             .iter()
             .filter_map(|(key, queues)| Some((key.split_once(SEPARATOR)?, queues)))
             .flat_map(|((topic, group), queues)| {
-                queues.keys().map(|&queue| (topic.to_owned(), group.to_owned(), queue))
+                queues.keys().map(|&queue| GroupQueue {
+                    topic: topic.to_owned(),
+                    group: group.to_owned(),
+                    queue,
+                })
             })
             .collect();
-        for (topic, group, queue) in keys {
+        for GroupQueue { topic, group, queue } in keys {
             table.plan(&topic, &group, queue);
         }
         Ok(Self { table: Mutex::new(table), file: Some(file) })

@@ -16,6 +16,7 @@ use skua_protocol::share::{Part, give_way, room};
 use skua_protocol::sync::lock;
 
 use super::receipt::{retry_topic_v1, retry_topic_v2};
+use crate::group_queue::GroupQueue;
 use crate::long_poll::{LongPoll, PollOwner, Woken, leave};
 
 /// The queue id of polls that wait for all queues.
@@ -38,11 +39,7 @@ struct Parked<W> {
 type Queues<W> = BTreeMap<i32, VecDeque<Parked<W>>>;
 
 /// The group of a poll, and the queue that it waits for.
-struct PollKey {
-    topic: Box<str>,
-    group: Box<str>,
-    queue: i32,
-}
+type PollKey = GroupQueue<Box<str>>;
 
 struct Table<W> {
     topics: HashMap<Box<str>, HashMap<Box<str>, Queues<W>>>,
@@ -152,7 +149,7 @@ impl<W: LongPoll> Polls<W> {
     /// Parks a poll until `deadline`. Returns `wanted` if there is no room.
     pub fn park(
         &self,
-        (topic, group, queue): (&str, &str, i32),
+        GroupQueue { topic, group, queue }: GroupQueue<&str>,
         by: PollOwner,
         deadline: Millis,
         wanted: W,

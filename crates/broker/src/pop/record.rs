@@ -13,6 +13,7 @@ use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::{Millis, QueueId, json};
 
 use super::receipt::Receipt;
+use crate::group_queue::GroupQueue;
 
 const CHECK_POINT_TAG: &str = "ck";
 const ACK_TAG: &str = "ack";
@@ -66,7 +67,8 @@ pub struct CheckPoint {
 impl CheckPoint {
     /// The check point of a pop at `pop_time` that read a queue from `start_offset`.
     pub fn of(
-        (broker_name, topic, group, queue_id): (&str, &str, &str, i32),
+        broker_name: &str,
+        GroupQueue { topic, group, queue: queue_id }: GroupQueue<&str>,
         start_offset: i64,
         offsets: &[i64],
         pop_time: i64,
@@ -143,7 +145,8 @@ impl Ack {
 /// The entries that change a message's time: a new check point, then the acknowledgement of the old
 /// one. Also returns the new receipt.
 pub fn changed(
-    (topic, group, queue_id, offset): (&str, &str, i32, i64),
+    key: GroupQueue<&str>,
+    offset: i64,
     receipt: &Receipt,
     invisible_time: i64,
     suspend: bool,
@@ -153,11 +156,11 @@ pub fn changed(
     // point that it names. So a clock that stands still or goes back must not repeat a pop time.
     let pop_time = now.0.max(receipt.pop_time.saturating_add(1));
     let invisible_time = now.plus(invisible_time).since(Millis(pop_time));
-    let place = (&*receipt.broker_name, topic, group, queue_id);
+    let GroupQueue { topic, group, queue: queue_id } = key;
     let check_point = CheckPoint {
         suspend,
         again: true,
-        ..CheckPoint::of(place, offset, &[offset], pop_time, invisible_time)
+        ..CheckPoint::of(&receipt.broker_name, key, offset, &[offset], pop_time, invisible_time)
     };
     let ack = Ack {
         offset,

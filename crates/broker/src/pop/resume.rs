@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use skua_protocol::Millis;
 
 use super::record::{Ack, Entry, Stored};
+use crate::group_queue::GroupQueue;
 
 /// The start offset of a mark. No check point has it, so the mark acknowledges nothing for Java's
 /// broker.
@@ -46,24 +47,25 @@ pub fn deleted_topic(ack: &Ack) -> Option<&str> {
     (ack.start_offset == MARK && ack.group.is_empty()).then_some(&ack.topic)
 }
 
-/// Topic, group, queue.
-type ResumeKey = (String, String, i32);
-
 /// Where the groups of one revive queue go on. Gets the entries in their order.
 #[derive(Debug, Default)]
-pub struct Resume(BTreeMap<ResumeKey, i64>);
+pub struct Resume(BTreeMap<GroupQueue<String>, i64>);
 
 impl Resume {
     pub fn note(&mut self, stored: Option<&Stored>) {
         match stored.map(|stored| &stored.entry) {
             Some(Entry::CheckPoint(ck)) if !ck.again => {
                 let Some(next) = ck.next_offset() else { return };
-                let key = (ck.topic.clone(), ck.group.clone(), ck.queue_id);
+                let key = GroupQueue {
+                    topic: ck.topic.clone(),
+                    group: ck.group.clone(),
+                    queue: ck.queue_id,
+                };
                 let largest = self.0.entry(key).or_insert(next);
                 *largest = next.max(*largest);
             }
             Some(Entry::Ack(ack)) if ack.start_offset == MARK => {
-                self.0.retain(|(topic, group, queue), _| {
+                self.0.retain(|GroupQueue { topic, group, queue }, _| {
                     *topic != ack.topic
                         || !(ack.group.is_empty() || *group == ack.group)
                         || !(ack.queue_id == ALL_QUEUES || *queue == ack.queue_id)
@@ -74,7 +76,7 @@ impl Resume {
     }
 
     /// The offset after the last check point, by topic, group and queue.
-    pub fn next_offsets(&self) -> impl Iterator<Item = (&ResumeKey, i64)> {
+    pub fn next_offsets(&self) -> impl Iterator<Item = (&GroupQueue<String>, i64)> {
         self.0.iter().map(|(key, &next)| (key, next))
     }
 }

@@ -14,6 +14,7 @@ use super::INVISIBLE_MS_MAX;
 use super::record::{Ack, CheckPoint, Entry, MESSAGES_MAX, Stored};
 use super::resume::deleted_topic;
 use crate::escaped;
+use crate::group_queue::GroupQueue;
 
 /// Acknowledgements from Java's timer may arrive this long after their check point is due.
 const TIMER_GRACE_MS: i64 = 3000;
@@ -89,7 +90,8 @@ pub struct Due {
 impl Due {
     /// The name of one of these messages in the list of an acting slave.
     pub fn key(&self, offset: i64) -> escaped::Key {
-        escaped::Key::popped((&self.topic, &self.group, self.queue), offset, self.pop_time)
+        let key = GroupQueue { topic: &*self.topic, group: &*self.group, queue: self.queue };
+        escaped::Key::popped(key, offset, self.pop_time)
     }
 
     /// An acknowledgement of all these messages.
@@ -109,7 +111,7 @@ impl Due {
 }
 
 /// The topic, group and queue id of a pop.
-pub type PoppedQueue = (Arc<str>, Arc<str>, i32);
+pub type PoppedQueue = GroupQueue<Arc<str>>;
 
 #[derive(Default)]
 pub struct Revival {
@@ -119,6 +121,8 @@ pub struct Revival {
     pending: BTreeMap<i64, Pending>,
     by_key: HashMap<Key, i64>,
     by_due: BTreeSet<(Millis, i64)>,
+    /// The latest pop time that [`follow_clock`](Self::follow_clock) has not dealt with.
+    latest_pop_time: i64,
     /// The number of messages that were popped and neither acknowledged nor stored again.
     in_flight: HashMap<PoppedQueue, usize>,
     /// The number of pending check points, by group.
@@ -166,7 +170,10 @@ impl Revival {
         let (Some(topic), Some(group)) = (self.names.get(topic), self.names.get(group)) else {
             return 0;
         };
-        self.in_flight.get(&(topic.clone(), group.clone(), queue)).copied().unwrap_or(0)
+        self.in_flight
+            .get(&GroupQueue { topic: topic.clone(), group: group.clone(), queue })
+            .copied()
+            .unwrap_or(0)
     }
 
     /// When the next check point is due.
@@ -245,6 +252,7 @@ impl Revival {
         }
         *self.in_flight.entry(pending.queue_key()).or_default() += pending.open().count();
         *self.groups.entry(pending.key.group.clone()).or_default() += 1;
+        self.latest_pop_time = self.latest_pop_time.max(pending.key.pop_time);
         self.by_key.insert(pending.key.clone(), revive_offset);
         self.by_due.insert((pending.due, revive_offset));
         self.pending.insert(revive_offset, pending);
@@ -384,6 +392,29 @@ impl Revival {
         }
     }
 
+    /// Counts the invisible time from the present for pops that seem to be in the future, because
+    /// the clock was set back. Returns the next deadline if that may have changed.
+    ///
+    /// `now` may be older than a pop, so `clock` decides.
+    pub fn follow_clock(&mut self, now: Millis, clock: impl FnOnce() -> Millis) -> Option<Millis> {
+        if self.latest_pop_time <= now.0 {
+            return None;
+        }
+        let now = clock();
+        if std::mem::replace(&mut self.latest_pop_time, now.0) <= now.0 {
+            return None;
+        }
+        for (&offset, pending) in &mut self.pending {
+            // A change of the invisible time within a millisecond raises the pop time by one.
+            if pending.key.pop_time > now.0 + 1 && pending.invisible_time > 0 {
+                self.by_due.remove(&(pending.due, offset));
+                pending.due = pending.due.min(now.plus(pending.invisible_time));
+                self.by_due.insert((pending.due, offset));
+            }
+        }
+        self.next_deadline()
+    }
+
     /// The number of entries that the next start needs.
     pub fn needed(&self) -> usize {
         self.pending.len() + self.early.len()
@@ -448,7 +479,11 @@ impl Pending {
     }
 
     fn queue_key(&self) -> PoppedQueue {
-        (self.key.topic.clone(), self.key.group.clone(), self.key.queue)
+        GroupQueue {
+            topic: self.key.topic.clone(),
+            group: self.key.group.clone(),
+            queue: self.key.queue,
+        }
     }
 }
 
@@ -458,8 +493,8 @@ mod tests {
 
     #[test]
     fn an_acknowledgement_in_front_of_its_check_point_counts() {
-        let place = ("b", "T", "g", 0);
-        let check_point = CheckPoint::of(place, 5, &[5, 6], 1000, 500);
+        let key = GroupQueue { topic: "T", group: "g", queue: 0 };
+        let check_point = CheckPoint::of("b", key, 5, &[5, 6], 1000, 500);
         let ack = Ack {
             offset: 6,
             broker_name: "b".to_owned(),

@@ -18,6 +18,7 @@ use super::resume::{Mark, Resume};
 use super::revive::{Due, Revival};
 use crate::files::ConfigFile;
 use crate::files::tests::MemoryFiles;
+use crate::group_queue::GroupQueue;
 
 const SEEDS: u64 = 3000;
 const STEPS: usize = 45;
@@ -47,7 +48,7 @@ struct Held {
     offset: i64,
     receipt: Receipt,
     /// Counts how often the topic was created again before this delivery.
-    life: u32,
+    incarnation: u32,
 }
 
 /// The content of `consumerOffset.json`: the group's two offsets, and how far the revive topic is
@@ -71,7 +72,7 @@ struct World {
     /// The offsets that a slave copied last.
     copied: Offsets,
     /// How often the topic was deleted and created again.
-    life: u32,
+    incarnation: u32,
     /// The names of check points. No name may be used twice. After a reset, or for a new topic of
     /// the same name, that could only happen if the clock went back to the same millisecond.
     names: HashSet<(bool, i64, i64)>,
@@ -91,7 +92,7 @@ impl World {
             offsets: Offsets::default(),
             saved: Offsets::default(),
             copied: Offsets::default(),
-            life: 0,
+            incarnation: 0,
             names: HashSet::new(),
             revival: Revival::new(0),
             messages: Vec::new(),
@@ -124,7 +125,7 @@ impl World {
             resume.note(stored.as_ref());
             self.revival.note(record.queue_offset(), stored);
         }
-        for ((topic, ..), next) in resume.next_offsets().filter(|_| recovers) {
+        for (GroupQueue { topic, .. }, next) in resume.next_offsets().filter(|_| recovers) {
             let normal = topic == TOPIC;
             let offset = if normal { &mut self.offsets.normal } else { &mut self.offsets.retry };
             *offset = next.max(*offset);
@@ -149,7 +150,14 @@ impl World {
         let invisible = 1 + self.dice.below(60_000) as i64;
         let topic = if retry { RETRY } else { TOPIC };
         let offsets: Vec<i64> = taken.iter().map(|(offset, _)| *offset).collect();
-        let ck = CheckPoint::of((BROKER, topic, "g", 0), from, &offsets, self.now, invisible);
+        let ck = CheckPoint::of(
+            BROKER,
+            GroupQueue { topic, group: "g", queue: 0 },
+            from,
+            &offsets,
+            self.now,
+            invisible,
+        );
         let crash = self.dice.one_in(50);
         if self.append(&[Entry::CheckPoint(ck)], crash) {
             return self.crash();
@@ -173,7 +181,7 @@ impl World {
                 revive_queue: 0,
                 broker_name: BROKER.to_owned(),
             };
-            self.held.push(Held { message, retry, offset, receipt, life: self.life });
+            self.held.push(Held { message, retry, offset, receipt, incarnation: self.incarnation });
         }
         if crash {
             self.crash();
@@ -210,7 +218,7 @@ impl World {
             topic: if held.retry { RETRY } else { TOPIC }.to_owned(),
         };
         let lost = self.append(&[Entry::Ack(ack)], crash);
-        if !held.retry && held.life != self.life {
+        if !held.retry && held.incarnation != self.incarnation {
             if crash {
                 self.crash();
             }
@@ -236,10 +244,16 @@ impl World {
         while !self.names.insert(name(self.now)) {
             self.now += 1;
         }
-        let (entries, receipt) =
-            changed((topic, "g", 0, held.offset), &held.receipt, time, false, Millis(self.now));
+        let (entries, receipt) = changed(
+            GroupQueue { topic, group: "g", queue: 0 },
+            held.offset,
+            &held.receipt,
+            time,
+            false,
+            Millis(self.now),
+        );
         let (live, crash) = (self.is_live(&held), self.dice.one_in(50));
-        if !held.retry && held.life != self.life {
+        if !held.retry && held.incarnation != self.incarnation {
             // The receipt looks like one for the new topic. So the message that now has this offset
             // comes again.
             if let Some(&message) = self.normal.get(held.offset as usize) {
@@ -372,7 +386,7 @@ impl World {
         self.normal.clear();
         self.offsets.normal = 0;
         (self.saved, self.copied) = (self.offsets, self.offsets);
-        self.life += 1;
+        self.incarnation += 1;
         self.now += 1;
         if self.dice.one_in(4) {
             self.crash();

@@ -17,6 +17,7 @@ use super::lite;
 use super::pop::check_invisible_time;
 use crate::broker::Broker;
 use crate::error::RequestError;
+use crate::group_queue::GroupQueue;
 use crate::pop::order::Acked;
 use crate::pop::receipt::{ORDERED, Receipt, real_topic, shortened};
 use crate::pop::record::{Ack, Entry, changed};
@@ -37,8 +38,12 @@ pub fn ack(call: &Call<'_>, request: Command) -> Served {
     if receipt.is_ordered() {
         let peer = peer.clone();
         return Ok(call.blocking(move |broker| {
-            let place = (&*header.topic, &*header.consumer_group, header.queue_id);
-            ack_ordered(broker, &peer, place, header.offset, receipt.pop_time, now)?;
+            let key = GroupQueue {
+                topic: &*header.topic,
+                group: &*header.consumer_group,
+                queue: header.queue_id,
+            };
+            ack_ordered(broker, &peer, key, header.offset, receipt.pop_time, now)?;
             Ok(Command::success())
         }));
     }
@@ -55,7 +60,7 @@ pub fn ack(call: &Call<'_>, request: Command) -> Served {
     };
     if broker.is_acting(now) {
         return Ok(call.blocking(move |broker| {
-            Ok(broker.ack_acting(&ack, now).map(|()| Command::success())?)
+            Ok(broker.acting_slave().ack_acting(&ack, now).map(|()| Command::success())?)
         }));
     }
     let stored = append(broker, receipt.revive_queue, &[Entry::Ack(ack)], true, now);
@@ -126,7 +131,7 @@ fn append(
             check_kept("consumerGroup", &ack.group)?;
         }
     }
-    Ok(broker.append_pop_entries(revive_queue, entries, on_connection, now)?)
+    Ok(broker.pops().append_pop_entries(revive_queue, entries, on_connection, now)?)
 }
 
 /// Acknowledges messages of an ordered queue. This commits the group's offset, and lets other
@@ -134,7 +139,7 @@ fn append(
 fn ack_ordered(
     broker: &Broker,
     peer: &Arc<dyn Peer>,
-    (topic, group, queue): (&str, &str, i32),
+    GroupQueue { topic, group, queue }: GroupQueue<&str>,
     offset: i64,
     pop_time: i64,
     now: Millis,
@@ -156,9 +161,9 @@ fn ack_ordered(
             if !broker.tables.offsets.is_reset(group, topic, queue) {
                 broker.tables.offsets.commit(group, topic, queue, next, now);
             }
-            broker.wake_to_save_offsets(now);
+            broker.scheduler().wake_to_save_offsets(now);
             if !broker.tables.orders.blocks(topic, group, queue, None, 0, now) {
-                broker.wake_pops(topic, group, queue);
+                broker.waiting.wake_pops(topic, group, queue);
             }
             Ok(())
         }
@@ -210,8 +215,9 @@ fn ack_item(
     }
     if item.revive_queue_id == ORDERED {
         for offset in offsets {
-            let place = (&*topic, &*item.consumer_group, item.queue_id);
-            ack_ordered(broker, peer, place, offset, item.pop_time, now)?;
+            let key =
+                GroupQueue { topic: &*topic, group: &*item.consumer_group, queue: item.queue_id };
+            ack_ordered(broker, peer, key, offset, item.pop_time, now)?;
         }
         return Ok(());
     }
@@ -227,7 +233,7 @@ fn ack_item(
         topic,
     };
     if broker.is_acting(now) {
-        return Ok(broker.ack_acting(&ack, now)?);
+        return Ok(broker.acting_slave().ack_acting(&ack, now)?);
     }
     append(broker, item.revive_queue_id, &[Entry::Ack(ack)], false, now)
 }
@@ -300,10 +306,11 @@ pub fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {
     if let Err(error) = checked.and_then(|()| super::pop::check_room(broker, &**peer, group)) {
         return refuse(error);
     }
-    let place = (&*header.topic, group, header.queue_id, header.offset);
+    let key = GroupQueue { topic: &*header.topic, group, queue: header.queue_id };
     let suspend = header.suspend == Some(true);
     let invisible_time = foreign(broker, receipt.pop_time, receipt.invisible_time);
-    let (mut entries, receipt) = changed(place, &receipt, header.invisible_time, suspend, now);
+    let (mut entries, receipt) =
+        changed(key, header.offset, &receipt, header.invisible_time, suspend, now);
     if let [_, Entry::Ack(ack)] = &mut entries {
         ack.invisible_time = invisible_time;
     }
@@ -338,7 +345,7 @@ fn change_ordered(
     let visible_at = now.plus(header.invisible_time);
     let orders = &broker.tables.orders;
     orders.change(topic, group, queue, header.offset, receipt.pop_time, visible_at);
-    broker.wake_to_save_offsets(now);
+    broker.scheduler().wake_to_save_offsets(now);
     broker.clock.wake_at(visible_at);
     Command::success().with_header(&ChangeMessageInvisibleTimeResponse {
         pop_time: receipt.pop_time,

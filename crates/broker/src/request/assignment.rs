@@ -18,7 +18,7 @@ use crate::error::RequestError;
 pub fn query(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let asked: QueryAssignmentBody = json::from_slice(&request.body)?;
-    let route = broker.outside().route(&asked.topic);
+    let route = broker.outside.route(&asked.topic);
     let broker = broker.clone();
     Ok(Outcome::Later(Box::pin(async move {
         // If no name server knows the topic, use only this broker's queues.
@@ -173,7 +173,11 @@ pub fn set_mode(call: &Call<'_>, request: Command) -> Answer {
     if !broker.tables.topics.contains(&mode.topic) {
         return Err(RequestError::NoTopic(mode.topic));
     }
-    if broker.tables.groups.find(&mode.consumer_group, broker.auto_create_groups(), now)?.is_none()
+    if broker
+        .tables
+        .groups
+        .find(&mode.consumer_group, broker.settings.auto_create_groups(), now)?
+        .is_none()
     {
         return Err(RequestError::NoGroupForMode);
     }

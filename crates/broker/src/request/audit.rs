@@ -42,7 +42,7 @@ pub fn record(subject: Subject, handler: Handler, call: &Call<'_>, request: Comm
     let broker = call.broker;
     let entry = Change {
         time: call.now.0,
-        user: broker.door.user_of(&request).unwrap_or_default().to_owned(),
+        user: broker.authorizer.user_of(&request).unwrap_or_default().to_owned(),
         address: sender(&**call.peer, &request).to_string(),
         ..Change::default()
     };
@@ -90,9 +90,12 @@ pub fn record(subject: Subject, handler: Handler, call: &Call<'_>, request: Comm
 /// The text of all `values` that are different in `other`.
 fn differing(values: &Values, other: &Values, is_secret: impl Fn(&str) -> bool) -> String {
     let changed = values.iter().filter(|(key, value)| other.get(*key) != Some(value));
-    let texts = changed.map(|(key, value)| match is_secret(key) {
-        true => format!("{key}={}", skua_config::HIDDEN),
-        false => format!("{key}={value}"),
+    let texts = changed.map(|(key, value)| {
+        if is_secret(key) {
+            format!("{key}={}", skua_config::HIDDEN)
+        } else {
+            format!("{key}={value}")
+        }
     });
     texts.collect::<Vec<_>>().join(", ")
 }
@@ -137,12 +140,12 @@ impl Drop for Begun {
 
 /// The leader and the members of the broker's group; without a group, the broker's own role.
 async fn roles(broker: &Broker) -> Values {
-    if !broker.store.is_in_group() {
+    if !broker.store.is_raft() {
         let role = if broker.role() == Role::Master { "master" } else { "slave" };
         return [(broker.identity.address.clone(), role.to_owned())].into();
     }
     let asked = RaftControl { action: "status".into(), id: None, address: None };
-    let body = broker.outside().raft_control(asked).await.unwrap_or_default();
+    let body = broker.outside.raft_control(asked).await.unwrap_or_default();
     let status: RaftStatus = json::from_trusted(&body).unwrap_or_default();
     let members = status
         .members

@@ -2,7 +2,7 @@
 //! requests.
 
 use serde::de::DeserializeOwned;
-use skua_acl::{ACCESS_KEY, Book, BookError, PolicyType, Resource, User, UserType};
+use skua_acl::{ACCESS_KEY, AclTable, AclTableError, PolicyType, Resource, User, UserType};
 use skua_protocol::body::{AclInfo, UserInfo};
 use skua_protocol::request::{
     AuthCreateAcl, AuthCreateUser, AuthDeleteAcl, AuthDeleteUser, AuthGetAcl, AuthGetUser,
@@ -15,17 +15,17 @@ use crate::error::RequestError;
 use crate::users::copy::Seal;
 
 fn body<T: DeserializeOwned + Default>(request: &Command) -> Result<T, RequestError> {
-    match request.body.is_empty() {
-        true => Ok(T::default()),
-        false => Ok(json::from_slice(&request.body)?),
-    }
+    if request.body.is_empty() { Ok(T::default()) } else { Ok(json::from_slice(&request.body)?) }
 }
 
 fn named(name: Option<&str>) -> Result<&str, RequestError> {
     name.filter(|name| !name.is_empty()).ok_or(RequestError::BlankUser)
 }
 
-fn change(call: &Call<'_>, change: impl Fn(&Book) -> Result<Book, BookError>) -> Answer {
+fn change(
+    call: &Call<'_>,
+    change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
+) -> Answer {
     call.broker.users.change_by_request(call.broker.is_master(), call.now, change)?;
     Ok(Command::success())
 }
@@ -33,40 +33,38 @@ fn change(call: &Call<'_>, change: impl Fn(&Book) -> Result<Book, BookError>) ->
 /// All users and rules for a slave that has older ones (770040).
 pub fn sealed(call: &Call<'_>, request: Command) -> Answer {
     let GetSealedUsers { version } = request.header()?;
-    let book = call.broker.users.book().load();
-    let seal = Seal::of(&call.broker.settings()).filter(|_| book.version > version);
-    Ok(Command::success().with_body(seal.and_then(|seal| seal.close(&book)).unwrap_or_default()))
+    let acl_table = call.broker.users.acl_table().load();
+    let seal = Seal::of(&call.broker.settings()).filter(|_| acl_table.version > version);
+    Ok(Command::success()
+        .with_body(seal.and_then(|seal| seal.close(&acl_table)).unwrap_or_default()))
 }
 
 pub fn create_user(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthCreateUser = request.header()?;
     let name = named(header.username.as_deref())?;
     let info: UserInfo = body(&request)?;
-    change(call, |book| book.create_user(name, &info, request.fields.get(ACCESS_KEY)))
+    change(call, |acl_table| acl_table.create_user(name, &info, request.fields.get(ACCESS_KEY)))
 }
 
 pub fn update_user(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthUpdateUser = request.header()?;
     let name = named(header.username.as_deref())?;
     let info: UserInfo = body(&request)?;
-    change(call, |book| book.update_user(name, &info, request.fields.get(ACCESS_KEY)))
+    change(call, |acl_table| acl_table.update_user(name, &info, request.fields.get(ACCESS_KEY)))
 }
 
 pub fn delete_user(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthDeleteUser = request.header()?;
     let name = header.username.as_deref().unwrap_or_default();
-    change(call, |book| book.delete_user(name, request.fields.get(ACCESS_KEY)))
+    change(call, |acl_table| acl_table.delete_user(name, request.fields.get(ACCESS_KEY)))
 }
 
 /// Returns a user's data. Super users also see the password if `showPasswords` is set.
-fn shown(call: &Call<'_>, book: &Book, request: &Command) -> impl Fn(&User) -> UserInfo {
-    let by = request.fields.get(ACCESS_KEY).and_then(|name| book.user(name));
+fn shown(call: &Call<'_>, acl_table: &AclTable, request: &Command) -> impl Fn(&User) -> UserInfo {
+    let by = request.fields.get(ACCESS_KEY).and_then(|name| acl_table.user(name));
     let shows = call.broker.settings().auth.show_passwords
         && by.is_none_or(|user| user.kind == UserType::Super);
-    move |user| match shows {
-        true => user.info_with_password(),
-        false => user.info(),
-    }
+    move |user| if shows { user.info_with_password() } else { user.info() }
 }
 
 /// Java: for an unknown user the answer is a success without a body.
@@ -74,10 +72,10 @@ pub fn get_user(call: &Call<'_>, request: Command) -> Answer {
     let users = &call.broker.users;
     let header: AuthGetUser = request.header()?;
     let name = header.username.as_deref().filter(|name| !name.trim().is_empty());
-    let book = users.book().load();
-    Ok(match book.user(name.ok_or(RequestError::BlankUser)?) {
+    let acl_table = users.acl_table().load();
+    Ok(match acl_table.user(name.ok_or(RequestError::BlankUser)?) {
         Some(user) => {
-            Command::success().with_body(json::to_vec(&shown(call, &book, &request)(user)))
+            Command::success().with_body(json::to_vec(&shown(call, &acl_table, &request)(user)))
         }
         None => Command::success(),
     })
@@ -86,9 +84,9 @@ pub fn get_user(call: &Call<'_>, request: Command) -> Answer {
 pub fn list_users(call: &Call<'_>, request: Command) -> Answer {
     let users = &call.broker.users;
     let header: AuthListUser = request.header()?;
-    let book = users.book().load();
+    let acl_table = users.acl_table().load();
     let found: Vec<UserInfo> =
-        book.users(header.filter.as_deref()).map(shown(call, &book, &request)).collect();
+        acl_table.users(header.filter.as_deref()).map(shown(call, &acl_table, &request)).collect();
     Ok(list(&found))
 }
 
@@ -104,7 +102,7 @@ pub fn update_acl(call: &Call<'_>, request: Command) -> Answer {
 
 fn put_acl(call: &Call<'_>, subject: Option<&str>, request: &Command) -> Answer {
     let acl: AclInfo = body(request)?;
-    change(call, |book| book.put_acl(subject, &acl))
+    change(call, |acl_table| acl_table.put_acl(subject, &acl))
 }
 
 pub fn delete_acl(call: &Call<'_>, request: Command) -> Answer {
@@ -112,13 +110,13 @@ pub fn delete_acl(call: &Call<'_>, request: Command) -> Answer {
     let subject = header.subject.as_deref();
     let kind = header.policy_type.as_deref().and_then(PolicyType::from_name);
     let resource = header.resource.as_deref().and_then(Resource::parse);
-    change(call, |book| book.delete_acl(subject, kind, resource.as_ref()))
+    change(call, |acl_table| acl_table.delete_acl(subject, kind, resource.as_ref()))
 }
 
 pub fn get_acl(call: &Call<'_>, request: Command) -> Answer {
     let users = &call.broker.users;
     let header: AuthGetAcl = request.header()?;
-    Ok(match users.book().load().acl(header.subject.as_deref())? {
+    Ok(match users.acl_table().load().acl(header.subject.as_deref())? {
         Some(acl) => Command::success().with_body(json::to_vec(&acl)),
         None => Command::success(),
     })
@@ -127,9 +125,9 @@ pub fn get_acl(call: &Call<'_>, request: Command) -> Answer {
 pub fn list_acls(call: &Call<'_>, request: Command) -> Answer {
     let users = &call.broker.users;
     let header: AuthListAcl = request.header()?;
-    let book = users.book().load();
+    let acl_table = users.acl_table().load();
     let (subject, resource) = (&header.subject_filter, &header.resource_filter);
-    Ok(list(&book.acls(subject.as_deref(), resource.as_deref())))
+    Ok(list(&acl_table.acls(subject.as_deref(), resource.as_deref())))
 }
 
 /// Java: an empty list is a success without a body.

@@ -7,13 +7,15 @@ use crate::broker::Broker;
 
 /// The first offset of a queue. Java answers 0 for queues that do not exist.
 pub fn min_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
-    let min = broker.queue(topic, queue).and_then(|queue| broker.store.min_offset(topic, queue));
+    let min =
+        broker.queues().find(topic, queue).and_then(|queue| broker.store.min_offset(topic, queue));
     min.map_or(0, |min| min.0 as i64)
 }
 
 /// The offset after the last message of a queue.
 pub fn max_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
-    let max = broker.queue(topic, queue).and_then(|queue| broker.store.max_offset(topic, queue));
+    let max =
+        broker.queues().find(topic, queue).and_then(|queue| broker.store.max_offset(topic, queue));
     max.map_or(0, |max| max.0 as i64)
 }
 
@@ -25,7 +27,7 @@ pub fn offset_at(
     time: Millis,
     boundary: Boundary,
 ) -> i64 {
-    let queue = broker.queue(topic, queue);
+    let queue = broker.queues().find(topic, queue);
     let offset = queue.and_then(|queue| broker.store.offset_by_time(topic, queue, time, boundary));
     offset.map_or(0, |offset| offset.0 as i64)
 }

@@ -7,6 +7,7 @@ use skua_protocol::names::LMQ_PREFIX;
 use skua_protocol::service::Outcome;
 
 use super::call::{Answer, Call, Served};
+use super::deletion;
 use crate::broker::deletion::Deletion;
 
 /// Deletes expired files of the commit log soon, at any hour.
@@ -32,20 +33,21 @@ pub fn unused_topics(call: &Call<'_>, _: Command) -> Served {
         broker.store.queue_list()?.into_iter().map(|(topic, _)| topic).collect();
     let (is_master, known_until) = (broker.is_master(), broker.controlled.topics_known_until());
     // A slave gets the messages of a new topic before the topic. Followers obey their leader alone.
-    let may_be_new =
-        |topic: &str| broker.store.is_in_group() || broker.has_messages_from(topic, known_until);
+    let may_be_new = |topic: &str| {
+        broker.store.is_raft() || broker.queues().has_messages_from(topic, known_until)
+    };
     topics.retain(|topic| {
         !broker.tables.topics.contains(topic)
             && !broker.system_topics.contains(topic)
             && !topic.starts_with(LMQ_PREFIX)
             && (is_master || !may_be_new(topic))
     });
-    if is_master && broker.has_elections() && !topics.is_empty() {
-        return broker.serve_deletion(Deletion { topics, ..Deletion::default() }, call.now);
+    if is_master && broker.deleter().has_elections() && !topics.is_empty() {
+        return deletion::serve(broker, Deletion { topics, ..Deletion::default() }, call.now);
     }
     for topic in topics {
         tracing::info!(topic, "queues of an unused topic are deleted by request");
-        broker.delete_queues(&topic)?;
+        broker.queues().delete_queues(&topic)?;
     }
     Ok(Outcome::Reply(Command::success()))
 }

@@ -43,7 +43,7 @@ pub fn heartbeat(call: &Call<'_>, request: Command) -> Served {
     );
     let member =
         Member::new(peer.clone(), &heartbeat.client_id, request.language, request.version, now);
-    let user = request.fields.get(ACCESS_KEY).filter(|_| broker.door.is_shut());
+    let user = request.fields.get(ACCESS_KEY).filter(|_| broker.authorizer.is_enabled());
     let member = member.of_user(user);
     let mut subscriptions =
         heartbeat.consumer_data_set.iter().flat_map(|consumer| &consumer.subscription_data_set);
@@ -65,7 +65,7 @@ pub fn heartbeat(call: &Call<'_>, request: Command) -> Served {
 fn needs_disk(broker: &Broker, consumer: &ConsumerData, is_short: bool) -> bool {
     let group = consumer.group_name.as_str();
     match broker.tables.groups.get(group) {
-        None => broker.tables.groups.would_create(group, broker.auto_create_groups()),
+        None => broker.tables.groups.would_create(group, broker.settings.auto_create_groups()),
         Some(config) => retry_topic_wanted(broker, consumer, &config, is_short).is_some(),
     }
 }
@@ -119,7 +119,7 @@ impl Beat {
 
     fn serve(self, broker: &Arc<Broker>, now: Millis) -> Outcome {
         let (made, uses_new_topics) = note_new_topics(|| self.make_groups(broker, now));
-        let known = uses_new_topics.then(|| broker.topics_registered());
+        let known = uses_new_topics.then(|| super::durability::topics_registered(broker));
         if let Err(error) = made {
             return reply(Err(error));
         }
@@ -133,7 +133,7 @@ impl Beat {
 
     fn make_groups(&self, broker: &Broker, now: Millis) -> Result<(), RequestError> {
         let groups = self.consumers(broker).map(|consumer| consumer.group_name.as_str());
-        broker.tables.groups.make(groups, broker.auto_create_groups(), now)?;
+        broker.tables.groups.make(groups, broker.settings.auto_create_groups(), now)?;
         let wanted = self.consumers(broker).filter_map(|consumer| {
             let config = broker.tables.groups.get(&consumer.group_name)?;
             retry_topic_wanted(broker, consumer, &config, self.is_short())
@@ -157,9 +157,10 @@ impl Beat {
                 subscriptions: (!short).then_some(&*consumer.subscription_data_set),
                 since: starts::is_at_end(consumer).then_some(*log_end),
                 fingerprint: heartbeat.heartbeat_fingerprint,
-                notify: config.notify_consumer_ids_changed_enable && broker.notifies_clients(),
+                notify: config.notify_consumer_ids_changed_enable
+                    && broker.settings.notifies_clients(),
             };
-            broker.count_beat(|counters| &counters.consumer_beats, now);
+            broker.stats().count_beat(|counters| &counters.consumer_beats, now);
             subscription_changed |= broker.consumers.beat(member.again(), &beat, now);
             if !short {
                 let exists = |topic: &str| broker.tables.topics.contains(topic);
@@ -169,10 +170,10 @@ impl Beat {
         }
         let mut has_room = true;
         for producer in &heartbeat.producer_data_set {
-            broker.count_beat(|counters| &counters.producer_beats, now);
+            broker.stats().count_beat(|counters| &counters.producer_beats, now);
             has_room &= broker.producers.beat(member.again(), &producer.group_name, now);
         }
-        broker.wake_for_clients(now);
+        broker.scheduler().wake_for_clients(now);
         if !has_room {
             let why = "this user or address has too many producers at this broker";
             return RequestError::Other(why.to_owned()).answer();
@@ -192,8 +193,8 @@ pub fn unregister(call: &Call<'_>, request: Command) -> Answer {
         broker.producers.unregister(&group, peer.id());
     }
     if let Some(group) = header.consumer_group {
-        broker.consumers.unregister(&group, peer.id(), broker.notifies_group(&group));
-        broker.expire_filters(now);
+        broker.consumers.unregister(&group, peer.id(), broker.clients().notifies_group(&group));
+        broker.clients().expire_filters(now);
     }
     Ok(Command::success())
 }

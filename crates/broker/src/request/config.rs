@@ -11,11 +11,9 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let changes = Properties::parse(&request.body, "the request");
     let settings = broker.settings();
-    let by = match broker.door.is_super(&request) {
-        true => Editor::SuperUser,
-        false => Editor::Operator,
-    };
-    broker.update_settings(&changes, by, now)?;
+    let by =
+        if broker.authorizer.is_super(&request) { Editor::SuperUser } else { Editor::Operator };
+    broker.settings.update(&changes, by, &broker.store, &*broker.outside, now)?;
     for warning in changes.iter().filter_map(|entry| settings.warning_of_update(&entry.key)) {
         tracing::warn!("{warning}");
     }
@@ -30,7 +28,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
 pub fn get(call: &Call<'_>, _: Command) -> Answer {
     let broker = call.broker;
     let text = broker.settings().to_text();
-    let version = json::to_string(&broker.settings_version()).into();
+    let version = json::to_string(&broker.settings.version()).into();
     let header = GetBrokerConfigResponse { version: Some(version) };
     Ok(Command::success().with_header(&header).with_body(text))
 }

@@ -61,7 +61,7 @@ fn broker() -> TestBroker {
             ..TopicConfig::new(name, 1, PERM_READ | PERM_WRITE)
         });
     }
-    test.broker.tell_store_topic_kinds();
+    test.broker.queues().tell_store_topic_kinds();
     let group = skua_protocol::body::SubscriptionGroupConfig::new("g");
     test.broker.tables.groups.update(vec![group], test.now).expect("saved");
     test

@@ -43,7 +43,7 @@ pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
         match (call_master(&broker, request, now).await, own) {
             (Some(mut answer), _) => {
                 if let Some(at) = answer.fields.remove(SET_BACK_AT) {
-                    broker.follow_up_to(at.parse().unwrap_or(0));
+                    broker.agreement().follow_up_to(at.parse().unwrap_or(0));
                 }
                 answer
             }
@@ -64,7 +64,7 @@ async fn call_master(broker: &Arc<Broker>, request: Command, now: Millis) -> Opt
         let changed = broker.role_changed();
         let again_at = match broker.master_address() {
             Some(master) => {
-                let call = broker.outside().call(&master, request.clone(), timeout_ms as u64);
+                let call = broker.outside.call(&master, request.clone(), timeout_ms as u64);
                 match call.await {
                     Ok(answer) if answer.fields.get(NOT_TAKEN).is_none() => {
                         return Some(answer);

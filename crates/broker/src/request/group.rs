@@ -14,6 +14,7 @@ use skua_protocol::request::{
 use skua_protocol::{Command, json, names};
 
 use super::call::{Answer, Call, Served, check_kept};
+use super::deletion;
 use super::topic::{Page, page};
 use crate::broker::deletion::Deletion;
 use crate::consumer_offsets::ANSWER_LEN_MAX;
@@ -24,7 +25,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
     let now = call.now;
     let groups = &call.broker.tables.groups;
     let config: SubscriptionGroupConfig = json::from_slice(&request.body)?;
-    call.broker.check_group_stays(&config.group_name)?;
+    call.broker.deletions.check_group_stays(&config.group_name)?;
     groups.update(vec![config], now)?;
     Ok(Command::success())
 }
@@ -34,7 +35,7 @@ pub fn update_list(call: &Call<'_>, request: Command) -> Answer {
     let groups = &call.broker.tables.groups;
     let list: SubscriptionGroupConfigList = json::from_slice(&request.body)?;
     for config in &list.group_config_list {
-        call.broker.check_group_stays(&config.group_name)?;
+        call.broker.deletions.check_group_stays(&config.group_name)?;
     }
     groups.update(list.group_config_list, now)?;
     Ok(Command::success())
@@ -44,7 +45,7 @@ pub fn update_list(call: &Call<'_>, request: Command) -> Answer {
 pub fn get(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let header: GetSubscriptionGroupConfig = request.header()?;
-    match broker.tables.groups.find(&header.group, broker.auto_create_groups(), now)? {
+    match broker.tables.groups.find(&header.group, broker.settings.auto_create_groups(), now)? {
         Some(config) => Ok(Command::success().with_body(json::to_vec(&*config))),
         None => Err(RequestError::NoGroupConfig(header.group.to_string())),
     }
@@ -114,7 +115,7 @@ fn delete_all(call: &Call<'_>, groups: &[impl AsRef<str>], clean_offset: bool) -
         let is_lite = broker.tables.groups.get(group).is_some_and(|g| bound_topic(&g).is_some());
         deletion.groups.insert(group.to_owned(), is_lite || clean_offset);
     }
-    broker.serve_deletion(deletion, now)
+    deletion::serve(broker, deletion, now)
 }
 
 /// Java answers with an empty remark.
@@ -125,7 +126,7 @@ pub fn forbidden(call: &Call<'_>, request: Command) -> Answer {
     if let Some(readable) = readable {
         names::check_group(&group)?;
         names::check_topic(&topic)?;
-        call.broker.check_group_stays(&group)?;
+        call.broker.deletions.check_group_stays(&group)?;
         groups.set_readable(&group, &topic, readable, now)?;
     }
     let body = GroupForbidden {
@@ -143,7 +144,7 @@ pub fn subscription(call: &Call<'_>, request: Command) -> Answer {
     let topic = header.topic.ok_or(DecodeFieldsError::Missing("topic"))?;
     let body = GroupSubscription {
         group: header.group.to_string(),
-        subscription_data: broker.subscription_data(&header.group, &topic, now),
+        subscription_data: broker.clients().subscription_data(&header.group, &topic, now),
         topic: topic.to_string(),
     };
     Ok(Command::success().with_body(json::to_vec(&body)))

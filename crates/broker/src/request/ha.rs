@@ -15,7 +15,7 @@ use skua_store::Fetched;
 use super::call::{Answer, Call, Served, reply};
 use crate::broker::Broker;
 use crate::broker::controlled::{IS_LEARNER, IS_SKUA, LACKS_SPACE};
-use crate::broker::held::ONLY_DELETIONS;
+use crate::broker::queue_state::{self, ONLY_DELETIONS};
 use crate::broker::replication::ENDED_QUEUES;
 use crate::error::RequestError;
 
@@ -26,16 +26,18 @@ pub fn exchange(call: &Call<'_>, request: Command) -> Answer {
     let header: ExchangeBrokerHaInfo = request.header()?;
     let mut answer = ExchangeBrokerHaInfoResponse::default();
     if let Some(address) = header.master_ha_address.filter(|address| !address.is_empty()) {
-        if broker.is_slave() {
-            broker.master_is_at(&address, header.master_address.as_deref());
+        if broker.role.is_slave() {
+            broker.outside.master_is_at(&address, header.master_address.as_deref());
+            broker.master_has_moved();
         }
-    } else if !broker.is_slave() {
+    } else if !broker.role.is_slave() {
         answer.master_ha_address = Some(broker.ha_address().into());
         answer.master_flush_offset = Some(broker.store.recovered().end as i64);
         answer.master_address = Some(broker.identity.address.clone().into());
     }
     let mut answer = Command::success().with_header(&answer);
-    if broker.store.is_controlled() {
+    // Only a slave that replicates with epochs reads this field.
+    if broker.outside.epochs().is_some() {
         answer.fields.push(IS_SKUA, "true");
     }
     Ok(answer)
@@ -46,7 +48,7 @@ pub fn epochs(call: &Call<'_>, _: Command) -> Answer {
     let broker = call.broker;
     // Java's text.
     let refusal = || RequestError::Other("this request only for controllerMode ".into());
-    let epochs = broker.outside().epochs().ok_or_else(refusal)?;
+    let epochs = broker.outside.epochs().ok_or_else(refusal)?;
     let entries = epochs.with_ends(i64::MAX as u64).map(|(entry, end)| Epoch {
         epoch: entry.epoch,
         start_offset: entry.start as i64,
@@ -71,7 +73,7 @@ pub fn epochs(call: &Call<'_>, _: Command) -> Answer {
 /// Handles the notice of an election. The broker asks its controller, because anybody could have sent
 /// the notice.
 pub fn role_changed(call: &Call<'_>, _: Command) -> Answer {
-    call.broker.outside().ask_controller();
+    call.broker.outside.ask_controller();
     Ok(Command::success())
 }
 
@@ -100,11 +102,11 @@ pub fn status(call: &Call<'_>, request: Command) -> Outcome {
         }
         answer
     };
-    if !broker.store.is_in_group() {
+    if !broker.store.is_raft() {
         return reply(status_of_pair(broker).map(|answer| with_origin(answer, None)));
     }
     let asked = RaftControl { action: "status".into(), id: None, address: None };
-    let (broker, done) = (broker.clone(), broker.outside().raft_control(asked));
+    let (broker, done) = (broker.clone(), broker.outside.raft_control(asked));
     Outcome::Later(Box::pin(async move {
         let seen = done.await.and_then(|body| {
             json::from_slice::<RaftStatus>(&body).map_err(|error| error.to_string())
@@ -158,9 +160,9 @@ fn status_of_group(broker: &Broker, seen: &RaftStatus, now: Millis) -> HaRuntime
 
 fn status_of_pair(broker: &Broker) -> Answer {
     let end = broker.store.appended().0;
-    let mut info = HaRuntimeInfo { master: !broker.is_slave(), ..HaRuntimeInfo::default() };
-    if broker.is_slave() {
-        let view = broker.slave_view();
+    let mut info = HaRuntimeInfo { master: !broker.role.is_slave(), ..HaRuntimeInfo::default() };
+    if broker.role.is_slave() {
+        let view = broker.slave_state.view();
         info.ha_client_runtime_info = HaClientInfo {
             activated: view.connected,
             last_read_timestamp: view.heard.0,
@@ -192,7 +194,7 @@ fn status_of_pair(broker: &Broker) -> Answer {
 pub fn reset_flushed(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: ResetMasterFlushOffset = request.header()?;
-    if broker.is_slave() {
+    if broker.role.is_slave() {
         let offset = u64::try_from(header.master_flush_offset).unwrap_or(0);
         broker.store.set_master_flushed_offset(PhysicalOffset(offset))?;
     }
@@ -204,10 +206,17 @@ pub fn reset_flushed(call: &Call<'_>, request: Command) -> Answer {
 pub fn all_held(call: &Call<'_>, request: Command) -> Outcome {
     let broker = call.broker;
     let answer = |broker: &Broker, with_ended| -> Answer {
-        Ok(Command::success().with_body(broker.held(with_ended)?))
+        let body =
+            queue_state::encode(&broker.tables, &broker.deleted_topics, &broker.store, with_ended)?;
+        Ok(Command::success().with_body(body))
     };
     if request.fields.get(ONLY_DELETIONS).is_some() {
-        return reply(Ok(Command::success().with_body(broker.held_deletions())));
+        let body = queue_state::encode_deletions(
+            &broker.tables,
+            &broker.deleted_topics,
+            broker.clock.now(),
+        );
+        return reply(Ok(Command::success().with_body(body)));
     }
     if request.fields.get(ENDED_QUEUES).is_none() {
         return reply(answer(broker, false));
@@ -238,14 +247,14 @@ pub fn escaped(call: &Call<'_>, request: Command) -> Answer {
     if request.fields.get("bname") != Some(name.as_str()) {
         return Err(RequestError::Other(format!("only brokers of the name {name} get this list")));
     }
-    Ok(call.broker.list_escaped(&request.header()?, call.now))
+    Ok(call.broker.acting_slave().list_escaped(&request.header()?, call.now))
 }
 
 /// Does what operators ask of the group.
 pub fn raft_control(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: RaftControl = request.header()?;
-    let done = broker.outside().raft_control(header);
+    let done = broker.outside.raft_control(header);
     Ok(Outcome::Later(Box::pin(async move {
         match done.await {
             Ok(body) => Command::success().with_body(body),
@@ -258,7 +267,7 @@ pub fn raft_control(call: &Call<'_>, request: Command) -> Served {
 pub fn hand_over(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: HandOver = request.header()?;
-    let done = broker.outside().hand_over(header);
+    let done = broker.outside.hand_over(header);
     Ok(Outcome::Later(Box::pin(async move {
         match done.await {
             Ok(done) => Command::success().with_header(&done),
@@ -271,7 +280,7 @@ pub fn hand_over(call: &Call<'_>, request: Command) -> Served {
 pub fn take_over(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: TakeOver = request.header()?;
-    let done = broker.outside().take_over(header);
+    let done = broker.outside.take_over(header);
     Ok(Outcome::Later(Box::pin(async move {
         match done.await {
             Ok(done) => Command::success().with_header(&done),

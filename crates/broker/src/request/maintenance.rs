@@ -39,7 +39,7 @@ pub fn unset_cold_data(call: &Call<'_>, request: Command) -> Answer {
 
 pub fn cold_data(call: &Call<'_>, _: Command) -> Answer {
     let broker = call.broker;
-    let body = lock(&broker.cold_data).to_json(&broker.cold_rules());
+    let body = lock(&broker.cold_data).to_json(&broker.settings.cold_rules());
     Ok(Command::success().with_body(body))
 }
 
@@ -66,7 +66,7 @@ pub fn set_read_mode(call: &Call<'_>, request: Command) -> Answer {
     };
     let change = format!("dataReadAheadEnable={enabled}");
     let changes = Properties::parse(change.as_bytes(), "the request");
-    broker.update_settings(&changes, Editor::Operator, now)?;
+    broker.settings.update(&changes, Editor::Operator, &broker.store, &*broker.outside, now)?;
     let mode = mode.unwrap_or_default();
     Ok(Command::success()
         .with_remark(format!("set commitlog readahead mode success, mode: {mode}")))

@@ -1,7 +1,6 @@
 //! Finds the handler of each request. [`table`] lists every request that a broker serves.
 
 mod ack;
-mod agreed;
 #[cfg(test)]
 mod allocations;
 mod assignment;
@@ -13,6 +12,8 @@ mod clean;
 mod client;
 mod config;
 mod copied;
+mod deletion;
+mod durability;
 #[cfg(test)]
 mod empty_store;
 mod forward;
@@ -24,9 +25,9 @@ mod maintenance;
 mod notification;
 mod offset;
 mod pop;
-mod promise;
 mod pull;
 mod query;
+mod raft_durability;
 mod recall;
 mod retries;
 mod row;
@@ -77,8 +78,8 @@ impl Service for Broker {
         self.limits.closed(peer);
         self.tables.old_offsets.closed(peer);
         // Java: when a connection ends, all its groups are notified, whatever their own setting.
-        self.consumers.closed(peer, |_| self.notifies_clients());
-        self.expire_filters(now);
+        self.consumers.closed(peer, |_| self.settings.notifies_clients());
+        self.clients().expire_filters(now);
         self.producers.closed(peer);
     }
 }
@@ -96,8 +97,12 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
             return reply(Err(exceeded.into()));
         }
     }
+    // The fence: a master that may have lost its role acknowledges no change.
+    if row.is_fenced(&request) && broker.lacks_lease() {
+        return reply(Err(RequestError::NoLease(broker.settings().broker.controller_timeout_ms)));
+    }
     let call = &Call { broker, peer, code, now, is_in_flight: false };
-    let in_group = broker.store.is_in_group();
+    let in_group = broker.store.is_raft();
     // One-way commits promise nothing, so a follower accepts them and passes them to the leader
     // later.
     let is_leaders = in_group && row.agrees.is_of_tables() && !request.is_one_way();
@@ -109,7 +114,9 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
         Agrees::Progress | Agrees::CopiedTable if broker.role.is_incomplete() => {
             reply(Err(RequestError::NoMaster))
         }
-        Agrees::Progress | Agrees::CopiedTable if in_group => agreed::serve(call, &row, request),
+        Agrees::Progress | Agrees::CopiedTable if in_group => {
+            raft_durability::serve(call, &row, request)
+        }
         Agrees::Progress | Agrees::CopiedTable => copied::serve(call, &row, request),
         _ if asks_old_queue(broker, &row, &request) => forward::serve(call, request),
         _ => run(call, &row, request),
@@ -120,9 +127,12 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
 fn asks_old_queue(broker: &Broker, row: &Row, request: &Command) -> bool {
     row.queue.is_some_and(|queue| {
         matches!(queue.about, About::First | About::Last | About::ByTime)
-            && broker.store.is_in_group()
+            && broker.store.is_raft()
             && broker.forwards_to_master()
-            && request.fields.get(queue.topic).is_some_and(|topic| broker.has_old_queues(topic))
+            && request
+                .fields
+                .get(queue.topic)
+                .is_some_and(|topic| broker.slave().has_old_queues(topic))
     })
 }
 
@@ -130,7 +140,7 @@ fn asks_old_queue(broker: &Broker, row: &Row, request: &Command) -> bool {
 /// request is done.
 fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     let broker = call.broker;
-    let in_group = broker.store.is_in_group();
+    let in_group = broker.store.is_raft();
     let leads = || match in_group {
         true if row.agrees.is_of_tables() => broker.leads_tables(),
         true => !broker.has_lost_leadership(),
@@ -140,7 +150,7 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
         Some(in_flight) if request.is_one_way() || leads() => {
             let call = &Call { is_in_flight: true, ..*call };
             let outcome = match in_group {
-                true => agreed::serve(call, row, request),
+                true => raft_durability::serve(call, row, request),
                 false => run(call, row, request),
             };
             match outcome {
@@ -167,6 +177,6 @@ fn run(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
         Some(queue) if !call.broker.static_topics.is_empty() => {
             static_topic::serve(call, row, queue, request)
         }
-        _ => promise::serve(call, row, request),
+        _ => durability::serve(call, row, request),
     }
 }

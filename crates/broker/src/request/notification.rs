@@ -24,6 +24,7 @@ use crate::broker::Broker;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::filter::Filter;
+use crate::group_queue::GroupQueue;
 use crate::lite::clients::BrokerView;
 use crate::long_poll::Woken;
 use crate::pop::record::is_retried_for;
@@ -53,9 +54,12 @@ pub fn notification(call: &Call<'_>, request: Command) -> Served {
 }
 
 fn start(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, header: Notification, now: Millis) -> Outcome {
-    let place = (&*header.topic, &*header.consumer_group, header.queue_id);
-    let checked =
-        check_broker(broker).and_then(|()| check_topic_and_group(broker, peer, place, now));
+    let key = GroupQueue {
+        topic: &*header.topic,
+        group: &*header.consumer_group,
+        queue: header.queue_id,
+    };
+    let checked = check_broker(broker).and_then(|()| check_topic_and_group(broker, peer, key, now));
     if let Err(error) = checked {
         let nothing = NotificationResponse { has_msg: false, polling_full: Some(false) };
         return Outcome::Reply(error.answer().with_header(&nothing));
@@ -82,9 +86,9 @@ struct Waiting {
 }
 
 impl Waiting {
-    fn place(&self) -> (&str, &str, i32) {
+    fn group_queue(&self) -> GroupQueue<&str> {
         let Notification { topic, consumer_group, queue_id, .. } = &self.header;
-        (topic, consumer_group, (*queue_id).max(-1))
+        GroupQueue { topic, group: consumer_group, queue: (*queue_id).max(-1) }
     }
 
     /// The client, if the request asks about its lite topics.
@@ -98,7 +102,10 @@ impl Waiting {
             return broker.lite.read(|clients| clients.has_event(client, group));
         }
         let queues = broker.lite.read(|clients| clients.queues(client, group)).unwrap_or_default();
-        queues.iter().any(|queue| broker.committed(group, queue).max(0) < broker.max_offset(queue))
+        queues.iter().any(|queue| {
+            broker.lite_topics().committed(group, queue).max(0)
+                < broker.lite_topics().max_offset(queue)
+        })
     }
 
     fn has_messages(&self) -> bool {
@@ -107,18 +114,20 @@ impl Waiting {
         }
         let attempt_id: &Option<ByteString> = &self.header.attempt_id;
         let ordered = (self.header.order == Some(true)).then_some(attempt_id);
-        has_messages(&self.broker, self.place(), ordered)
+        has_messages(&self.broker, self.group_queue(), ordered)
     }
 
     fn park(self) -> Outcome {
         let (waiting, group) = (&self.broker.waiting, &*self.header.consumer_group);
-        let (polls, place) = match self.lite_client() {
-            Some(client) => (&waiting.lite_pops, (client, group, LITE_NOTIFICATIONS)),
-            None => (&waiting.notifications, self.place()),
+        let (polls, key) = match self.lite_client() {
+            Some(client) => {
+                (&waiting.lite_pops, GroupQueue { topic: client, group, queue: LITE_NOTIFICATIONS })
+            }
+            None => (&waiting.notifications, self.group_queue()),
         };
         let wanted = (self.deadline, Filter::All);
         let has_more = || self.has_messages();
-        let parked = park_in(&self.broker, polls, &self.peer, place, wanted, has_more);
+        let parked = park_in(&self.broker, polls, &self.peer, key, wanted, has_more);
         let Some((_, woken)) = parked else { return Outcome::Reply(answer(false, true)) };
         Outcome::Later(Box::pin(async move {
             let why = woken.await;
@@ -144,13 +153,16 @@ fn answer(has_msg: bool, full: bool) -> Command {
 pub fn polling_info(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let header: PollingInfo = request.header()?;
-    let place = (&*header.topic, &*header.consumer_group, header.queue_id);
-    let checked =
-        check_broker(broker).and_then(|()| check_topic_and_group(broker, peer, place, now));
+    let key = GroupQueue {
+        topic: &*header.topic,
+        group: &*header.consumer_group,
+        queue: header.queue_id,
+    };
+    let checked = check_broker(broker).and_then(|()| check_topic_and_group(broker, peer, key, now));
     if let Err(error) = checked {
         return Ok(error.answer().with_header(&PollingInfoResponse::default()));
     }
-    let waiting = broker.waiting.pops.parked_at(place.0, place.1, place.2);
+    let waiting = broker.waiting.pops.parked_at(key.topic, key.group, key.queue);
     let polling_num = i32::try_from(waiting).unwrap_or(i32::MAX);
     Ok(Command::success().with_header(&PollingInfoResponse { polling_num }))
 }
@@ -159,9 +171,12 @@ pub fn polling_info(call: &Call<'_>, request: Command) -> Answer {
 pub fn peek(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let header: PeekMessage = request.header()?;
-    let place = (&*header.topic, &*header.consumer_group, header.queue_id);
-    let checked =
-        check_broker(broker).and_then(|()| check_topic_and_group(broker, peer, place, now));
+    let key = GroupQueue {
+        topic: &*header.topic,
+        group: &*header.consumer_group,
+        queue: header.queue_id,
+    };
+    let checked = check_broker(broker).and_then(|()| check_topic_and_group(broker, peer, key, now));
     let topic = match checked {
         Ok((topic, _)) => topic,
         Err(error) => return Ok(error.answer().with_header(&PopMessageResponse::default())),
@@ -207,13 +222,13 @@ struct Peeked<'a> {
 impl Peeked<'_> {
     fn topic(&mut self, topic: &Topic) {
         let queues = topic.config.read_queue_nums.get();
-        let turn = self.broker.any_queue(queues);
+        let turn = self.broker.round_robin.next_queue(queues);
         (0..queues).for_each(|queue| self.queue(topic, (turn + queue) % queues));
     }
 
     fn queue(&mut self, topic: &Topic, queue: i32) {
         let (broker, name) = (self.broker, &*topic.config.topic_name);
-        let Some(queue_id) = broker.queue(name, queue) else { return };
+        let Some(queue_id) = broker.queues().find(name, queue) else { return };
         let committed = broker.tables.offsets.committed(self.group, name, queue);
         let offset = committed.unwrap_or_else(|| min_of(broker, name, queue));
         self.rest += max_of(broker, name, queue).saturating_sub(offset);
@@ -222,11 +237,12 @@ impl Peeked<'_> {
         }
         let limits = ReadLimits { max_messages: (self.most - self.messages) as u32 };
         let read_at = |offset| {
-            let mut is_own = |record: &Record<'_>| match name == self.named {
-                true => {
+            let mut is_own = |record: &Record<'_>| {
+                if name == self.named {
                     self.retry_user.as_ref().is_none_or(|user| user.may_read(record.properties()))
+                } else {
+                    is_retried_for(self.group, record.properties())
                 }
-                false => is_retried_for(self.group, record.properties()),
             };
             let more = MoreFilters { record: Some(&mut is_own), bits: None };
             broker.store.read_filtered(name, queue_id, offset, limits, &mut |_| true, more)

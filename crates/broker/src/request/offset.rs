@@ -19,6 +19,7 @@ use super::call::{Answer, Call, Served, reply};
 use super::{starts, to_client};
 use crate::broker::Broker;
 use crate::error::RequestError;
+use crate::group_queue::GroupQueue;
 use crate::lite;
 use crate::pop::resume::Mark;
 
@@ -61,11 +62,12 @@ pub fn known_here(broker: &Broker, request: &Command) -> Command {
 pub fn update(call: &Call<'_>, request: Command) -> Outcome {
     let Call { broker, peer, now, .. } = *call;
     match commit(broker, peer, &request, now) {
-        Ok((answer, true)) if !request.is_one_way() && !broker.store.is_in_group() => call
-            .blocking(move |broker| {
+        Ok((answer, true)) if !request.is_one_way() && !broker.store.is_raft() => {
+            call.blocking(move |broker| {
                 broker.tables.save_offsets(&broker.store)?;
                 Ok(answer)
-            }),
+            })
+        }
         done => reply(done.map(|(answer, _)| answer)),
     }
 }
@@ -85,38 +87,39 @@ fn commit(
     if !broker.tables.topics.contains(&topic) {
         return Err(RequestError::NoTopicToCommit(topic.to_string()));
     }
-    let Some(queue) = broker.queue(&topic, queue_id) else {
+    let Some(queue) = broker.queues().find(&topic, queue_id) else {
         return Err(RequestError::CommitQueue { queue: queue_id, topic: topic.to_string() });
     };
     if broker.tables.offsets.is_reset(&consumer_group, &topic, queue_id) {
         return Ok((Command::success().with_remark("Offset has been previously reset"), false));
     }
-    let place = (&*consumer_group, &*topic, queue);
-    if broker.is_old_commit(peer.id(), place, commit_offset, now) {
+    let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue };
+    if broker.lost_offsets().is_old_commit(peer.id(), key, commit_offset, now) {
         let remark = "The offset is of a message that was lost in a crash, so it is ignored";
         return Ok((Command::success().with_remark(remark), false));
     }
-    let commit_offset = broker.safe_commit(peer.id(), place, commit_offset, now);
+    let commit_offset = broker.lost_offsets().safe_commit(peer.id(), key, commit_offset, now);
     let queues = std::iter::once(queue_id);
     broker.tables.offsets.make_room(&consumer_group, &topic, queues, || peer.holder())?;
     let before = broker.tables.offsets.committed(&consumer_group, &topic, queue_id);
     // A slave sends an offset that was committed there while the master was away.
-    if request.fields.get(crate::broker::replication::ONLY_FORWARD).is_some() {
+    if request.fields.get(crate::broker::table_copy::ONLY_FORWARD).is_some() {
         let read = crate::broker::replication::copied_at(request);
-        if read.is_some_and(|read| broker.offsets_set_back_since(read)) {
+        if read.is_some_and(|read| broker.agreement().offsets_set_back_since(read)) {
             return Err(RequestError::Other("the offset was set back meanwhile".to_owned()));
         }
         // The slave may have messages that this master lost in a power cut.
-        let commit_offset = match broker.store.is_in_group() {
-            true => commit_offset,
-            false => commit_offset.min(max_of(broker, &topic, queue_id)),
+        let commit_offset = if broker.store.is_raft() {
+            commit_offset
+        } else {
+            commit_offset.min(max_of(broker, &topic, queue_id))
         };
         let offsets = &broker.tables.offsets;
         offsets.commit_forward(&consumer_group, &topic, queue_id, commit_offset, now);
     } else {
         broker.tables.offsets.commit(&consumer_group, &topic, queue_id, commit_offset, now);
     }
-    broker.wake_to_save_offsets(now);
+    broker.scheduler().wake_to_save_offsets(now);
     Ok((Command::success(), before.is_some_and(|before| commit_offset < before)))
 }
 
@@ -150,7 +153,7 @@ pub fn by_time(call: &Call<'_>, request: Command) -> Answer {
 pub fn earliest_time(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetEarliestMsgStoreTime = request.header()?;
-    let queue = broker.queue(&header.topic, header.queue_id);
+    let queue = broker.queues().find(&header.topic, header.queue_id);
     let time = queue.and_then(|queue| broker.store.earliest_time(&header.topic, queue));
     let timestamp = time.map_or(-1, |time| time.0);
     Ok(Command::success().with_header(&GetEarliestMsgStoreTimeResponse { timestamp }))
@@ -187,7 +190,7 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
         ));
     }
     if let Some(queue @ 0..) = header.queue_id
-        && broker.queue(topic, queue).is_none()
+        && broker.queues().find(topic, queue).is_none()
     {
         return Err(RequestError::CommitQueue { queue, topic: topic.to_owned() });
     }
@@ -232,7 +235,7 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
     // Save at once. After a crash, the group would otherwise go on after the messages that it got
     // before.
     broker.tables.save_offsets(&broker.store)?;
-    broker.mark_pops(Mark { topic, group: Some(group), queue: marked }, now)?;
+    broker.pops().mark_pops(Mark { topic, group: Some(group), queue: marked }, now)?;
     drop(guards);
     Ok(Command::success().with_body(body.to_json()))
 }
@@ -253,7 +256,7 @@ pub fn clone_group(call: &Call<'_>, request: Command) -> Answer {
         let passed_over = header.offline != Some(true)
             && connected.is_some_and(|group| {
                 !group.subscriptions.is_empty()
-                    && broker.subscription_data(from, &topic, now).is_none()
+                    && broker.clients().subscription_data(from, &topic, now).is_none()
             });
         if passed_over || !broker.tables.topics.contains(&topic) {
             continue;
@@ -262,7 +265,7 @@ pub fn clone_group(call: &Call<'_>, request: Command) -> Answer {
         if offsets.is_empty() {
             continue;
         }
-        let auto = broker.auto_create_groups();
+        let auto = broker.settings.auto_create_groups();
         if !broker.tables.groups.contains(to) && !broker.tables.groups.would_create(to, auto) {
             return Err(RequestError::NoGroupToCommit(to.to_owned()));
         }
@@ -271,7 +274,7 @@ pub fn clone_group(call: &Call<'_>, request: Command) -> Answer {
         broker.tables.groups.find(to, auto, now)?;
         broker.tables.offsets.clone_group(from, to, &topic);
     }
-    broker.wake_to_save_offsets(now);
+    broker.scheduler().wake_to_save_offsets(now);
     Ok(Command::success())
 }
 

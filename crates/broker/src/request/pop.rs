@@ -17,6 +17,7 @@ use super::pull::filter::may_filter_by;
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::filter::{Filter, SubscriptionLength};
+use crate::group_queue::GroupQueue;
 use crate::long_poll::{PollOwner, Woken};
 use crate::oneshot::{Receiver, oneshot};
 use crate::pop::polls::{ANY_QUEUE, Limits, Polls, Ticket};
@@ -66,8 +67,12 @@ impl Pop {
         &self.group.group_name
     }
 
-    fn place(&self) -> (&str, &str, i32) {
-        (self.topic_name(), self.group_name(), self.queue.unwrap_or(ANY_QUEUE))
+    fn group_queue(&self) -> GroupQueue<&str> {
+        GroupQueue {
+            topic: self.topic_name(),
+            group: self.group_name(),
+            queue: self.queue.unwrap_or(ANY_QUEUE),
+        }
     }
 }
 
@@ -79,7 +84,11 @@ pub fn rollback(_: &Call<'_>, _: Command) -> Answer {
 pub fn pop(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
     let header: PopMessage = request.header()?;
-    if broker.tables.groups.would_create(&header.consumer_group, broker.auto_create_groups()) {
+    if broker
+        .tables
+        .groups
+        .would_create(&header.consumer_group, broker.settings.auto_create_groups())
+    {
         let (broker, peer) = (broker.clone(), peer.clone());
         return Ok(Outcome::Blocking(Box::new(move || start(&broker, &peer, &header, now, true))));
     }
@@ -137,7 +146,7 @@ pub fn check_invisible_time(ms: i64) -> Result<(), RequestError> {
 pub fn check_topic_and_group(
     broker: &Broker,
     peer: &Arc<dyn Peer>,
-    (topic, group, queue): (&str, &str, i32),
+    GroupQueue { topic, group, queue }: GroupQueue<&str>,
     now: Millis,
 ) -> Result<(Arc<Topic>, Arc<SubscriptionGroupConfig>), RequestError> {
     let found = broker
@@ -156,7 +165,7 @@ pub fn check_topic_and_group(
     let config = broker
         .tables
         .groups
-        .find(group, broker.auto_create_groups(), now)?
+        .find(group, broker.settings.auto_create_groups(), now)?
         .ok_or_else(|| RequestError::NoGroupToPull(names::shown(group)))?;
     if !config.consume_enable {
         return Err(RequestError::GroupNotReadable(group.to_owned()));
@@ -186,8 +195,12 @@ fn check(
     }
     check_invisible_time(header.invisible_time)?;
     check_kept("attemptId", header.attempt_id.as_deref().unwrap_or_default())?;
-    let place = (&*header.topic, &*header.consumer_group, header.queue_id);
-    let (topic, group) = check_topic_and_group(broker, peer, place, now)?;
+    let key = GroupQueue {
+        topic: &*header.topic,
+        group: &*header.consumer_group,
+        queue: header.queue_id,
+    };
+    let (topic, group) = check_topic_and_group(broker, peer, key, now)?;
     let queues = match header.queue_id {
         queue @ 0.. => queue..queue + 1,
         _ => 0..topic.config.read_queue_nums.get(),
@@ -201,7 +214,7 @@ fn check(
         }
         _ => (EXPRESSION_TAG, SUBSCRIBE_ALL),
     };
-    broker.note_subscription((&header.consumer_group, &header.topic), wants, now);
+    broker.clients().note_subscription((&header.consumer_group, &header.topic), wants, now);
     check_room(broker, &**peer, &header.consumer_group)?;
     let deadline = born.plus(header.poll_time).min(now.plus(header.poll_time));
     Ok(Pop {
@@ -302,14 +315,13 @@ pub fn park_in(
     broker: &Broker,
     polls: &Polls<Waiter>,
     peer: &Arc<dyn Peer>,
-    place: (&str, &str, i32),
+    key: GroupQueue<&str>,
     (deadline, filter): (Millis, Filter),
     has_more: impl FnOnce() -> bool,
 ) -> Option<(Ticket, Receiver<Woken>)> {
     let (sender, woken) = oneshot();
     let waiter = Waiter { filter, sender };
-    let ticket =
-        polls.park(place, PollOwner::of(&**peer), deadline, waiter, limits(broker)).ok()?;
+    let ticket = polls.park(key, PollOwner::of(&**peer), deadline, waiter, limits(broker)).ok()?;
     // A message may have arrived since the last attempt, or the broker may have begun to stop.
     if (broker.is_stopping() || has_more())
         && let Some(waiter) = polls.take(ticket)
@@ -327,8 +339,9 @@ fn park(
 ) -> Result<(Ticket, Receiver<Woken>), Full> {
     let deadline = pop.deadline.unwrap_or_default();
     let wanted = (deadline, pop.filter.clone());
-    let has_more = || has_messages(broker, pop.place(), pop.ordered.then_some(&pop.attempt_id));
-    park_in(broker, &broker.waiting.pops, peer, pop.place(), wanted, has_more).ok_or(Full)
+    let has_more =
+        || has_messages(broker, pop.group_queue(), pop.ordered.then_some(&pop.attempt_id));
+    park_in(broker, &broker.waiting.pops, peer, pop.group_queue(), wanted, has_more).ok_or(Full)
 }
 
 /// A waiting pop. If its client gives up after the pop was woken, another pop is woken for the
@@ -344,7 +357,7 @@ impl Drop for Parking<'_> {
     fn drop(&mut self) {
         let polls = &self.broker.waiting.pops;
         if !self.is_over && polls.take(self.ticket).is_none() {
-            let (topic, group, queue) = self.pop.place();
+            let GroupQueue { topic, group, queue } = self.pop.group_queue();
             polls.more(topic, group, queue);
         }
     }
@@ -364,9 +377,9 @@ async fn wait(
             // There may be a message that this pop cannot have. Pause from time to time, so that it
             // does not try without end.
             Some((ticket, woken)) if !last.busy && tries % TRIES_AT_ONCE != TRIES_AT_ONCE - 1 => {
-                let mut place = Parking { broker: &broker, pop: &pop, ticket, is_over: false };
+                let mut parking = Parking { broker: &broker, pop: &pop, ticket, is_over: false };
                 let why = woken.await;
-                place.is_over = true;
+                parking.is_over = true;
                 why
             }
             parked => {

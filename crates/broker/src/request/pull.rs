@@ -24,6 +24,7 @@ use crate::client::sender;
 use crate::consumer_offsets::Pulled;
 use crate::error::RequestError;
 use crate::filter::{Filter, SubscriptionLength};
+use crate::group_queue::GroupQueue;
 use crate::long_poll::{LongPoll, PollOwner, PullPosition, Woken};
 use crate::oneshot::oneshot;
 use crate::stats::Traffic;
@@ -50,8 +51,12 @@ struct Pull {
 }
 
 impl Pull {
-    fn place(&self) -> (&str, &str, QueueId) {
-        (&self.group.group_name, &self.topic.config.topic_name, self.queue)
+    fn group_queue(&self) -> GroupQueue<&str, QueueId> {
+        GroupQueue {
+            topic: &self.topic.config.topic_name,
+            group: &self.group.group_name,
+            queue: self.queue,
+        }
     }
 
     fn looks_at_records(&self) -> bool {
@@ -66,7 +71,11 @@ pub fn pull(call: &Call<'_>, request: Command) -> Outcome {
         Err(error) => return refuse(&RequestError::from(error)),
     };
     let user = RetryUser::of(broker, &request, &header.topic, || sender(&**peer, &request));
-    if broker.tables.groups.would_create(&header.consumer_group, broker.auto_create_groups()) {
+    if broker
+        .tables
+        .groups
+        .would_create(&header.consumer_group, broker.settings.auto_create_groups())
+    {
         let (broker, peer) = (broker.clone(), peer.clone());
         return Outcome::Blocking(Box::new(move || {
             start(&broker, &peer, code, &header, user, now, true)
@@ -93,7 +102,7 @@ fn start(
         return refuse(&RequestError::LimitedPull(exceeded));
     }
     let is_long = !may_block && is_long(broker, &pull);
-    if broker.has_old_queues(&pull.topic.config.topic_name) {
+    if broker.slave().has_old_queues(&pull.topic.config.topic_name) {
         return nothing_yet(broker, &pull, now);
     }
     let found = match may_block {
@@ -132,7 +141,7 @@ fn read_from_disk(
     mut pull: Pull,
     now: Millis,
 ) -> Outcome {
-    let rules = broker.cold_rules();
+    let rules = broker.settings.cold_rules();
     let group = pull.group.group_name.clone();
     if !rules.enabled || names::is_system_group(&group) {
         let found = read(broker, &pull);
@@ -143,15 +152,15 @@ fn read_from_disk(
     if slowed && connected == Some(ConsumeType::Passively) {
         return refuse(&RequestError::ColdData);
     }
-    let held = slowed && connected == Some(ConsumeType::Actively);
-    if held {
+    let is_throttled = slowed && connected == Some(ConsumeType::Actively);
+    if is_throttled {
         pull.max_messages = 1;
     }
     let found = read(broker, &pull);
     let ends = lock(&broker.cold_data).add(&group, found.body.len() as u64, now);
     broker.clock.wake_at(ends);
     match first_attempt(broker, peer, pull, found, now) {
-        Outcome::Reply(answer) if held => {
+        Outcome::Reply(answer) if is_throttled => {
             let sleep = broker.clock.sleep_until(now.plus(COLD_HOLD_MS));
             Outcome::Later(Box::pin(async move {
                 sleep.await;
@@ -182,7 +191,7 @@ fn check(
 ) -> Result<Pull, RequestError> {
     let settings = broker.settings();
     // Java: a slave serves consumers only with `slaveReadEnable`.
-    if broker.is_slave()
+    if broker.role.is_slave()
         && !settings.broker.slave_read_enable
         && !broker.forwards_to_master()
         && !broker.is_acting(now)
@@ -199,7 +208,7 @@ fn check(
     let group = broker
         .tables
         .groups
-        .find(name, broker.auto_create_groups(), now)?
+        .find(name, broker.settings.auto_create_groups(), now)?
         .ok_or_else(|| RequestError::NoGroupToPull(names::shown(name)))?;
     if !group.consume_enable {
         return Err(RequestError::GroupNotReadable(name.to_owned()));
@@ -231,7 +240,7 @@ fn check(
             header.expression_type.as_deref().unwrap_or(EXPRESSION_TAG),
             header.subscription.as_deref().unwrap_or_default(),
         );
-        broker.note_subscription((name, &header.topic), wants, now);
+        broker.clients().note_subscription((name, &header.topic), wants, now);
         filter
     } else {
         filter_of_group(broker, peer, &group, header, now)?
@@ -293,11 +302,17 @@ fn first_attempt(
     if let Some(offset) = broker.tables.offsets.take_reset(group, topic, queue) {
         return Outcome::Reply(sent_to(broker, &pull, (offset, ReadStatus::OffsetReset), now));
     }
-    if broker.may_learn_of_loss(pull.by, pull.place()) {
+    if broker.lost_offsets().may_learn_of_loss(pull.by, pull.group_queue()) {
         return nothing_yet(broker, &pull, now);
     }
     let waits = pull.suspend_ms.is_some();
-    let back = broker.old_offset_of_pull(pull.by, pull.place(), pull.from, pull.commit, waits);
+    let back = broker.lost_offsets().old_offset_of_pull(
+        pull.by,
+        pull.group_queue(),
+        pull.from,
+        pull.commit,
+        waits,
+    );
     if let Some(back) = back {
         let answer = sent_to(broker, &pull, back, now);
         if !broker.tables.sent_back.is_changed() {
@@ -319,11 +334,11 @@ fn first_attempt(
     let answer = answer_of(broker, &pull, read, now);
     if let Some(offset) = pull.commit.take()
         && has_room
-        && !broker.is_behind(topic, pull.queue, offset)
+        && !broker.lost_offsets().is_behind(topic, pull.queue, offset)
     {
-        let offset = broker.safe_commit(pull.by, pull.place(), offset, now);
+        let offset = broker.lost_offsets().safe_commit(pull.by, pull.group_queue(), offset, now);
         broker.tables.offsets.commit(group, topic, queue, offset, now);
-        broker.wake_to_save_offsets(now);
+        broker.scheduler().wake_to_save_offsets(now);
     }
     match pull.suspend_ms {
         Some(suspend_ms) if answer.code == ResponseCode::PullNotFound as i32 => {
@@ -342,8 +357,8 @@ fn park(
     is_ahead: bool,
 ) -> Outcome {
     let most = broker.settings().broker.max_waiting_pulls_of_group;
-    let place_of_group = match broker.limits.wait(&pull.group.group_name, most) {
-        Ok(place) => place,
+    let slot_of_group = match broker.limits.wait(&pull.group.group_name, most) {
+        Ok(slot) => slot,
         Err(exceeded) => return refuse(&RequestError::LimitedPull(exceeded)),
     };
     let (sender, woken) = oneshot();
@@ -364,7 +379,7 @@ fn park(
     let broker = broker.clone();
     Outcome::Later(Box::pin(async move {
         let why = woken.await;
-        drop(place_of_group);
+        drop(slot_of_group);
         match why {
             // Nobody reads this answer.
             Woken::Closed => Command::response(ResponseCode::PullNotFound),
@@ -474,7 +489,7 @@ fn answer_of(broker: &Broker, pull: &Pull, read: Read, now: Millis) -> Command {
             | ReadStatus::NoMatchedLogicQueue
             | ReadStatus::NoMessageInQueue
     );
-    let is_ahead = is_beyond && pull.from > 0 && broker.is_slave();
+    let is_ahead = is_beyond && pull.from > 0 && broker.role.is_slave();
     let found = Found {
         code: if is_ahead { ResponseCode::PullNotFound } else { code_of(read.status, pull.from) },
         status: read.status.name(),
@@ -513,17 +528,17 @@ fn answer(broker: &Broker, pull: &Pull, found: &Found, now: Millis) -> Command {
     broker.counters.get(found.count, now);
     if found.count > 0 {
         let got = Traffic { queue, messages: u64::from(found.count), bytes: found.bytes };
-        broker.count_got(&pull.topic, &group.group_name, got, pull.began);
+        broker.stats().count_got(&pull.topic, &group.group_name, got, pull.began);
         let most = broker.settings().broker.max_messages_per_second_of_group;
         broker.limits.got(&group.group_name, found.count, most, now);
     }
 
     // A broker that forwards requests to the master serves consumers itself. A consumer with an old
     // route takes this broker for the master and would come straight back.
-    let sent_back = broker.is_slave()
+    let sent_back = broker.role.is_slave()
         && !broker.forwards_to_master()
         && !found.is_far_behind
-        && broker.sees_master();
+        && broker.slave().sees_master();
     let code = match found.code {
         ResponseCode::PullNotFound if sent_back => ResponseCode::PullRetryImmediately,
         code => code,

@@ -10,6 +10,7 @@ use skua_store::{KeyKind, KeyQuery, ReadLimits};
 
 use super::call::{Answer, Call};
 use super::retries::RetryUser;
+use crate::broker::denied::open_record;
 use crate::client::sender;
 use crate::error::RequestError;
 
@@ -68,7 +69,8 @@ pub fn view(call: &Call<'_>, request: Command) -> Answer {
     // An offset without a record is the client's mistake, not a fault of the disk.
     let found = broker.store.record_at(PhysicalOffset(offset), None).ok().flatten();
     let found = found.ok_or_else(missing)?;
-    let bytes = broker.open_record(&**peer, &request, found, now)?.ok_or_else(missing)?;
+    let bytes = open_record(&broker.store, &broker.authorizer, &**peer, &request, found, now)?
+        .ok_or_else(missing)?;
     Record::parse(&bytes).map_err(|_| missing())?;
     Ok(Command::success().with_body(bytes))
 }
@@ -79,7 +81,7 @@ pub fn consume_queue(call: &Call<'_>, request: Command) -> Answer {
     let header: QueryConsumeQueue = request.header()?;
     let topic = header.topic.unwrap_or_default();
     let (index, queue_id) = (header.index, header.queue_id);
-    let found = broker.queue(&topic, queue_id);
+    let found = broker.queues().find(&topic, queue_id);
     let max = found.and_then(|queue| broker.store.max_offset(&topic, queue));
     let (Some(queue), Some(max)) = (found, max) else {
         return Err(RequestError::Other(format!("{queue_id}@{topic} is not exist!")));
@@ -91,7 +93,7 @@ pub fn consume_queue(call: &Call<'_>, request: Command) -> Answer {
         ..ConsumeQueueEntries::default()
     };
     if let Some(group) = &header.consumer_group {
-        let subscription = broker.subscription_data(group, &topic, now);
+        let subscription = broker.clients().subscription_data(group, &topic, now);
         body.filter_data = Some(match &subscription {
             None => format!("{group}@{topic} is not online!"),
             Some(_) => broker.filters.shown(&topic, group),

@@ -12,7 +12,7 @@ use skua_protocol::request::{RecallMessage, RecallMessageResponse};
 use skua_protocol::service::Outcome;
 
 use super::call::{Answer, Call};
-use crate::broker::{Broker, later};
+use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::stats::Traffic;
 use crate::topic_table::queue_id;
@@ -81,7 +81,7 @@ fn check(call: &Call<'_>, settings: &Settings) -> Result<(), RequestError> {
     if !settings.broker.recall_message_enable {
         return Err(RequestError::RecallForbidden);
     }
-    if broker.is_slave() && !call.is_in_flight {
+    if broker.role.is_slave() && !call.is_in_flight {
         return Err(RequestError::RecallOnSlave);
     }
     let may_write = settings.broker.broker_permission & PERM_WRITE != 0;
@@ -134,7 +134,7 @@ fn store(call: &Call<'_>, request: &Command) -> Answer {
         append(&mut encoded, name, value);
     }
     let given = Properties::new(&encoded);
-    let waits = later::by_timer(broker, &settings, given, handle.topic, 0, now);
+    let waits = broker.delays().by_timer(&settings, given, handle.topic, 0, now);
     let waits = waits.ok().flatten().ok_or(RequestError::RecallFailed)?;
     for (name, value) in &waits.added {
         append(&mut encoded, name, value);
@@ -151,7 +151,7 @@ fn store(call: &Call<'_>, request: &Command) -> Answer {
     })?;
     if let Some(topic) = broker.tables.topics.get(waits.topic) {
         let bytes = u64::from(receipt.size);
-        broker.count_put(&topic, Traffic { queue: waits.queue, messages: 1, bytes }, now);
+        broker.stats().count_put(&topic, Traffic { queue: waits.queue, messages: 1, bytes }, now);
     }
     let answer = RecallMessageResponse { msg_id: handle.unique_id.into() };
     Ok(Command::success().with_header(&answer))

@@ -7,7 +7,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use skua_acl::{ACCESS_KEY, Door};
+use skua_acl::{ACCESS_KEY, Authorizer};
 use skua_protocol::Command;
 use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::properties::{ORIGIN_GROUP, Properties, RETRY_TOPIC};
@@ -19,7 +19,7 @@ use crate::pop::receipt::{is_shared_with, may_be_shared};
 
 /// The sender of a request about a retry topic that groups may share.
 pub struct RetryUser {
-    door: Arc<Door>,
+    authorizer: Arc<Authorizer>,
     user: Option<Box<str>>,
     from: IpAddr,
     topic: Box<str>,
@@ -33,8 +33,8 @@ impl RetryUser {
         topic: &str,
         from: impl FnOnce() -> SocketAddr,
     ) -> Option<Self> {
-        (broker.door.is_shut() && may_be_shared(topic)).then(|| Self {
-            door: broker.door.clone(),
+        (broker.authorizer.is_enabled() && may_be_shared(topic)).then(|| Self {
+            authorizer: broker.authorizer.clone(),
             user: request.fields.get(ACCESS_KEY).map(Into::into),
             from: from().ip(),
             topic: topic.into(),
@@ -45,7 +45,7 @@ impl RetryUser {
         if !is_shared_with(&self.topic, group) {
             return Ok(());
         }
-        self.door
+        self.authorizer
             .check_group(self.user.as_deref(), self.from, group, actions)
             .map_err(RequestError::Denied)
     }
@@ -75,6 +75,6 @@ impl RetryUser {
         broker: &Broker,
         actions: &'static [Action],
     ) -> Result<(), RequestError> {
-        broker.popping_groups(&self.topic).try_for_each(|group| self.check(group, actions))
+        broker.tables.popping_groups(&self.topic).try_for_each(|group| self.check(group, actions))
     }
 }

@@ -39,7 +39,22 @@ pub enum ServedBy {
     /// The request appends to the log, or gives a queue or a message to one client alone. Other
     /// brokers forward the request to their master.
     Master,
+    /// The request changes state that all brokers of the name share. A slave changes its own copy.
+    /// A master that has lost its lease refuses the request, as it refuses those of `Master`.
+    Replica,
     Anyone,
+}
+
+impl Row {
+    /// Whether a master needs its lease for this request. One-way changes of a replica's state promise
+    /// nothing.
+    pub(super) fn is_fenced(&self, request: &Command) -> bool {
+        match self.served_by {
+            ServedBy::Master => true,
+            ServedBy::Replica => !request.is_one_way(),
+            ServedBy::Anyone => false,
+        }
+    }
 }
 
 /// A group that elects its leader has to agree on this before the broker answers.

@@ -24,9 +24,9 @@ use skua_store::{AppendError, Receipt};
 use super::call::Call;
 use super::recall;
 use super::retries::RetryUser;
+use crate::broker::Broker;
 use crate::broker::acting::ESCAPED;
 use crate::broker::transactions::COPY_ROOM;
-use crate::broker::{Broker, later};
 use crate::client::sender;
 use crate::error::{RequestError, topic_text};
 use crate::lite;
@@ -142,7 +142,7 @@ impl Send<'_> {
         }
         let given = Properties::new(header.properties.unwrap_or_default());
         self.check_further_queues(&settings, given)?;
-        broker.check_topic_stays(header.topic)?;
+        broker.deletions.check_topic_stays(header.topic)?;
         let topic = self.topic(&settings, &header)?;
         let config = &topic.config;
         if header.queue_id >= config.write_queue_nums.get().max(config.read_queue_nums.get()) {
@@ -161,7 +161,7 @@ impl Send<'_> {
         }
         let queue = match header.queue_id {
             0.. => header.queue_id,
-            _ => broker.any_queue(config.write_queue_nums.get()),
+            _ => broker.round_robin.next_queue(config.write_queue_nums.get()),
         };
         if matches!(self.code, RequestCode::SendReplyMessage | RequestCode::SendReplyMessageV2) {
             self.reply(&settings, &header, &topic, queue)
@@ -179,7 +179,7 @@ impl Send<'_> {
         settings: &Settings,
         given: Properties<'_>,
     ) -> Result<(), RequestError> {
-        let door = &self.broker.door;
+        let authorizer = &self.broker.authorizer;
         let dispatches = settings.store.enable_lmq || settings.store.enable_multi_dispatch;
         if !dispatches {
             return Ok(());
@@ -190,12 +190,12 @@ impl Send<'_> {
         if count > FURTHER_QUEUES_MAX {
             return Err(RequestError::FurtherQueues { count, limit: FURTHER_QUEUES_MAX });
         }
-        if !door.is_shut() {
+        if !authorizer.is_enabled() {
             return Ok(());
         }
         for queue in queues {
             let user = self.request.fields.get(ACCESS_KEY);
-            door.check_publish(user, self.from.ip(), queue).map_err(RequestError::Denied)?;
+            authorizer.check_publish(user, self.from.ip(), queue).map_err(RequestError::Denied)?;
         }
         Ok(())
     }
@@ -221,7 +221,11 @@ impl Send<'_> {
             Role::Slave(_) => return Err(RequestError::Slave),
             Role::Neither(_) => return Err(RequestError::NoMaster),
         }
-        self.broker.check_copies(settings)?;
+        if self.broker.store.is_controlled() {
+            self.broker.check_sync_state(settings)?;
+        } else {
+            self.broker.durability().check_copies(settings)?;
+        }
         // Java: only ordered topics are refused. Name servers hide the queues of such a broker from
         // producers, so any other sender has an old route.
         if settings.broker.broker_permission & PERM_WRITE == 0
@@ -287,7 +291,7 @@ impl Send<'_> {
             target.queue = priority.min(topic.config.write_queue_nums.get() - 1).max(0);
         }
         if let Some(dead) = &dead {
-            let queue = self.broker.any_queue(DLQ_QUEUES);
+            let queue = self.broker.round_robin.next_queue(DLQ_QUEUES);
             let filter_type = dead.config.topic_filter_type;
             target = Target { topic: &dead.config.topic_name, queue, filter_type };
         }
@@ -305,7 +309,7 @@ impl Send<'_> {
             if !(settings.store.enable_lmq && settings.store.enable_multi_dispatch) {
                 return Err(RequestError::LiteOff(name.to_owned()).into());
             }
-            self.broker.check_topic_stays(&queue)?;
+            self.broker.deletions.check_topic_stays(&queue)?;
             message.set(properties::INNER_MULTI_DISPATCH, &queue);
         }
 
@@ -337,7 +341,7 @@ impl Send<'_> {
             if message.timer && message.delay_level <= 0 {
                 let given = Properties::new(given);
                 let Target { topic, queue, .. } = target;
-                later::by_timer(self.broker, settings, given, topic, queue, self.now)?;
+                self.broker.delays().by_timer(settings, given, topic, queue, self.now)?;
             }
             message.append(properties::TRANSACTION_ID, unique_id);
             message.append(properties::REAL_TOPIC, target.topic);
@@ -351,11 +355,11 @@ impl Send<'_> {
                 if level < message.delay_level {
                     message.set(properties::DELAY, &level.to_string());
                 }
-                Some(later::by_level(self.broker, level, target.topic, target.queue))
+                Some(self.broker.delays().by_level(level, target.topic, target.queue))
             } else if message.timer {
                 let given = Properties::new(given);
                 let Target { topic, queue, .. } = target;
-                later::by_timer(self.broker, settings, given, topic, queue, self.now)?
+                self.broker.delays().by_timer(settings, given, topic, queue, self.now)?
             } else {
                 None
             };
@@ -384,7 +388,7 @@ impl Send<'_> {
         let receipt = self.append(&record, message.waits)?;
         if half {
             let offset = receipt.queue_offset.0;
-            self.broker.transactions.half_stored(self.broker, offset, settings, self.now);
+            self.broker.transactions.half_stored(&self.broker.clock, offset, settings, self.now);
         }
         let put = Traffic { queue: target.queue, messages: 1, bytes: u64::from(receipt.size) };
         self.count(topic, target.topic, put);
@@ -397,7 +401,7 @@ impl Send<'_> {
         if dead.is_some()
             && let Some(group) = target.topic.strip_prefix(names::DLQ_PREFIX)
         {
-            self.broker.count_dead_letter(header.topic, group);
+            self.broker.stats().count_dead_letter(header.topic, group);
         }
         let answer = SendAnswer {
             msg_id: &offset_id(self.broker.identity.store_host, receipt.physical_offset),
@@ -414,9 +418,12 @@ impl Send<'_> {
     /// property `WAIT=false`.
     fn append(&self, record: &NewRecord<'_>, waits: bool) -> Result<Receipt, AppendError> {
         let store = &self.broker.store;
-        let append = || match self.on_connection {
-            true => store.append_only(record, self.now),
-            false => store.append(record, self.now),
+        let append = || {
+            if self.on_connection {
+                store.append_only(record, self.now)
+            } else {
+                store.append(record, self.now)
+            }
         };
         if waits { append() } else { store.unawaited(append) }
     }
@@ -425,16 +432,16 @@ impl Send<'_> {
     /// a group that consumes in order go there at once.
     fn dead_letter_topic(&self, header: &SendHeader<'_>) -> Result<Option<Arc<Topic>>, Stop> {
         let Some(group) = header.topic.strip_prefix(RETRY_PREFIX) else { return Ok(None) };
-        let door = &self.broker.door;
-        let brokers = door.brokers().map(|account| account.access_key());
-        let is_broker = || brokers.is_some() && door.user_of(self.request) == brokers;
-        if self.request.fields.get(ESCAPED).is_some() && (!door.is_shut() || is_broker()) {
+        let authorizer = &self.broker.authorizer;
+        let brokers = authorizer.brokers().map(|account| account.access_key());
+        let is_broker = || brokers.is_some() && authorizer.user_of(self.request) == brokers;
+        if self.request.fields.get(ESCAPED).is_some() && (!authorizer.is_enabled() || is_broker()) {
             return Ok(None);
         }
         // The retry topics of pop add `+` and the topic to the group's name.
         let group = group.split('+').next().unwrap_or(group);
         let broker = self.broker;
-        let auto = broker.auto_create_groups();
+        let auto = broker.settings.auto_create_groups();
         if broker.tables.groups.would_create(group, auto) && self.on_connection {
             return Err(Stop::NeedsDisk);
         }
@@ -504,9 +511,9 @@ impl Send<'_> {
     /// client named.
     fn count(&self, sent_to: &Topic, stored_to: &str, put: Traffic) {
         if sent_to.config.topic_name == stored_to {
-            self.broker.count_put(sent_to, put, self.now);
+            self.broker.stats().count_put(sent_to, put, self.now);
         } else if let Some(topic) = self.broker.tables.topics.get(stored_to) {
-            self.broker.count_put(&topic, put, self.now);
+            self.broker.stats().count_put(&topic, put, self.now);
         }
     }
 

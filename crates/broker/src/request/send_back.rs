@@ -13,6 +13,7 @@ use super::call::{Answer, Call};
 use super::retries::RetryUser;
 use super::send::retry_limit;
 use crate::broker::Broker;
+use crate::broker::denied::open_record;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::stats::Traffic;
@@ -25,10 +26,12 @@ pub fn send_back(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let header: ConsumerSendMsgBack = request.header()?;
     let group = &*header.group;
-    let Some(config) = broker.tables.groups.find(group, broker.auto_create_groups(), now)? else {
+    let Some(config) =
+        broker.tables.groups.find(group, broker.settings.auto_create_groups(), now)?
+    else {
         return Err(RequestError::NoGroupToSend(group.to_owned()));
     };
-    if !broker.may_write() {
+    if !broker.settings.may_write() {
         return Err(RequestError::BrokerNotWritable { ip: broker.identity.ip.clone() });
     }
     // Java: for a group without retry queues, this does nothing and succeeds.
@@ -45,7 +48,8 @@ pub fn send_back(call: &Call<'_>, request: Command) -> Answer {
     let missing = || RequestError::NoMessageAt(header.offset);
     let offset = u64::try_from(header.offset).map_err(|_| missing())?;
     let found = broker.store.record_at(PhysicalOffset(offset), None)?.ok_or_else(missing)?;
-    let bytes = broker.open_record(&**peer, &request, found, now)?.ok_or_else(missing)?;
+    let bytes = open_record(&broker.store, &broker.authorizer, &**peer, &request, found, now)?
+        .ok_or_else(missing)?;
     let record = Record::parse(&bytes).map_err(|_| missing())?;
     let id = header.origin_msg_id.as_deref().unwrap_or_default();
     let unique_id = record.properties().get(properties::UNIQ_KEY);
@@ -79,13 +83,15 @@ pub fn send_back(call: &Call<'_>, request: Command) -> Answer {
 
     let dead = record.reconsume_times() >= limit || header.delay_level < 0;
     let (topic, queue, level) = if dead {
-        (ensure(broker, dlq_topic_config(group), now)?, broker.any_queue(DLQ_QUEUES), 0)
+        let topic = ensure(broker, dlq_topic_config(group), now)?;
+        (topic, broker.round_robin.next_queue(DLQ_QUEUES), 0)
     } else {
         let level = match header.delay_level {
             0 => FIRST_RETRY_LEVEL.saturating_add(record.reconsume_times()),
             level => level,
         };
-        (retry, broker.any_queue(config.retry_queue_nums.get()), broker.delay.level(level))
+        let queue = broker.round_robin.next_queue(config.retry_queue_nums.get());
+        (retry, queue, broker.delay.level(level))
     };
     message.set(properties::DELAY, level.to_string());
     let (stored_topic, stored_queue) = if level > 0 {
@@ -107,12 +113,12 @@ pub fn send_back(call: &Call<'_>, request: Command) -> Answer {
     let receipt = broker.store.append(&again, now)?;
     let bytes = u64::from(receipt.size);
     if let Some(topic) = broker.tables.topics.get(stored_topic) {
-        broker.count_put(&topic, Traffic { queue: stored_queue, messages: 1, bytes }, now);
+        broker.stats().count_put(&topic, Traffic { queue: stored_queue, messages: 1, bytes }, now);
     }
     let first_topic = record.properties().get(properties::RETRY_TOPIC).unwrap_or(record.topic());
-    broker.count_send_back(first_topic, group);
+    broker.stats().count_send_back(first_topic, group);
     if dead {
-        broker.count_dead_letter(first_topic, group);
+        broker.stats().count_dead_letter(first_topic, group);
         tracing::info!(
             group,
             topic = header.origin_topic.as_deref().unwrap_or_default(),

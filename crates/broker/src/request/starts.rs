@@ -34,7 +34,7 @@ pub fn noted(broker: &Broker, group: &str, topic: &str, queue: i32) -> Option<i6
         return None;
     }
     let since = broker.consumers.subscription(group, topic)?.since?;
-    let queue = broker.queue(topic, queue)?;
+    let queue = broker.queues().find(topic, queue)?;
     let offset = broker.store.offset_by_position(topic, queue, since).ok()?;
     Some(offset.0 as i64)
 }
@@ -65,7 +65,7 @@ pub fn of_new_group(broker: &Broker, group: &str, topic: &str, queue: i32) -> Op
 /// Whether the queue still has its first message, and that message is near the end of the log.
 /// Java: new groups start there, whatever start they ask for.
 fn starts_in_memory(broker: &Broker, topic: &str, queue: i32) -> bool {
-    let Some(queue) = broker.queue(topic, queue) else { return false };
+    let Some(queue) = broker.queues().find(topic, queue) else { return false };
     let read = broker.store.read(topic, queue, 0, ReadLimits { max_messages: 1 }, &mut |_| true);
     read.status == ReadStatus::Found && read.min_offset == 0 && !read.suggest_slave
 }

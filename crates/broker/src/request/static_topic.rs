@@ -15,7 +15,7 @@ use skua_store::Boundary;
 use super::bounds::offset_at;
 use super::call::{Answer, Call, reply};
 use super::row::{About, LogicalQueue, Row};
-use super::{promise, starts};
+use super::{durability, starts};
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::static_topics::{Item, Mapping, item_of, next_item};
@@ -41,7 +41,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
         ..TopicConfig::new(topic, header.read_queue_nums, header.perm)
     };
     broker.tables.topics.update(vec![config], now)?;
-    broker.tell_store_topic_kinds();
+    broker.queues().tell_store_topic_kinds();
     broker.static_topics.set(mapping, now)?;
     Ok(Command::success())
 }
@@ -55,15 +55,15 @@ pub(super) fn serve(
 ) -> Outcome {
     let name = request.fields.get(fields.topic);
     let Some(mapping) = name.and_then(|name| call.broker.static_topics.get(name)) else {
-        return promise::serve(call, row, request);
+        return durability::serve(call, row, request);
     };
     // Another broker has already mapped the queue.
     if request.fields.get("lo") == Some("false") {
-        return promise::serve(call, row, request);
+        return durability::serve(call, row, request);
     }
     let number = |field: &str| request.fields.get(field).and_then(|text| text.parse::<i64>().ok());
     let asked = number(fields.queue).and_then(|queue| i32::try_from(queue).ok());
-    let Some(mut logical) = asked else { return promise::serve(call, row, request) };
+    let Some(mut logical) = asked else { return durability::serve(call, row, request) };
     if logical < 0 && fields.about == About::Send {
         logical = mapping.hosted_queues.keys().next().copied().unwrap_or(logical);
     }
@@ -138,7 +138,7 @@ impl LogicalRequest<'_> {
     ) -> Outcome {
         request.fields.set(self.queue_field, item.queue_id.to_string());
         if item.bname == self.mapping.bname {
-            return map(promise::serve(self.call, self.row, request), back);
+            return map(durability::serve(self.call, self.row, request), back);
         }
         let (broker, item) = (self.call.broker.clone(), item.clone());
         Outcome::Later(Box::pin(async move { back(forward(&broker, &item, request).await) }))
@@ -320,7 +320,8 @@ async fn forward(broker: &Broker, item: &Item, request: Command) -> Command {
     };
     onward.fields.set("lo", "false");
     onward.fields.set("bname", item.bname.clone());
-    broker.call_broker(&item.bname, onward).await.unwrap_or_else(|cause| {
+    let timeout_ms = u64::try_from(broker.settings().broker.forward_timeout).unwrap_or(0);
+    broker.outside.call_broker(&item.bname, onward, timeout_ms).await.unwrap_or_else(|cause| {
         let broker = item.bname.clone();
         RequestError::Forward { broker, cause }.answer()
     })
@@ -358,9 +359,10 @@ fn pulled(items: &[Item], asked: &Item, requested: i64, mut answer: Command) -> 
         let end = if asked.has_end() { asked.end_offset.min(max_offset) } else { max_offset };
         if requested < min_offset {
             next_begin_offset = min_offset;
-            now = match is_first {
-                true => ResponseCode::PullOffsetMoved,
-                false => ResponseCode::PullRetryImmediately,
+            now = if is_first {
+                ResponseCode::PullOffsetMoved
+            } else {
+                ResponseCode::PullRetryImmediately
             };
         } else if leads {
             if requested > max_offset && code == ResponseCode::PullOffsetMoved {

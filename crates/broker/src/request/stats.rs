@@ -52,7 +52,7 @@ fn store_time(broker: &Broker, topic: &str, queue: i32, offset: i64) -> i64 {
 }
 
 fn stored_at(broker: &Broker, topic: &str, queue: i32, offset: i64) -> Option<i64> {
-    let queue = broker.queue(topic, queue)?;
+    let queue = broker.queues().find(topic, queue)?;
     let offset = QueueOffset(u64::try_from(offset).ok()?);
     broker.store.store_time(topic, queue, offset).map(|time| time.0)
 }
@@ -81,7 +81,7 @@ pub fn consume(call: &Call<'_>, request: Command) -> Answer {
         {
             topics.retain(|topic| {
                 connected.subscriptions.contains_key(topic.as_str())
-                    || broker.subscription_data(group, topic, now).is_some()
+                    || broker.clients().subscription_data(group, topic, now).is_some()
             });
         }
         topics
@@ -172,12 +172,12 @@ pub fn time_span(call: &Call<'_>, request: Command) -> Answer {
         let max = max_of(broker, name, queue_id);
         let consumed = broker.tables.offsets.committed(&header.group, name, queue_id).unwrap_or(-1);
         let time = |offset| stored_at(broker, name, queue_id, offset).unwrap_or(-1);
-        let queue = broker.queue(name, queue_id);
+        let queue = broker.queues().find(name, queue_id);
         let earliest = queue.and_then(|queue| broker.store.earliest_time(name, queue));
         let min_time_stamp = earliest.map_or(-1, |time| time.0);
         let max_time_stamp = time(max - 1);
         let consume_time_stamp = if consumed > 0 { time(consumed - 1) } else { min_time_stamp };
-        let text = |time| Some(broker.local_text(Millis(time)));
+        let text = |time| Some(broker.outside.local_text(Millis(time)));
         spans.consume_time_span_set.push(QueueTimeSpan {
             message_queue: MessageQueue {
                 broker_name: broker.identity.name.clone(),
@@ -201,7 +201,7 @@ pub fn view(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: ViewBrokerStatsData = request.header()?;
     let (name, key) = (&*header.stats_name, &*header.stats_key);
-    match broker.counted(name, key) {
+    match broker.stats().counted(name, key) {
         Some(windows) => Ok(Command::success().with_body(json::to_vec(&windows))),
         None => Err(RequestError::Other(format!("The stats <{name}> <{key}> not exist"))),
     }

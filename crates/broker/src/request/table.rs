@@ -97,7 +97,7 @@ table! {
     PeekMessage => notification::peek, Blocking, Anyone, Nothing, Consumes;
     PopRollback => pop::rollback, Here, Anyone, Nothing, Counted;
     QueryAssignment => assignment::query, Here, Anyone, Nothing, Counted;
-    SetMessageRequestMode => assignment::set_mode, Blocking, Anyone, Nothing, Counted [RequestMode];
+    SetMessageRequestMode => assignment::set_mode, Blocking, Replica, Nothing, Counted [RequestMode];
     GetAllMessageRequestMode => assignment::all_modes, Here, Anyone, Progress, Counted;
 
     ConsumerSendMsgBack => send_back::send_back, Blocking, Master, Log, Counted;
@@ -119,23 +119,23 @@ table! {
     GetAllProducerInfo => client::all_producers, Here, Anyone, Nothing, Counted;
 
     QueryConsumerOffset => offset::query, Here, Anyone, TableEntries, Counted, queue("topic", "queueId", Committed);
-    UpdateConsumerOffset => offset::update, Here, Anyone, Tables, Vital, queue("topic", "queueId", Commit);
+    UpdateConsumerOffset => offset::update, Here, Replica, Tables, Vital, queue("topic", "queueId", Commit);
     GetMaxOffset => offset::max, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", Last);
     GetMinOffset => offset::min, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", First);
     SearchOffsetByTimestamp => offset::by_time, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", ByTime);
     GetEarliestMsgStoreTime => offset::earliest_time, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", FirstTime);
     GetAllConsumerOffset => offset::all, Here, Anyone, CopiedTable, Counted;
     GetAllDelayOffset => offset::all_delay, Here, Anyone, Progress, Counted;
-    InvokeBrokerToResetOffset => offset::reset, Blocking, Anyone, Tables, Counted [Offsets];
-    CloneGroupOffset => offset::clone_group, Blocking, Anyone, Tables, Counted [ClonedOffsets];
+    InvokeBrokerToResetOffset => offset::reset, Blocking, Replica, Tables, Counted [Offsets];
+    CloneGroupOffset => offset::clone_group, Blocking, Replica, Tables, Counted [ClonedOffsets];
     QueryCorrectionOffset => offset::correction, Blocking, Anyone, Nothing, Counted;
 
     InvokeBrokerToGetConsumerStatus => to_client::status, Here, Anyone, Nothing, Counted;
     GetConsumerRunningInfo => to_client::running_info, Here, Anyone, Nothing, Counted;
     ConsumeMessageDirectly => to_client::consume_directly, Blocking, Anyone, Nothing, Counted;
 
-    PopLiteMessage => lite::pop, Polls, Anyone, Nothing, Counted;
-    LiteSubscriptionCtl => lite::subscribe, Blocking, Anyone, Nothing, Counted;
+    PopLiteMessage => lite::pop, Polls, Replica, Nothing, Counted;
+    LiteSubscriptionCtl => lite::subscribe, Blocking, Replica, Nothing, Counted;
     GetBrokerLiteInfo => lite::broker_info, Blocking, Anyone, Nothing, Counted;
     GetParentTopicInfo => lite::parent_info, Blocking, Anyone, Nothing, Counted;
     GetLiteTopicInfo => lite::topic_info, Blocking, Anyone, Nothing, Counted;
@@ -148,7 +148,7 @@ table! {
 
     UpdateAndCreateTopic => topic::update, Blocking, Master, Tables, Counted [Topic];
     UpdateAndCreateTopicList => topic::update_list, Blocking, Master, Tables, Counted [TopicList];
-    UpdateAndCreateStaticTopic => static_topic::update, Blocking, Anyone, Nothing, Counted [Topic];
+    UpdateAndCreateStaticTopic => static_topic::update, Blocking, Replica, Nothing, Counted [Topic];
     DeleteTopicInBroker => topic::delete, Blocking, Master, Tables, Counted [Topic];
     DeleteTopicInBrokerList => topic::delete_list, Blocking, Master, Tables, Counted [DeletedTopics];
     GetTopicConfig => topic::get, Here, Anyone, Nothing, Counted;
@@ -163,7 +163,7 @@ table! {
     DeleteSubscriptionGroupList => group::delete_list, Blocking, Master, Tables, Counted [DeletedGroups];
     GetSubscriptionGroupConfig => group::get, Blocking, Anyone, Nothing, Counted;
     GetAllSubscriptionGroupConfig => group::get_all, Here, Anyone, CopiedTable, Counted;
-    UpdateAndGetGroupForbidden => group::forbidden, Blocking, Anyone, Tables, Counted [Readable];
+    UpdateAndGetGroupForbidden => group::forbidden, Blocking, Replica, Tables, Counted [Readable];
     QuerySubscriptionByConsumer => group::subscription, Here, Anyone, Nothing, Counted;
 
     UpdateBrokerConfig => config::update, Blocking, Anyone, Nothing, Vital [Configuration];
@@ -206,12 +206,12 @@ table! {
     QueryMessage => query::by_key, Blocking, Anyone, Nothing, Counted;
     ViewMessageById => query::view, Blocking, Anyone, Nothing, Counted;
 
-    AuthCreateUser => auth::create_user, Blocking, Anyone, Nothing, Counted [User];
-    AuthUpdateUser => auth::update_user, Blocking, Anyone, Nothing, Counted [User];
-    AuthDeleteUser => auth::delete_user, Blocking, Anyone, Nothing, Counted [User];
-    AuthCreateAcl => auth::create_acl, Blocking, Anyone, Nothing, Counted [Rules];
-    AuthUpdateAcl => auth::update_acl, Blocking, Anyone, Nothing, Counted [Rules];
-    AuthDeleteAcl => auth::delete_acl, Blocking, Anyone, Nothing, Counted [Rules];
+    AuthCreateUser => auth::create_user, Blocking, Replica, Nothing, Counted [User];
+    AuthUpdateUser => auth::update_user, Blocking, Replica, Nothing, Counted [User];
+    AuthDeleteUser => auth::delete_user, Blocking, Replica, Nothing, Counted [User];
+    AuthCreateAcl => auth::create_acl, Blocking, Replica, Nothing, Counted [Rules];
+    AuthUpdateAcl => auth::update_acl, Blocking, Replica, Nothing, Counted [Rules];
+    AuthDeleteAcl => auth::delete_acl, Blocking, Replica, Nothing, Counted [Rules];
     GetSealedUsers => auth::sealed, Blocking, Anyone, Nothing, Counted;
     AuthGetUser => auth::get_user, Here, Anyone, Nothing, Counted;
     AuthListUser => auth::list_users, Here, Anyone, Nothing, Counted;
@@ -241,4 +241,28 @@ fn is_of_ordered_pop(_: &Broker, request: &Command) -> bool {
 
 fn may_be_of_ordered_pop(broker: &Broker, _: &Command) -> bool {
     broker.tables.orders.count() > 0
+}
+
+#[cfg(test)]
+mod tests {
+    use skua_protocol::request_code::Effect;
+
+    use super::*;
+
+    /// Requests that change only this process or its files, or that servers send about their roles.
+    const LOCAL: &str = "PopRollback SwitchTimerEngine HeartBeat UnregisterClient ConsumeMessageDirectly \
+        TriggerLiteDispatch UpdateBrokerConfig ExchangeBrokerHaInfo NotifyBrokerRoleChanged \
+        ResetMasterFlushOffset GetEscaped RaftControl HandOver TakeOver DeleteExpiredCommitLog \
+        CleanExpiredConsumeQueue CleanUnusedTopic UpdateColdDataFlowCtrConfig \
+        RemoveColdDataFlowCtrConfig SetCommitLogReadMode ExportRocksDbConfigToJson \
+        NotifyMinBrokerIdChange";
+
+    #[test]
+    fn every_change_of_shared_state_is_behind_the_fence() {
+        for &code in RequestCode::ALL.iter().filter(|code| code.effect() == Effect::Changes) {
+            let is_local = LOCAL.split(' ').any(|name| name == format!("{code:?}"));
+            let is_fenced = row(code).map(|row| row.is_fenced(&Command::success()));
+            assert_ne!(is_fenced, Some(is_local), "{code:?}");
+        }
+    }
 }

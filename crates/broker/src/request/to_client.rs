@@ -17,6 +17,7 @@ use skua_store::Boundary;
 use super::bounds::{max_of, offset_at};
 use super::call::{Answer, Call, Served, reply};
 use crate::broker::Broker;
+use crate::broker::denied::open_record;
 use crate::client::Member;
 use crate::error::RequestError;
 
@@ -51,7 +52,8 @@ pub fn consume_directly(call: &Call<'_>, request: Command) -> Served {
         parse_offset_id(id).map_err(|cause| RequestError::Other(cause.to_string()))?;
     let missing = || RequestError::NoMessageToView(offset.0 as i64);
     let found = broker.store.record_at(offset, None).ok().flatten().ok_or_else(missing)?;
-    let body = broker.open_record(&**peer, &request, found, now)?.ok_or_else(missing)?;
+    let body = open_record(&broker.store, &broker.authorizer, &**peer, &request, found, now)?
+        .ok_or_else(missing)?;
     let topic = header.topic.as_ref().and_then(|topic| broker.tables.topics.get(topic));
     let config = broker.tables.groups.get(&group);
     header.broker_name = Some(broker.identity.name.as_str().into());

@@ -16,6 +16,7 @@ use skua_protocol::right::Action;
 use skua_protocol::{Command, json, names};
 
 use super::call::{Answer, Call, Served};
+use super::deletion;
 use super::retries::RetryUser;
 use crate::broker::Broker;
 use crate::broker::deletion::Deletion;
@@ -94,13 +95,13 @@ fn change(call: &Call<'_>, request: &Command, configs: Vec<TopicConfig>) -> Answ
         return Ok(Command::success());
     }
     broker.tables.topics.update(configs, now)?;
-    broker.tell_store_topic_kinds();
+    broker.queues().tell_store_topic_kinds();
     Ok(Command::success())
 }
 
 fn check_name(broker: &Broker, topic: &str) -> Result<(), RequestError> {
     names::check_topic(topic)?;
-    broker.check_topic_stays(topic)?;
+    broker.deletions.check_topic_stays(topic)?;
     check_not_system(broker, topic)
 }
 
@@ -149,8 +150,8 @@ fn delete_all(call: &Call<'_>, request: &Command, topics: &[&str]) -> Served {
         check_shared(call, request, topic, &[Action::Delete])?;
     }
     let mut topics: BTreeSet<_> = topics.iter().map(|topic| (*topic).to_owned()).collect();
-    topics.extend(call.broker.pop_retry_topics(&topics));
-    call.broker.serve_deletion(Deletion { topics, ..Deletion::default() }, call.now)
+    topics.extend(call.broker.deleter().pop_retry_topics(&topics));
+    deletion::serve(call.broker, Deletion { topics, ..Deletion::default() }, call.now)
 }
 
 /// Java: `TopicConfigAndQueueMapping`.

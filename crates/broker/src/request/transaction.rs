@@ -13,6 +13,7 @@ use skua_protocol::{Command, Millis, PhysicalOffset, properties};
 
 use super::call::{Answer, Call, reply};
 use crate::broker::Broker;
+use crate::broker::denied::open_record;
 use crate::broker::transactions::{Decision, Ended, Ending, HalfMessage};
 use crate::error::RequestError;
 
@@ -43,20 +44,23 @@ fn settle(call: &Call<'_>, request: Command) -> Result<Outcome, RequestError> {
     if !asked.at_slave
         && let Some(found) = broker.store.hot_record(asked.half_at)
     {
-        let bytes = broker.open_record(&**peer, &request, found, now)?;
+        let bytes = open_record(&broker.store, &broker.authorizer, &**peer, &request, found, now)?;
         let half = asked.half(broker, bytes, now)?;
-        if let Some(ended) = broker.transactions.try_end(broker, &half, asked.ending, now) {
+        if let Some(ended) =
+            broker.transactions.try_end(&broker.transaction_context(), &half, asked.ending, now)
+        {
             return Ok(reply(Ok(answer_to(ended?))));
         }
     }
     let peer = peer.clone();
     Ok(call.blocking(move |broker| {
         let found = broker.store.appended_record_at(asked.half_at, None)?.ok_or_else(missing)?;
-        let bytes = broker.open_record(&*peer, &request, found, now)?;
+        let bytes = open_record(&broker.store, &broker.authorizer, &*peer, &request, found, now)?;
         let half = asked.half(broker, bytes, now)?;
-        Ok(answer_to(match asked.at_slave {
-            true => broker.end_acting(&half, asked.ending.decision, now)?,
-            false => broker.transactions.end(broker, &half, asked.ending, now)?,
+        Ok(answer_to(if asked.at_slave {
+            broker.acting_slave().end_acting(&half, asked.ending.decision, now)?
+        } else {
+            broker.transactions.end(&broker.transaction_context(), &half, asked.ending, now)?
         }))
     }))
 }
@@ -64,7 +68,7 @@ fn settle(call: &Call<'_>, request: Command) -> Result<Outcome, RequestError> {
 /// Returns `None` if the producer has not decided yet.
 fn checked(call: &Call<'_>, request: &Command) -> Result<Option<EndRequest>, RequestError> {
     let header: EndTransaction = request.header()?;
-    let at_slave = call.broker.is_slave() && !call.is_in_flight;
+    let at_slave = call.broker.role.is_slave() && !call.is_in_flight;
     if at_slave && !call.broker.is_acting(call.now) {
         return Err(RequestError::TransactionOnSlave);
     }
@@ -153,13 +157,14 @@ pub fn resume_check(call: &Call<'_>, request: Command) -> Answer {
         .map_err(|error| failed(&error))?;
     let missing = || failed(&"there is no such message");
     let found = broker.store.record_at(offset, None)?.ok_or_else(missing)?;
-    let bytes = broker.open_record(&**peer, &request, found, now)?.ok_or_else(missing)?;
+    let bytes = open_record(&broker.store, &broker.authorizer, &**peer, &request, found, now)?
+        .ok_or_else(missing)?;
     let record = Record::parse(&bytes).map_err(|error| failed(&error))?;
     // In other topics, a sender can write any real topic into the properties.
     let is_half = [CHECK_MAX_TIME_TOPIC, HALF_TOPIC].contains(&record.topic());
     if !is_half || record.properties().get(properties::TRAN_MSG).is_none() {
         return Err(failed(&"the message is not a transaction's"));
     }
-    broker.transactions.resume(broker, &record, now)?;
+    broker.transactions.resume(&broker.transaction_context(), &record, now)?;
     Ok(Command::success())
 }

@@ -120,20 +120,20 @@ fn a_full_disk_is_named_to_senders() {
 fn what_known_groups_have_not_consumed_is_needed() {
     let test = filled();
     let at = |offset| test.store.physical_offset("TopicA", QueueId(0), QueueOffset(offset));
-    assert_eq!(test.broker.needed_from(), None);
+    assert_eq!(test.broker.queues().needed_from(&test.broker.delay), None);
     test.broker.tables.offsets.commit("Unknown", "TopicA", 0, 1, test.now);
-    assert_eq!(test.broker.needed_from(), None);
+    assert_eq!(test.broker.queues().needed_from(&test.broker.delay), None);
     test.beat(&test.peer, "GroupA", Vec::new());
     test.beat(&test.peer, "GroupB", Vec::new());
     test.broker.tables.offsets.commit("GroupA", "TopicA", 0, 10, test.now);
-    assert_eq!(test.broker.needed_from(), None);
+    assert_eq!(test.broker.queues().needed_from(&test.broker.delay), None);
     test.broker.tables.offsets.commit("GroupB", "TopicA", 0, 4, test.now);
     assert!(at(4).is_some());
-    assert_eq!(test.broker.needed_from(), at(4));
+    assert_eq!(test.broker.queues().needed_from(&test.broker.delay), at(4));
     // Waiting delayed messages are needed, too.
     test.broker.tables.offsets.commit("GroupB", "TopicA", 0, 10, test.now);
     test.send("TopicA", 0, "DELAY\u{1}18\u{2}", "later");
     let waiting = test.store.physical_offset(SCHEDULE_TOPIC, QueueId(17), QueueOffset(0));
     assert!(waiting.is_some());
-    assert_eq!(test.broker.needed_from(), waiting);
+    assert_eq!(test.broker.queues().needed_from(&test.broker.delay), waiting);
 }

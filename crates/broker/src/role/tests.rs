@@ -10,7 +10,7 @@ fn pair() -> (TestBroker, TestBroker) {
     let (a, b) = (TestBroker::new(), TestBroker::with("brokerRole=SLAVE\nbrokerId=1\n"));
     a.create_topic(TopicConfig::new("T", 1, 6));
     let topics = a.broker.tables.topics.snapshot();
-    b.broker.take_topics(topics, None).expect("saved");
+    b.broker.table_copier().take_topics(topics, None).expect("saved");
     lock(&a.asked.others).insert("b".to_owned(), (b.broker.clone(), b.peer.clone()));
     lock(&b.asked.others).insert("a".to_owned(), (a.broker.clone(), a.peer.clone()));
     (a, b)
@@ -33,15 +33,16 @@ fn switch(a: &TestBroker, b: &TestBroker, name_of_b: &str) {
     assert!(a.broker.is_idle());
     a.broker.close_log(a.now);
     replicate(a, b);
-    b.broker.take_offsets(
+    b.broker.table_copier().take_offsets(
         skua_protocol::json::from_slice(&a.broker.tables.offsets.encode_for_slaves())
             .expect("its own"),
         None,
         b.now,
     );
-    b.broker.take_delays(&a.broker.delay.encode()).expect("its own");
-    drop(b.broker.lead(0, b.now).expect("it has the whole log"));
-    a.broker.master_is_at("ha", Some(name_of_b));
+    b.broker.delay.copy_from_master(&a.broker.delay.encode()).expect("its own");
+    drop(b.broker.lead(0, crate::Succession::MayLackRecords, b.now).expect("it has the whole log"));
+    a.broker.outside.master_is_at("ha", Some(name_of_b));
+    a.broker.master_has_moved();
     a.broker.follow(1, a.now);
 }
 
@@ -113,7 +114,8 @@ fn a_forwarded_request_is_not_forwarded_again() {
     // Each takes the other for the master.
     for (test, other) in [(&a, "b"), (&b, "a")] {
         test.broker.forward_to_master();
-        test.broker.master_is_at("ha", Some(other));
+        test.broker.outside.master_is_at("ha", Some(other));
+        test.broker.master_has_moved();
     }
     a.broker.follow(2, a.now);
     let Err(mut waiting) = a.start(&a.peer, message(&a, "")) else { panic!("there is no master") };
@@ -183,11 +185,12 @@ fn offsets_do_not_go_back_when_the_new_master_has_older_ones() {
     a.broker.tables.offsets.commit("g", "T", 0, 9, a.now);
     a.broker.demote(1);
     a.broker.follow(1, a.now);
-    drop(b.broker.lead(0, b.now).expect("it has the whole log"));
+    drop(b.broker.lead(0, crate::Succession::MayLackRecords, b.now).expect("it has the whole log"));
     let table = skua_protocol::json::from_slice(&b.broker.tables.offsets.encode_for_slaves())
         .expect("its own");
-    a.broker.take_offsets(table, None, a.now);
+    a.broker.table_copier().take_offsets(table, None, a.now);
     assert_eq!(a.broker.tables.offsets.committed("g", "T", 0), Some(9));
-    let told: Vec<_> = a.broker.local_commits().iter().map(|commit| commit.offset).collect();
+    let told: Vec<_> =
+        a.broker.tables.offsets.local_commits().iter().map(|commit| commit.offset).collect();
     assert_eq!(told, [9], "the new master is told");
 }

@@ -17,7 +17,8 @@ use skua_store::Store;
 
 use super::simulation::make_topic;
 use super::*;
-use crate::broker::agreement::{GATHER_MS, QUEUE};
+use crate::broker::agreement::QUEUE;
+use crate::broker::scheduler::GATHER_MS;
 use crate::role::Role;
 use crate::test_broker::{TestBroker, poll, ready};
 
@@ -38,7 +39,11 @@ fn leader() -> TestBroker {
 
 fn lead(test: &TestBroker, term: i64) {
     assert!(test.store.open_appends().is_some());
-    drop(test.broker.lead(term, test.now).expect("nothing fails on this disk"));
+    // The first master that a controller elects has no predecessor whose records it could lack.
+    let is_first = test.store.is_controlled() && term == 1 && !test.store.recovered().was_killed;
+    let succession =
+        if is_first { crate::Succession::Clean } else { crate::Succession::MayLackRecords };
+    drop(test.broker.lead(term, succession, test.now).expect("nothing fails on this disk"));
 }
 
 fn commit(offset: i64) -> Command {
@@ -120,7 +125,7 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
     let mut follower = TestBroker::with(MEMBER);
     for queue in 0..5_i32 {
         leader.broker.tables.offsets.commit("g", "T", queue, 7, leader.now);
-        leader.broker.wake_to_save_offsets(leader.now);
+        leader.broker.scheduler().wake_to_save_offsets(leader.now);
     }
     leader.broker.tables.offsets.commit("g", "Gone", 0, 7, leader.now);
     let groups = ["kept", "dropped"].map(SubscriptionGroupConfig::new).to_vec();
@@ -135,7 +140,7 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
     leader.broker.tables.offsets.remove_topic("Gone");
     leader.broker.tables.groups.remove("dropped", leader.now).expect("saved");
     leader.broker.tables.groups.set_readable("kept", "T", false, leader.now).expect("saved");
-    leader.broker.wake_to_save_offsets(leader.now);
+    leader.broker.scheduler().wake_to_save_offsets(leader.now);
     leader.run_after(GATHER_MS);
     agree(&leader.store);
     replicate(&leader, &mut follower);
@@ -147,7 +152,7 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
     // Nothing has changed, so nothing is written.
     let end = leader.store.appended();
     leader.broker.tables.offsets.commit("g", "T", 0, 7, leader.now);
-    leader.broker.wake_to_save_offsets(leader.now);
+    leader.broker.scheduler().wake_to_save_offsets(leader.now);
     leader.run_after(GATHER_MS);
     assert_eq!(leader.store.appended(), end);
 }
@@ -189,7 +194,12 @@ fn a_master_that_has_lost_leadership_does_not_answer() {
     assert!(!leader.broker.leads_tables());
     leader.broker.demote(1);
     leader.broker.follow(1, leader.now);
-    drop(leader.broker.lead(3, leader.now).expect("nothing fails on this disk"));
+    drop(
+        leader
+            .broker
+            .lead(3, crate::Succession::MayLackRecords, leader.now)
+            .expect("nothing fails on this disk"),
+    );
     assert!(leader.broker.leads_tables());
 }
 
@@ -255,7 +265,7 @@ fn changes_from_a_lost_term_are_agreed_on_before_they_are_answered() {
     replicate(&leader, &mut follower);
     // It does not read records again that it knows to be agreed on.
     leader.run_after(GATHER_MS);
-    leader.broker.wake_to_log_tables(leader.now);
+    leader.broker.scheduler().wake_to_log_tables(leader.now);
     leader.run_after(GATHER_MS);
     // A leader creates one topic and deletes another, but cannot answer. Both requests come again.
     let made = leader.start(&leader.peer, make_topic("Again", 1)).expect_err("not agreed on yet");
@@ -284,7 +294,7 @@ fn a_copy_of_an_earlier_leaders_table_is_ignored() {
     ready(waiting);
     replicate(&leader, &mut follower);
     assert!(follower.broker.tables.topics.contains("New"));
-    follower.broker.take_topics(old, Some(0)).expect("nothing fails on this disk");
+    follower.broker.table_copier().take_topics(old, Some(0)).expect("nothing fails on this disk");
     assert!(follower.broker.tables.topics.contains("New"), "the copy is from an earlier leader");
 }
 
@@ -465,8 +475,13 @@ fn a_slave_that_becomes_master_goes_on_with_locks_and_ordered_pops() {
     let log = master.store.log_bytes(from, end).expect("readable");
     slave.store.append_copy(from, &log).expect("the log is empty");
     slave.dispatch();
-    slave.broker.take_held(&held.body, None, slave.now).expect("a table");
-    drop(slave.broker.lead(0, slave.now).expect("nothing fails on this disk"));
+    slave.broker.table_copier().take_queue_state(&held.body, None, slave.now).expect("a table");
+    drop(
+        slave
+            .broker
+            .lead(0, crate::Succession::MayLackRecords, slave.now)
+            .expect("nothing fails on this disk"),
+    );
     slave.create_topic(TopicConfig::new("T", 1, 6));
     assert!(!takes_lock(&slave, "two"));
     assert!(takes_lock(&slave, "one"));

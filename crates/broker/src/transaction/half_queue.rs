@@ -39,7 +39,7 @@ pub struct Half {
     /// The message was stored again.
     pub is_copy: bool,
     /// Where the log has the record, and its length there.
-    pub place: u64,
+    pub physical_offset: u64,
     pub size: u64,
 }
 
@@ -54,7 +54,7 @@ impl Half {
 #[derive(Clone, Copy, Debug)]
 struct Immune {
     until: Millis,
-    place: u64,
+    physical_offset: u64,
     size: u64,
 }
 
@@ -222,9 +222,10 @@ impl HalfQueue {
             Some(&copy) if copy > offset => copy,
             _ => offset,
         };
-        let is_open = match live < self.next {
-            true => self.immune.contains_key(&live),
-            false => !self.settled.contains(live),
+        let is_open = if live < self.next {
+            self.immune.contains_key(&live)
+        } else {
+            !self.settled.contains(live)
         };
         if is_open { HalfState::Open(live) } else { HalfState::Settled }
     }
@@ -298,7 +299,7 @@ impl HalfQueue {
     /// Begins a round. `log_end` is the end of the log.
     pub fn begin_round(&mut self, log_end: u64, rules: &Rules) {
         let kept = rules.log_kept + 2 * self.immune_len;
-        let first = self.immune.first_key_value().map(|(_, first)| first.place);
+        let first = self.immune.first_key_value().map(|(_, first)| first.physical_offset);
         let is_far = first.is_some_and(|first| log_end.saturating_sub(first) > kept);
         self.moves_before = if is_far { self.next } else { 0 };
     }
@@ -324,7 +325,10 @@ impl HalfQueue {
     pub fn leave(&mut self, offset: u64, half: &Half) {
         self.remove_immune(offset);
         let until = half.immune_until();
-        self.immune.insert(offset, Immune { until, place: half.place, size: half.size });
+        self.immune.insert(
+            offset,
+            Immune { until, physical_offset: half.physical_offset, size: half.size },
+        );
         self.immune_until.insert((until, offset));
         self.immune_len += half.size;
         self.pass_to(offset + 1);
@@ -337,12 +341,13 @@ impl HalfQueue {
         true
     }
 
-    /// The next step for the half message at `offset`, in a round that began at `started`.
+    /// The next step for the half message at `offset`, in a round that began when the log ended
+    /// at `log_end`.
     pub fn next_action(
         &self,
         offset: u64,
         half: &Half,
-        started: Millis,
+        log_end: u64,
         now: Millis,
         rules: &Rules,
     ) -> NextAction {
@@ -356,7 +361,7 @@ impl HalfQueue {
         if age > rules.reserved_ms {
             return NextAction::GiveUp(GiveUpReason::TooOld);
         }
-        if half.stored >= started {
+        if half.physical_offset >= log_end {
             return NextAction::Wait;
         }
         match half.immunity_ms {

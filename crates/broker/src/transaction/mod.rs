@@ -34,7 +34,7 @@ pub enum WorkError {
     #[error("this slave has settled {0} messages for its master; further ones wait for the master")]
     TooManyEscaped(usize),
     #[error("a committed message cannot be delayed: {0}")]
-    Later(String),
+    Delay(String),
     #[error("the queue of {topic} cannot be read from {from} on")]
     Entries { topic: &'static str, from: u64 },
 }

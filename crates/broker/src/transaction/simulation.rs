@@ -30,7 +30,7 @@ struct Message {
     /// The number of the transaction.
     id: u64,
     half: Half,
-    place: usize,
+    position: usize,
 }
 
 /// A record of the log. Its index is its physical offset.
@@ -41,7 +41,7 @@ enum Record {
     /// A delivered message, with the index of its half message.
     Final {
         id: u64,
-        half_place: usize,
+        half_position: usize,
     },
     GiveUpReason {
         id: u64,
@@ -73,26 +73,26 @@ impl Log {
             self.failures.set(self.failures.get() - 1);
             return Err("no space");
         }
-        let place = self.len();
+        let position = self.len();
         match record {
-            Record::Half(_) => self.halves.borrow_mut().push(place),
-            Record::Op(_) => self.ops.borrow_mut().push(place),
+            Record::Half(_) => self.halves.borrow_mut().push(position),
+            Record::Op(_) => self.ops.borrow_mut().push(position),
             Record::Final { .. } | Record::GiveUpReason { .. } => {}
         }
         self.records.borrow_mut().push(record);
-        Ok(place)
+        Ok(position)
     }
 
     fn append_half(&self, message: Message) -> Result<u64, &'static str> {
-        let place = self.len();
-        self.append(Record::Half(Message { place, ..message }))?;
+        let position = self.len();
+        self.append(Record::Half(Message { position, ..message }))?;
         Ok(self.halves.borrow().len() as u64 - 1)
     }
 
     /// The half message at an offset of its queue.
     fn half_at(&self, offset: u64) -> Option<Message> {
-        let place = *self.halves.borrow().get(offset as usize)?;
-        match &self.records.borrow()[place] {
+        let position = *self.halves.borrow().get(offset as usize)?;
+        match &self.records.borrow()[position] {
             Record::Half(message) => Some(message.clone()),
             other => panic!("{other:?} in the half queue"),
         }
@@ -100,8 +100,8 @@ impl Log {
 
     /// Removes the records from `end` on, and returns them.
     fn truncate(&self, end: usize) -> Vec<Record> {
-        self.halves.borrow_mut().retain(|&place| place < end);
-        self.ops.borrow_mut().retain(|&place| place < end);
+        self.halves.borrow_mut().retain(|&position| position < end);
+        self.ops.borrow_mut().retain(|&position| position < end);
         self.records.borrow_mut().split_off(end)
     }
 
@@ -118,9 +118,10 @@ impl Log {
         read: impl Fn(&Record) -> T,
     ) -> Chunk<T> {
         let (queue, records) = (queue.borrow(), self.records.borrow());
-        let places = queue.iter().skip(from as usize).take(3);
-        let places = places.filter(|&&place| place < self.dispatched.get());
-        let messages: Vec<_> = (from..).zip(places.map(|&place| read(&records[place]))).collect();
+        let positions = queue.iter().skip(from as usize).take(3);
+        let positions = positions.filter(|&&position| position < self.dispatched.get());
+        let messages: Vec<_> =
+            (from..).zip(positions.map(|&position| read(&records[position]))).collect();
         Chunk { next: from + messages.len() as u64, messages }
     }
 }
@@ -153,9 +154,9 @@ impl Queues for Log {
 
     fn committed_since(&self, half: &Message) -> Result<Vec<Committed>, Self::Error> {
         let records = self.records.borrow();
-        let finals = records[half.place..].iter().filter_map(|record| match record {
-            Record::Final { half_place, .. } => {
-                let half_offset = self.halves.borrow().binary_search(half_place).ok()? as u64;
+        let finals = records[half.position..].iter().filter_map(|record| match record {
+            Record::Final { half_position, .. } => {
+                let half_offset = self.halves.borrow().binary_search(half_position).ok()? as u64;
                 let identity = self.half_at(half_offset)?.half.identity;
                 Some(Committed { half_offset, identity })
             }
@@ -165,7 +166,7 @@ impl Queues for Log {
     }
 
     fn half(&self, message: &Message) -> Half {
-        Half { place: message.place as u64, ..message.half }
+        Half { physical_offset: message.position as u64, ..message.half }
     }
 
     fn is_for_ever(_: &Self::Error) -> bool {
@@ -261,11 +262,11 @@ impl World {
             checks: None,
             immunity_ms,
             is_copy: false,
-            place: 0,
+            physical_offset: 0,
             size: 1,
         };
         let mut fate = Fate::default();
-        if let Ok(offset) = self.log.append_half(Message { id, half, place: 0 }) {
+        if let Ok(offset) = self.log.append_half(Message { id, half, position: 0 }) {
             // If the answer is lost, the producer decides only when it is asked.
             if !self.random.one_in(8) {
                 fate.acknowledged = true;
@@ -297,7 +298,7 @@ impl World {
         let mut queue = lock(&self.queue);
         let HalfState::Open(live) = queue.state_of(offset, || half.half.identity) else { return };
         if commit {
-            let made = Record::Final { id, half_place: half.place };
+            let made = Record::Final { id, half_position: half.position };
             if self.log.append(made).is_err() {
                 return;
             }
@@ -330,7 +331,7 @@ impl World {
         }
         let round = match self.round {
             Some(round) => round,
-            None => work::begin_round(&self.queue, &self.log, self.now, &RULES),
+            None => work::begin_round(&self.queue, &self.log, &RULES),
         };
         self.round = Some(round);
         if work::check(&self.queue, &self.log, round, self.now, &RULES)? == Turn::Done {

@@ -128,18 +128,15 @@ pub fn load<Q: Queues>(
 /// A round in which producers are asked.
 #[derive(Clone, Copy, Debug)]
 pub struct Round {
-    pub started: Millis,
+    /// The end of the log when the round began. Later half messages wait for the next round.
+    log_end: u64,
 }
 
 /// Begins a round.
-pub fn begin_round<Q: Queues>(
-    queue: &Mutex<HalfQueue>,
-    queues: &Q,
-    now: Millis,
-    rules: &Rules,
-) -> Round {
-    lock(queue).begin_round(queues.log_end(), rules);
-    Round { started: now }
+pub fn begin_round<Q: Queues>(queue: &Mutex<HalfQueue>, queues: &Q, rules: &Rules) -> Round {
+    let log_end = queues.log_end();
+    lock(queue).begin_round(log_end, rules);
+    Round { log_end }
 }
 
 /// How a turn of work ended.
@@ -234,7 +231,7 @@ fn work_on<Q: Queues>(
         tracing::warn!(offset, %error, "a half message is passed over, because its copy cannot be stored");
         Ok(())
     };
-    let checks = match queue.next_action(offset, &half, round.started, now, rules) {
+    let checks = match queue.next_action(offset, &half, round.log_end, now, rules) {
         NextAction::Wait => return Ok(Turn::Done),
         NextAction::Leave => {
             queue.leave(offset, &half);

@@ -3,13 +3,13 @@
 //!
 //! A copy contains passwords, so it is encrypted. The key needs the passwords of both accounts in the
 //! configuration, so that the brokers' account alone can neither read nor forge a copy. A slave takes
-//! only later versions of its own book, so a master that has lost its files takes no users away.
+//! only later versions of its own ACL table, so a master that has lost its files takes no users away.
 
 use std::sync::Arc;
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
-use skua_acl::{Book, BookError, User};
+use skua_acl::{AclTable, AclTableError, User};
 use skua_config::Settings;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, json};
@@ -24,31 +24,35 @@ const SLOW_TOOL_MS: i64 = 30_000;
 #[derive(Default)]
 pub(super) struct Recent {
     changed_at: Option<Millis>,
-    /// The time of the last copy, and the book from before that series of copies.
-    replaced: Option<(Millis, Arc<Book>)>,
+    /// The time of the last copy, and the ACL table from before that series of copies.
+    replaced: Option<(Millis, Arc<AclTable>)>,
     has_warned: bool,
 }
 
 impl Recent {
-    fn replaced(&self, now: Millis) -> Option<&Arc<Book>> {
-        self.replaced.as_ref().filter(|(at, _)| now.since(*at) < SLOW_TOOL_MS).map(|(_, book)| book)
+    fn replaced(&self, now: Millis) -> Option<&Arc<AclTable>> {
+        self.replaced
+            .as_ref()
+            .filter(|(at, _)| now.since(*at) < SLOW_TOOL_MS)
+            .map(|(_, acl_table)| acl_table)
     }
 
     /// True if a copy has just brought this change, so that it was faster than the tool.
     fn has_copied(
         &self,
-        change: impl Fn(&Book) -> Result<Book, BookError>,
-        current: &Book,
+        change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
+        current: &AclTable,
         now: Millis,
     ) -> bool {
         let Some(before) = self.replaced(now) else { return false };
         let info = |user: &User| json::to_vec(&user.info_with_password());
-        let is_done = |after: Book| {
+        let is_done = |after: AclTable| {
             let mut new = after.users(None).filter(|user| before.user(&user.name).is_none());
             new.all(|user| current.user(&user.name).map(info) == Some(info(user)))
         };
         // Rules may have come and gone within one series of copies.
-        matches!(change(current), Err(BookError::AclNotThere)) || change(before).is_ok_and(is_done)
+        matches!(change(current), Err(AclTableError::AclNotThere))
+            || change(before).is_ok_and(is_done)
     }
 
     fn warn(&mut self, master_has: &str) {
@@ -62,7 +66,7 @@ impl Recent {
 pub struct Seal {
     cipher: LessSafeKey,
     nonces: hmac::Key,
-    /// The book of a new broker, as JSON.
+    /// The ACL table of a new broker, as JSON.
     configured: Vec<u8>,
 }
 
@@ -73,14 +77,14 @@ impl Seal {
         given(auth.inner_client_authentication_credentials.as_deref())
             .filter(|_| auth.authentication_enabled)?;
         given(auth.init_authentication_user.as_deref())?;
-        let book = configured_users(auth).ok()?;
+        let acl_table = configured_users(auth).ok()?;
         let passwords: Vec<_> =
-            book.users(None).filter_map(|user| user.info_with_password().password).collect();
+            acl_table.users(None).filter_map(|user| user.info_with_password().password).collect();
         let secret = hmac::Key::new(hmac::HMAC_SHA256, passwords.join("\n").as_bytes());
         let name = &settings.broker.broker_name;
         let key = |purpose| hmac::sign(&secret, format!("skua users {purpose} {name}").as_bytes());
         Some(Self {
-            configured: book.to_json(),
+            configured: acl_table.to_json(),
             cipher: LessSafeKey::new(
                 UnboundKey::new(&CHACHA20_POLY1305, key("cipher").as_ref()).ok()?,
             ),
@@ -88,33 +92,37 @@ impl Seal {
         })
     }
 
-    /// Returns the nonce and the encrypted book. The nonce follows from the content, so two different
-    /// books never share one.
-    pub fn close(&self, book: &Book) -> Option<Vec<u8>> {
-        let mut content = book.to_json();
+    /// Returns the nonce and the encrypted ACL table. The nonce follows from the content, so two different
+    /// ACL tables never share one.
+    pub fn close(&self, acl_table: &AclTable) -> Option<Vec<u8>> {
+        let mut content = acl_table.to_json();
         let nonce = *hmac::sign(&self.nonces, &content).as_ref().first_chunk::<NONCE_LEN>()?;
         let unique = Nonce::assume_unique_for_key(nonce);
         self.cipher.seal_in_place_append_tag(unique, Aad::empty(), &mut content).ok()?;
         Some([&nonce[..], &content].concat())
     }
 
-    fn open(&self, sealed: &[u8]) -> Option<Book> {
+    fn open(&self, sealed: &[u8]) -> Option<AclTable> {
         let (nonce, content) = sealed.split_first_chunk()?;
         let (nonce, mut content) = (Nonce::assume_unique_for_key(*nonce), content.to_vec());
-        Book::from_json(self.cipher.open_in_place(nonce, Aad::empty(), &mut content).ok()?).ok()
+        AclTable::from_json(self.cipher.open_in_place(nonce, Aad::empty(), &mut content).ok()?).ok()
     }
 }
 
 impl Users {
     pub fn version(&self) -> i64 {
-        self.book.load().version
+        self.acl_table.load().version
     }
 
-    /// A copy must have a later version than this. A new broker also takes version 0, which is a book
+    /// A copy must have a later version than this. A new broker also takes version 0, which is an ACL table
     /// that no master of Skua has changed.
     pub fn version_to_beat(&self, seal: &Seal) -> i64 {
-        let book = self.book.load();
-        if book.version == 0 && book.to_json() == seal.configured { -1 } else { book.version }
+        let acl_table = self.acl_table.load();
+        if acl_table.version == 0 && acl_table.to_json() == seal.configured {
+            -1
+        } else {
+            acl_table.version
+        }
     }
 
     /// Makes the change of a request. Only a change at the master gets a new version.
@@ -122,26 +130,27 @@ impl Users {
         &self,
         is_master: bool,
         now: Millis,
-        change: impl Fn(&Book) -> Result<Book, BookError>,
+        change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
     ) -> Result<(), ChangeError> {
         let mut recent = lock(&self.changing);
-        let current = self.book.load_full();
-        let mut book = match change(&current) {
-            Err(BookError::UserExists | BookError::AclNotThere)
+        let current = self.acl_table.load_full();
+        let mut acl_table = match change(&current) {
+            Err(AclTableError::UserExists | AclTableError::AclNotThere)
                 if !is_master && recent.has_copied(&change, &current, now) =>
             {
                 return Ok(());
             }
             changed => changed?,
         };
-        match is_master {
-            true => book.version = now.0.max(book.version.saturating_add(1)),
-            false => recent.changed_at = Some(now),
+        if is_master {
+            acl_table.version = now.0.max(acl_table.version.saturating_add(1));
+        } else {
+            recent.changed_at = Some(now);
         }
-        if book.origin == 0 {
-            book.origin = book.version;
+        if acl_table.origin == 0 {
+            acl_table.origin = acl_table.version;
         }
-        self.keep(book)
+        self.keep(acl_table)
     }
 
     /// Takes the master's answer to request 770040. Writes to the disk.
@@ -152,23 +161,25 @@ impl Users {
         now: Millis,
     ) -> Result<(), ChangeError> {
         let mut recent = lock(&self.changing);
-        let own = self.book.load_full();
-        let Some(book) = seal.open(sealed) else {
+        let own = self.acl_table.load_full();
+        let Some(acl_table) = seal.open(sealed) else {
             recent.warn("another initAuthenticationUser or innerClientAuthenticationCredentials");
             return Ok(());
         };
-        if own.version > 0 && book.origin != own.origin {
+        if own.version > 0 && acl_table.origin != own.origin {
             recent.warn("an unrelated config/auth.json; replace the wrong file with the right one");
             return Ok(());
         }
         // The copy may lack a change that a tool has made here first. A later copy will have it.
         let is_early = recent.changed_at.is_some_and(|at| (0..TOOL_MS).contains(&now.since(at)));
-        if is_early || book.version <= self.version_to_beat(seal) || book.to_json() == own.to_json()
+        if is_early
+            || acl_table.version <= self.version_to_beat(seal)
+            || acl_table.to_json() == own.to_json()
         {
             return Ok(());
         }
         let replaced = recent.replaced(now).cloned().unwrap_or(own);
-        self.keep(book)?;
+        self.keep(acl_table)?;
         recent.replaced = Some((now, replaced));
         tracing::info!("the master's users and rules are copied");
         Ok(())
@@ -200,17 +211,21 @@ mod tests {
         let create = |users: &Users, name: &str| {
             let is_master = std::ptr::eq(users, master);
             users
-                .change_by_request(is_master, Millis(0), |book| book.create_user(name, &info, None))
+                .change_by_request(is_master, Millis(0), |acl_table| {
+                    acl_table.create_user(name, &info, None)
+                })
                 .is_ok()
         };
-        let sealed = |seal: &Seal| seal.close(&master.book.load()).expect("sealed");
+        let sealed = |seal: &Seal| seal.close(&master.acl_table.load()).expect("sealed");
         let users_after = |sealed: &[u8], now| {
             slave.copy_from_master(&seal, sealed, Millis(now)).expect("saved");
-            slave.book.load().users(None).map(|user| &*user.name).collect::<String>()
+            slave.acl_table.load().users(None).map(|user| &*user.name).collect::<String>()
         };
-        master.change(|book| book.create_user("A", &info, None)).expect("a book of version 0");
+        master
+            .change(|acl_table| acl_table.create_user("A", &info, None))
+            .expect("a book of version 0");
         slave
-            .change(|_| Ok(Book::from_json(&seal.configured).expect("JSON")))
+            .change(|_| Ok(AclTable::from_json(&seal.configured).expect("JSON")))
             .expect("a new broker");
         let old = sealed(&seal);
         assert!(!String::from_utf8_lossy(&old).contains("secret"));
@@ -220,17 +235,18 @@ mod tests {
         let guess = UserInfo { password: Some("other".into()), ..UserInfo::default() };
         assert!(
             slave
-                .change_by_request(false, Millis(0), |book| book.create_user("A", &guess, None))
+                .change_by_request(false, Millis(0), |acl_table| acl_table
+                    .create_user("A", &guess, None))
                 .is_err()
         );
         assert!(create(master, "B") && create(slave, "C"));
         assert_eq!(users_after(&sealed(&seal), 1), "AC");
         assert_eq!(users_after(&sealed(&seal), TOOL_MS), "AB");
         assert_eq!(users_after(&old, TOOL_MS), "AB");
-        // The master loses its book, and then gets a user.
-        master.change(|_| Ok(Book::default())).expect("saved");
+        // The master loses its ACL table, and then gets a user.
+        master.change(|_| Ok(AclTable::default())).expect("saved");
         master
-            .change_by_request(true, Millis(9), |book| book.create_user("D", &info, None))
+            .change_by_request(true, Millis(9), |acl_table| acl_table.create_user("D", &info, None))
             .expect("saved");
         assert_eq!(users_after(&sealed(&seal), TOOL_MS), "AB");
     }

@@ -100,7 +100,7 @@ impl Front {
         let request = Command::raw_request(RequestCode::HeartBeat, Fields::new());
         let request = Command { version: client.version, ..request };
         let request = request.with_body(json::to_vec(&heartbeat));
-        let brokers = self.brokers_with(client, &names_of(&settings)).await?;
+        let brokers = self.without_silent(self.brokers_with(client, &names_of(&settings)).await?);
         let answers = self.call_each(caller, client, &brokers, &request).await?;
         // One broker that is away must not keep a client from its work at the others.
         match answers.iter().any(|answer| Refusal::check(answer).is_ok()) {
@@ -218,7 +218,8 @@ impl Front {
         };
         let request = Command::request(&request);
         let topics = client.settings().map_or_else(Vec::new, |(settings, _)| names_of(&settings));
-        for broker in self.brokers_with(client, &topics).await.unwrap_or_default() {
+        let brokers = self.brokers_with(client, &topics).await.unwrap_or_default();
+        for broker in self.without_silent(brokers) {
             self.finish(self.serve(To::Named(&broker), client, request.clone())).await;
         }
     }

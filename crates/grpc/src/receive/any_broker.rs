@@ -40,7 +40,13 @@ impl Front {
         brokers: &[Arc<str>],
         (header, until): (&PopMessage, Millis),
     ) -> Result<(Arc<Pop>, Command), Refusal> {
-        let mut pop = Arc::new(pop);
+        let brokers = &self.without_silent(brokers.to_vec());
+        let mut pop = Arc::new(match brokers.first() {
+            Some(other) if self.brokers.is_silent(&pop.broker) => {
+                Pop { broker: other.to_string(), ..pop }
+            }
+            _ => pop,
+        });
         // A broker may say that it has messages, which another consumer gets then.
         for _ in 0..=brokers.len() {
             let request = Command::request(&PopMessage { poll_time: 0, ..header.clone() });

@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle, Thread};
 
 use skua_protocol::QueueId;
 use skua_protocol::record::NewRecord;
-use skua_store::{FileSize, Flushed, IndexOptions, RealDisk, Store, StoreOptions, WriteBy};
+use skua_store::{FileSize, Flushed, IndexOptions, RealDisk, Store, StoreOptions, Worker, WriteBy};
 
 use super::BenchError;
 use crate::moment::{self, now_ms as now};
@@ -57,17 +57,11 @@ impl Rig {
             ..StoreOptions::new(folder.path().join("store"))
         };
         let store = Arc::new(Store::open(options, Arc::new(RealDisk), now())?);
-        let run = |work: fn(&Store)| {
+        let run = |worker| {
             let store = Arc::clone(&store);
-            thread::spawn(move || work(&store))
+            thread::spawn(move || store.run(worker, now))
         };
-        let threads = vec![
-            run(|store| store.run_dispatch()),
-            run(|store| store.run_index(now)),
-            run(|store| store.run_flush(now)),
-            run(|store| store.run_checkpoint(now)),
-            run(|store| store.run_files(now)),
-        ];
+        let threads = Worker::ALL.map(run).into();
         Ok(Self { store, threads })
     }
 

@@ -107,9 +107,16 @@ fn take(namesrv: &Namesrv, registration: Registration, now: Millis) -> Answer {
 
     let mut header = RegisterBrokerResponse::default();
     match registered {
-        Ok(Registered::Accepted { new, master, notice }) => {
+        Ok(Registered::Accepted { new, duplicate, master, notice }) => {
             if new {
                 tracing::info!(broker = %name, id, %addr, "broker registered");
+            }
+            if let Some(other) = duplicate {
+                tracing::warn!(
+                    broker = %name, id, %addr, %other,
+                    "two connected brokers have the same name and id, and routes now show the one \
+                     at addr; if both run, stop one"
+                );
             }
             if let Some(master) = master {
                 header.master_addr = Some(master.addr.into());
@@ -117,8 +124,8 @@ fn take(namesrv: &Namesrv, registration: Registration, now: Millis) -> Answer {
             }
             namesrv.notify(notice);
         }
-        Ok(Registered::Outdated) => {
-            tracing::warn!(broker = %name, id, %addr, "registration ignored: another address holds this id with a newer state version");
+        Ok(Registered::Outdated { holder }) => {
+            tracing::warn!(broker = %name, id, %addr, other = %holder, "registration ignored: two connected brokers have the same name and id, and the other one has a newer state version");
         }
         Err(error) => {
             tracing::warn!(%error, %addr, "registration refused");

@@ -30,7 +30,7 @@ served! {
     NameServer: fn handler -> fn(Call) -> Outcome;
 
     GetRouteInfoByTopic => |call| reply(route::query(&call.namesrv, &call.request, call.now)),
-    GetBrokerClusterInfo => |call| reply(route::cluster_info(&call.namesrv)),
+    GetBrokerClusterInfo => |call| reply(route::cluster_info(&call.namesrv, &call.request)),
 
     RegisterBroker => |call| broker::register(call.namesrv, call.peer, call.request, call.now),
     UnregisterBroker => |call| reply(broker::unregister(&call.namesrv, &call.request)),

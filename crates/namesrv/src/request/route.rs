@@ -13,6 +13,8 @@ use crate::route::{Rules, ZoneFilter};
 /// Fields that a client in zone mode adds (Java: `MixAll.ZONE_MODE`, `MixAll.ZONE_NAME`).
 const ZONE_MODE: &str = "__ZONE_MODE";
 const ZONE_NAME: &str = "__ZONE_NAME";
+/// `skua doctor` adds this field to request 106. The answer then lists the displaced brokers in it.
+const DISPLACED: &str = "displacedBrokers";
 
 /// Java answers with unquoted numeric keys unless the client is 4.9.4 or later, or asks for
 /// standard JSON. All clients can read quoted keys, so Skua always sends them.
@@ -54,7 +56,13 @@ fn zone_filter(request: &Command) -> Option<ZoneFilter> {
     Some(ZoneFilter(zone.to_owned()))
 }
 
-pub fn cluster_info(namesrv: &Namesrv) -> Answer {
-    let info = namesrv.state().routes.cluster_info();
-    Ok(Command::success().with_body(json::to_vec(&info)))
+pub fn cluster_info(namesrv: &Namesrv, request: &Command) -> Answer {
+    let mut answer = Command::success();
+    let state = namesrv.state();
+    let info = state.routes.cluster_info();
+    if request.fields.get(DISPLACED).is_some() {
+        answer.fields.push(DISPLACED, json::to_string(&state.routes.displaced()));
+    }
+    drop(state);
+    Ok(answer.with_body(json::to_vec(&info)))
 }

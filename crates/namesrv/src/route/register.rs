@@ -30,6 +30,20 @@ pub struct Registration {
     pub peer: Arc<dyn Peer>,
 }
 
+impl Registration {
+    fn member(&self, now: Millis) -> Member {
+        Member {
+            addr: self.broker_addr.clone(),
+            ha_server_addr: self.ha_server_addr.clone(),
+            filter_servers: self.filter_servers.clone(),
+            data_version: self.data_version,
+            timeout_ms: self.timeout_ms.unwrap_or(BROKER_TIMEOUT_MS),
+            last_seen: now,
+            peer: self.peer.clone(),
+        }
+    }
+}
+
 /// The master of a slave.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Master {
@@ -43,12 +57,14 @@ pub enum Registered {
     Accepted {
         /// True if the address was unknown before.
         new: bool,
+        /// The address of a connected broker that has lost this id without a change of roles.
+        duplicate: Option<String>,
         master: Option<Master>,
         notice: Option<MinBrokerIdChange>,
     },
     /// Another address has registered the same broker id with a newer state version, so this
     /// registration is ignored. Java answers with success, without the address of a master.
-    Outdated,
+    Outdated { holder: String },
 }
 
 /// An error: the broker must register again with all its topics.
@@ -93,8 +109,9 @@ impl RouteTable {
                     && holder.data_version.state_version
                         > registration.data_version.state_version =>
             {
-                self.forget_outdated(&registration.broker_name, &registration.broker_addr);
-                return Ok(Registered::Outdated);
+                let holder = holder.addr.clone();
+                self.displace_outdated(&registration, now);
+                return Ok(Registered::Outdated { holder });
             }
             _ => {}
         }
@@ -103,15 +120,18 @@ impl RouteTable {
 
     /// Removes the rows of this address. It has lost its old broker id and may not have the new
     /// one.
-    fn forget_outdated(&mut self, broker_name: &str, broker_addr: &str) {
-        if let Some(broker) = self.brokers.get_mut(broker_name) {
-            broker.members.retain(|_, member| member.addr != broker_addr);
+    fn displace_outdated(&mut self, registration: &Registration, now: Millis) {
+        if let Some(broker) = self.brokers.get_mut(registration.broker_name.as_str()) {
+            broker.members.retain(|_, member| member.addr != registration.broker_addr);
+            broker.displaced.retain(|(_, member)| member.addr != registration.broker_addr);
+            broker.displace(registration.broker_id, registration.member(now));
             self.revision += 1;
         }
     }
 
     fn accept(&mut self, registration: Registration, rules: &Rules, now: Millis) -> Registered {
         let Registration { broker_id, enable_acting_master, data_version, .. } = registration;
+        let member = registration.member(now);
         let acting = enable_acting_master.unwrap_or(false);
         let (name, first_of_name) =
             match self.brokers.get_key_value(registration.broker_name.as_str()) {
@@ -123,6 +143,7 @@ impl RouteTable {
             zone_name: registration.zone_name.clone(),
             enable_acting_master: acting,
             members: BTreeMap::new(),
+            displaced: Vec::new(),
             topics: HashSet::new(),
         });
         let mut shows = first_of_name
@@ -147,19 +168,26 @@ impl RouteTable {
             !same || *id == broker_id
         });
         let ha_server_addr = registration.ha_server_addr;
-        let replaced = broker.members.insert(
-            broker_id,
-            Member {
-                addr: registration.broker_addr.clone(),
-                ha_server_addr: ha_server_addr.clone(),
-                filter_servers: registration.filter_servers,
-                data_version,
-                timeout_ms: registration.timeout_ms.unwrap_or(BROKER_TIMEOUT_MS),
-                last_seen: now,
-                peer: registration.peer,
-            },
-        );
+        let replaced = broker.members.insert(broker_id, member);
         shows |= replaced.as_ref().is_none_or(|old| old.addr != registration.broker_addr);
+        let all_changed = replaced.is_none() || known != Some(data_version);
+
+        let was_displaced = broker
+            .displaced
+            .extract_if(.., |(_, member)| member.addr == registration.broker_addr)
+            .last();
+        let had_other_id = known.is_some() || was_displaced.is_some_and(|(id, _)| id != broker_id);
+        let mut duplicate = None;
+        // A broker that changes its address while it runs keeps its connection.
+        let is_other = |old: &Member| {
+            old.addr != registration.broker_addr && old.peer.id() != registration.peer.id()
+        };
+        if let Some(old) = replaced.filter(is_other) {
+            let is_role_change =
+                had_other_id || old.data_version.state_version < data_version.state_version;
+            duplicate = (!is_role_change).then(|| old.addr.clone());
+            broker.displace(broker_id, old);
+        }
 
         // Only the master registers topics. From 5.0 on, the smallest slave does so if there is no
         // master.
@@ -185,13 +213,13 @@ impl RouteTable {
                 Topics {
                     configs: registration.topics,
                     mappings: registration.mappings,
-                    all_changed: replaced.is_none() || known != Some(data_version),
+                    all_changed,
                     wipe_write: speaks_as_slave && acting,
                 },
                 rules,
             );
         }
-        Registered::Accepted { new: known.is_none(), master, notice }
+        Registered::Accepted { new: known.is_none(), duplicate, master, notice }
     }
 
     fn take_topics(&mut self, broker: &Arc<str>, topics: Topics, rules: &Rules) {

@@ -46,6 +46,7 @@ impl RouteTable {
         let mut gone: BTreeSet<Arc<str>> = BTreeSet::new();
         let mut masterless: BTreeSet<Arc<str>> = BTreeSet::new();
         for (name, broker) in &mut self.brokers {
+            broker.displaced.retain(|(_, member)| !leaves(name, member));
             let leaving = broker.members.iter().filter(|(_, member)| leaves(name, member));
             let leaving: Vec<i64> = leaving.map(|(id, _)| *id).collect();
             if leaving.is_empty() {

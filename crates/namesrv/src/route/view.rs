@@ -64,6 +64,18 @@ impl RouteTable {
         ClusterInfo { broker_addr_table: brokers.collect(), cluster_addr_table: clusters }
     }
 
+    /// Returns cluster, broker name, broker id and address of each connected broker whose id
+    /// another address has taken.
+    pub fn displaced(&self) -> Vec<(&str, &str, i64, &str)> {
+        let mut all = Vec::new();
+        for (name, broker) in &self.brokers {
+            for (id, member) in &broker.displaced {
+                all.push((&*broker.cluster, &**name, *id, &*member.addr));
+            }
+        }
+        all
+    }
+
     /// Returns the members of a broker name. The list is empty if the name is unknown.
     pub fn member_group(&self, cluster: &str, broker_name: &str) -> BrokerMemberGroup {
         BrokerMemberGroup {

@@ -390,3 +390,44 @@ fn a_topic_is_added_for_known_brokers_only() {
         "replaces what is there"
     );
 }
+
+/// The broker ids and addresses that the name server reports as displaced.
+fn displaced(world: &World) -> Vec<(i64, String)> {
+    let mut request =
+        skua_protocol::Command::request(&skua_protocol::request::GetBrokerClusterInfo {});
+    request.fields.push("displacedBrokers", "true");
+    let answer = world.send(request);
+    let list: Vec<(String, String, i64, String)> =
+        serde_json::from_str(answer.fields.get("displacedBrokers").unwrap()).unwrap();
+    list.into_iter().map(|(_, _, id, addr)| (id, addr)).collect()
+}
+
+#[test]
+fn a_broker_whose_id_is_taken_is_reported_until_it_leaves_or_has_another_id() {
+    let mut world = World::new(&[]);
+    let [mut first, mut second] = ["a:1", "b:1"].map(|addr| TestBroker::new("broker-a", 0, addr));
+    first.register(&world);
+    second.register(&world);
+    assert_eq!(displaced(&world), [(0, "a:1".to_owned())]);
+    first.register(&world);
+    assert_eq!(displaced(&world), [(0, "b:1".to_owned())]);
+    world.close(&second.peer);
+    assert!(displaced(&world).is_empty());
+
+    // The registration of the second broker is ignored now, because its state version is older.
+    first.table().data_version.state_version = 1;
+    first.register(&world);
+    for _ in 0..2 {
+        second.register(&world);
+        assert_eq!(displaced(&world), [(0, "b:1".to_owned())]);
+    }
+    world.pass(100_000);
+    first.register(&world);
+    world.run(100_000);
+    assert!(displaced(&world).is_empty(), "it was silent for too long");
+
+    second.register(&world);
+    second.header.broker_id = 1;
+    second.register(&world);
+    assert!(displaced(&world).is_empty());
+}

@@ -66,7 +66,7 @@ impl Group {
         now: Millis,
     ) -> Result<Self, OpenError> {
         options.check()?;
-        if !store.is_in_group() {
+        if !store.is_raft() {
             return Err(OpenError::Options("the store was not opened for a group".to_owned()));
         }
         let root = options.root.clone();

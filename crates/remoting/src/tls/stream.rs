@@ -124,6 +124,15 @@ impl Stream {
         self.ends.local.ok_or_else(|| io::ErrorKind::NotConnected.into())
     }
 
+    /// See [`keep_alive`](crate::keep_alive). Does nothing during the TLS handshake.
+    pub fn keep_alive(&self) -> io::Result<()> {
+        match &self.kind {
+            Kind::Plain(socket) => crate::dial::keep_alive(socket),
+            Kind::Tls(stream) => crate::dial::keep_alive(&stream.get_ref().0.socket),
+            Kind::Accepting(_) | Kind::Failed => Ok(()),
+        }
+    }
+
     pub fn is_tls(&self) -> bool {
         !matches!(self.kind, Kind::Plain(_))
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::history::{Down, Event, Kind, MessageId, What};
-pub use promises::Promises;
+pub use promises::{Copies, Promises};
 
 /// A promise that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +38,16 @@ pub enum Violation {
     NoRoute { topic: String },
     /// No send succeeded after the last fault.
     NoService,
+    /// A delayed message was stored in its queue again, long after its first delivery.
+    StoredAgain { message: MessageId },
+    /// A consumer was sent back, although no message was lost and nobody had reset its offsets.
+    SentBackWithoutLoss { group: String },
+    /// A change that a master had acknowledged is gone.
+    Undone { change: String },
+    /// Service came back too late after a partition.
+    SlowReturn { ms: i64 },
+    /// Two brokers of one name are masters at the same time.
+    TwoMasters { brokers: Vec<String> },
 }
 
 impl fmt::Display for Violation {
@@ -67,6 +77,13 @@ impl fmt::Display for Violation {
                 write!(f, "{slave} never gets the same log and queues as the others")
             }
             Self::NoRoute { topic } => write!(f, "clients never find the master of {topic}"),
+            Self::StoredAgain { message } => write!(f, "{message} came due again much later"),
+            Self::SentBackWithoutLoss { group } => {
+                write!(f, "{group} was sent back without a loss")
+            }
+            Self::Undone { change } => write!(f, "an acknowledged change is gone: {change}"),
+            Self::SlowReturn { ms } => write!(f, "service is back only {ms} ms after a partition"),
+            Self::TwoMasters { brokers } => write!(f, "{brokers:?} are masters at the same time"),
             Self::NoService => f.write_str("no send succeeds after all faults have ended"),
         }
     }
@@ -96,6 +113,8 @@ struct Progress {
     consumed: bool,
     /// When a consumer last returned the message.
     sent_back: Option<i64>,
+    /// When and at which queue offset the message first came.
+    first: Option<(i64, i64)>,
 }
 
 /// A group as the checker knows it.
@@ -104,9 +123,8 @@ struct Group {
     has_members: bool,
     /// When the group started to consume each topic.
     begins: BTreeMap<String, i64>,
-    /// For each topic, the time when an administrator last reset the group's offsets. The group may
-    /// miss messages that were sent before.
-    sent_on: BTreeMap<String, i64>,
+    /// The resets of the group's offsets, by topic. The group may miss messages that were sent before.
+    resets: BTreeMap<String, Reset>,
     progress: BTreeMap<MessageId, Progress>,
     /// Messages in the order of their first delivery.
     first: Vec<MessageId>,
@@ -116,14 +134,32 @@ impl Group {
     /// True if the group must get the message.
     fn wants(&self, message: &Message) -> bool {
         let begins = self.begins.get(&message.topic);
-        let sent_on = self.sent_on.get(&message.topic);
+        let reset = self.resets.get(&message.topic);
         begins.is_some_and(|&begins| message.first_sent >= begins)
-            && sent_on.is_none_or(|&sent_on| message.first_sent > sent_on)
+            && reset.is_none_or(|reset| message.first_sent > reset.last_effect())
     }
 }
 
-/// The longest time until the broker handles a request.
-const ON_THE_WAY_MS: i64 = 50;
+/// The longest time from an answer to its arrival.
+const ANSWER_MS: i64 = 5;
+/// Progress is saved and copied within this time, and no fault lasts longer than twice that.
+const SETTLED_MS: i64 = 15_000;
+/// The longest time until a request without an answer has its effect.
+const ON_THE_WAY_MS: i64 = 40_000;
+
+/// Until when resets of offsets may have had their effect.
+#[derive(Default)]
+struct Reset {
+    done: i64,
+    /// For the newest reset, while it has no answer.
+    unanswered: i64,
+}
+
+impl Reset {
+    fn last_effect(&self) -> i64 {
+        self.done.max(self.unanswered)
+    }
+}
 
 /// The last deletion of a topic.
 #[derive(Default)]
@@ -148,11 +184,17 @@ pub struct Checker {
     troubles: Vec<(String, i64)>,
     /// The start and the end of each time when flushing waited.
     stalls: Vec<(i64, i64)>,
+    /// When which configuration file began to say "master" or "slave".
+    roles: Vec<(String, i64, bool)>,
+    /// When which clock got which error.
+    clocks: Vec<(String, i64, i64)>,
     /// True after an event that allows messages to come twice.
     disturbed: bool,
     faults_end: Option<i64>,
     served_since: bool,
     found: Vec<Violation>,
+    /// Violations that count only with [`Promises::has_state_in_log`].
+    found_beside_log: Vec<Violation>,
     read: usize,
 }
 
@@ -199,7 +241,21 @@ impl Checker {
                     known.commits = Some(*commits);
                 }
             }
-            What::Delivered { message, group, .. } => self.delivered(at, *message, group),
+            What::Delivered { message, group, offset, .. } => {
+                self.delivered(at, *message, group);
+                self.check_repeat(at, *message, group, *offset);
+            }
+            What::OffsetMoved { group, from, to, .. } => {
+                let was_reset =
+                    self.groups.get(group).is_some_and(|group| !group.resets.is_empty());
+                if to < from && self.power_cuts.is_empty() && !was_reset {
+                    self.found_beside_log
+                        .push(Violation::SentBackWithoutLoss { group: group.clone() });
+                }
+            }
+            What::ChangeUndone { change } => {
+                self.found_beside_log.push(Violation::Undone { change: change.clone() });
+            }
             What::Consumed { message, group } => self.progress(group, *message).consumed = true,
             What::SentBack { message, group } => {
                 self.progress(group, *message).sent_back = Some(at);
@@ -218,11 +274,37 @@ impl Checker {
                 self.disturbed |= std::mem::replace(&mut group.has_members, true);
             }
             What::MemberEnds { .. } | What::LeadMoves { .. } => self.disturbed = true,
+            What::OfOtherServer(what) => self.disturbed |= !matches!(**what, What::Started { .. }),
+            What::Stops { machine } => {
+                self.disturbed = true;
+                self.troubles.push((machine.clone(), at));
+            }
+            What::RoleSaved { machine, is_master } => {
+                self.roles.push((machine.clone(), at, *is_master));
+                let brokers = self.masters_at(at);
+                if brokers.len() > 1 {
+                    self.found.push(Violation::TwoMasters { brokers });
+                }
+            }
+            What::LockShared { brokers } => {
+                self.found.push(Violation::TwoMasters { brokers: brokers.clone() });
+            }
+            What::ServiceBack { ms } if *ms > promises::SERVICE_BACK_MS => {
+                self.found.push(Violation::SlowReturn { ms: *ms });
+            }
+            What::ClockSet { machine, error_ms } => {
+                self.disturbed = true;
+                self.clocks.push((machine.clone(), at, *error_ms));
+            }
             What::OffsetsReset { group, topic, is_done, .. } => {
                 self.disturbed = true;
                 let group = self.groups.entry(group.clone()).or_default();
-                // If the faults end just now, the request still arrives, but nobody notes the answer.
-                group.sent_on.insert(topic.clone(), if *is_done { at } else { at + ON_THE_WAY_MS });
+                let reset = group.resets.entry(topic.clone()).or_default();
+                if *is_done {
+                    (reset.done, reset.unanswered) = (reset.done.max(at), 0);
+                } else {
+                    (reset.done, reset.unanswered) = (reset.last_effect(), at + ON_THE_WAY_MS);
+                }
             }
             What::TopicDeletion { topic, is_done: false } => {
                 let deletion = Deletion { begins: at, ends: None };
@@ -280,9 +362,34 @@ impl Checker {
                 self.starts.push((machine.clone(), at));
                 self.troubles.push((machine.clone(), at));
             }
-            What::StoreLost { .. } | What::ReplicationEnds { .. } | What::Follows { .. } => {}
+            What::StoreLost { .. } | What::ServiceBack { .. } | What::Follows { .. } => {}
             What::TopicCreated { .. } | What::Note(_) => {}
         }
+    }
+
+    /// The brokers whose files say "master" at `at`.
+    fn masters_at(&self, at: i64) -> Vec<String> {
+        let saved = self.roles.iter().filter(|(_, since, _)| *since <= at);
+        let roles: BTreeMap<_, _> =
+            saved.map(|(machine, _, is_master)| (machine, is_master)).collect();
+        roles
+            .into_iter()
+            .filter(|(_, is_master)| **is_master)
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// The largest difference between the errors that clocks have had from `from` to `to`. A right
+    /// clock has the error 0.
+    fn clock_error_ms(&self, from: i64, to: i64) -> i64 {
+        let (mut least, mut most) = (0, 0);
+        for (nth, (machine, since, error_ms)) in self.clocks.iter().enumerate() {
+            let next = self.clocks[nth + 1..].iter().find(|(other, ..)| other == machine);
+            if *since <= to && next.is_none_or(|(_, until, _)| *until >= from) {
+                (least, most) = (least.min(*error_ms), most.max(*error_ms));
+            }
+        }
+        most - least
     }
 
     fn progress(&mut self, group: &str, message: MessageId) -> &mut Progress {
@@ -294,6 +401,8 @@ impl Checker {
     }
 
     fn delivered(&mut self, at: i64, id: MessageId, group: &str) {
+        let sent = self.messages.get(&id).map_or(at, |message| message.first_sent);
+        let clock_error_ms = self.clock_error_ms(sent, at);
         let Some(message) = self.messages.get_mut(&id) else {
             let text = format!("{id}, before it was sent");
             return self.found.push(Violation::Unknown { group: group.to_owned(), text });
@@ -302,7 +411,7 @@ impl Checker {
         let own_group = || group.to_owned();
         if let Kind::Delayed(ms) | Kind::Timer(ms) = message.kind {
             let early_ms = message.first_sent + ms - at;
-            if early_ms > promises::EARLY_MS {
+            if early_ms > clock_error_ms {
                 self.found.push(Violation::TooEarly { message: id, group: own_group(), early_ms });
             }
         }
@@ -331,30 +440,52 @@ impl Checker {
         }
     }
 
+    /// A delayed message may be stored in its queue twice only if a fault was near its first delivery.
+    fn check_repeat(&mut self, at: i64, id: MessageId, group: &str, offset: i64) {
+        let progress = self.progress(group, id);
+        let (first_at, first_offset) = *progress.first.get_or_insert((at, offset));
+        if offset == first_offset || progress.sent_back.is_some() {
+            return;
+        }
+        let waits = |message: &Message| {
+            matches!(message.kind, Kind::Delayed(_) | Kind::Timer(_)) && message.sends == 1
+        };
+        let near = (first_at - 2 * SETTLED_MS).max(1)..first_at + SETTLED_MS;
+        if self.messages.get(&id).is_some_and(waits)
+            && !self.troubles.iter().any(|(_, trouble)| near.contains(trouble))
+        {
+            self.found_beside_log.push(Violation::StoredAgain { message: id });
+        }
+    }
+
     /// True if `other` still has what was safe at `at` and what `machine` lost in a power cut at
     /// `cut`. Both machines must have been without faults until `machine` had started again and had
     /// asked `other`.
     fn is_kept_by(&self, other: &str, (machine, cut): (&str, i64), at: i64) -> bool {
         let mut starts = self.starts.iter().filter(|(name, start)| name == machine && *start > cut);
-        let Some(&(_, start)) = starts.next() else { return other == machine };
+        let Some(&(_, start)) = starts.next() else { return false };
         let until = start + promises::ASKS_FOR_MS;
         let is_well = |name: &str, from: i64| {
             let mut troubles = self.troubles.iter().filter(|(of, _)| of == name);
             !troubles.any(|&(_, trouble)| trouble > from && trouble <= until)
         };
-        other == machine || (is_well(other, at) && is_well(machine, start))
+        is_well(other, at) && is_well(machine, start)
     }
 
     /// True if a later power cut may undo an event at `at`.
     fn may_be_lost(&self, at: i64, promises: &Promises) -> bool {
         let Some(window) = promises.lost_before_power_cut_ms else { return false };
         let takes = |&&(ref machine, ended, cut): &&(String, i64, i64)| {
-            if promises
-                .other_copy
-                .as_ref()
-                .is_some_and(|other| self.is_kept_by(other, (machine, cut), at))
-            {
-                return false;
+            if let Copies::Pair { is_sync } = promises.copies {
+                let mut names = self.roles.iter().map(|(name, ..)| name);
+                let other = names.find(|name| *name != machine).filter(|_| is_sync);
+                // A slave flushes its log before it becomes master.
+                let was_slave = self.masters_at(at).first().is_some_and(|name| name != machine);
+                if was_slave
+                    || other.is_some_and(|other| self.is_kept_by(other, (machine, cut), at))
+                {
+                    return false;
+                }
             }
             // Nothing was flushed while flushing waited.
             let mut from = ended - window;
@@ -363,11 +494,11 @@ impl Checker {
                     from = from.min(stalls - window);
                 }
             }
-            from <= at && at <= cut
+            from <= at && at <= cut + ANSWER_MS
         };
         let machines: BTreeSet<_> =
             self.power_cuts.iter().filter(takes).map(|(machine, ..)| machine).collect();
-        machines.len() >= promises.lost_by
+        machines.len() >= if promises.copies == Copies::Majority { 2 } else { 1 }
     }
 
     /// True if the broker must have the message and must show it to consumers.
@@ -397,7 +528,12 @@ impl Checker {
                 }
                 let sent_back = progress.and_then(|progress| progress.sent_back);
                 let may_miss = sent_back.is_some_and(|at| self.may_be_lost(at, promises));
-                if !may_miss && self.must_be_there(message, promises) {
+                // A time that was counted on a clock that was ahead may stay.
+                let waits = matches!(message.kind, Kind::Delayed(_) | Kind::Timer(_));
+                let sent = (message.first_sent, message.acknowledged.unwrap_or(i64::MAX));
+                let counted = sent_back.map(|at| (at - 5000, at)).or(waits.then_some(sent));
+                let is_late = counted.is_some_and(|(from, to)| self.clock_error_ms(from, to) > 0);
+                if !may_miss && !is_late && self.must_be_there(message, promises) {
                     missing.push(Violation::Missing { message: id, group: name.clone() });
                 }
             }
@@ -409,6 +545,9 @@ impl Checker {
     pub fn finish(mut self, promises: &Promises) -> Vec<Violation> {
         let missing = self.missing(promises);
         self.found.extend(missing);
+        if promises.has_state_in_log {
+            self.found.append(&mut self.found_beside_log);
+        }
         for name in &promises.ordered_groups {
             if let Some(group) = self.groups.get(name) {
                 let found = self.out_of_order(name, group);

@@ -2,11 +2,22 @@
 
 use std::collections::BTreeSet;
 
-/// Delayed messages may come this many milliseconds too early.
-pub const EARLY_MS: i64 = 0;
+/// Milliseconds after a partition within which a send must be acknowledged.
+pub const SERVICE_BACK_MS: i64 = 5000;
 
 /// Milliseconds for which a master that starts after a power cut asks its slave.
 pub const ASKS_FOR_MS: i64 = 5000;
+
+/// The machines that have an acknowledged message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Copies {
+    /// Any one machine may be the only one.
+    One,
+    /// The master. With `is_sync` also its slave: while that has no fault, the master loses nothing.
+    Pair { is_sync: bool },
+    /// Two of three.
+    Majority,
+}
 
 /// The promises of one configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,11 +25,10 @@ pub struct Promises {
     /// Messages that were acknowledged at most this many milliseconds before a power cut may be
     /// lost, and earlier ones if the disk waited in between. `None` means that no message is lost.
     pub lost_before_power_cut_ms: Option<i64>,
-    /// The machine that has a copy of every acknowledged message. While it has no fault, the other
-    /// machine loses nothing.
-    pub other_copy: Option<String>,
-    /// The number of machines that must lose an event in power cuts before the group has lost it.
-    pub lost_by: usize,
+    pub copies: Copies,
+    /// Users, and the progress of delays and consumers, are as safe as messages. No mode keeps this
+    /// promise yet, because that state is copied beside the log.
+    pub has_state_in_log: bool,
     /// True if consumers see only messages that a power cut cannot remove.
     pub shows_only_durable: bool,
     /// Groups that get the messages of a queue in order.
@@ -30,8 +40,8 @@ impl Promises {
     pub fn async_flush() -> Self {
         Self {
             lost_before_power_cut_ms: Some(FLUSH_EVERY_MS + SLACK_MS),
-            other_copy: None,
-            lost_by: 1,
+            copies: Copies::One,
+            has_state_in_log: false,
             shows_only_durable: false,
             ordered_groups: BTreeSet::new(),
         }
@@ -41,8 +51,8 @@ impl Promises {
     pub fn sync_flush() -> Self {
         Self {
             lost_before_power_cut_ms: None,
-            other_copy: None,
-            lost_by: 1,
+            copies: Copies::One,
+            has_state_in_log: false,
             shows_only_durable: true,
             ordered_groups: BTreeSet::new(),
         }

@@ -70,7 +70,8 @@ impl Admin {
         });
         // Not repeated after a failure, because the group may already have continued from the new
         // offsets.
-        let _ = self.client.link.call(request, TIMEOUT_MS).await;
-        self.client.history.note(reset(true));
+        if self.client.link.call(request, TIMEOUT_MS).await.is_ok_and(|answer| answer.code == 0) {
+            self.client.history.note(reset(true));
+        }
     }
 }

@@ -1,10 +1,12 @@
 //! Models of the official clients. Brokers cannot see a difference.
 
 pub mod admin;
+pub mod link;
 pub mod nasty;
 pub mod pop;
 pub mod producer;
 pub mod push;
+pub mod witness;
 
 use std::rc::Rc;
 
@@ -16,8 +18,10 @@ use skua_protocol::record::Message;
 use skua_protocol::{Command, Millis, RequestCode, json};
 
 use crate::history::{History, MessageId, What};
-use crate::wire::{Link, Route};
+use crate::machine::Site;
+use crate::process::Process;
 use crate::world::{Owner, World};
+use link::{Link, Route};
 
 /// Milliseconds that the official clients wait for most answers.
 pub const TIMEOUT_MS: i64 = 3000;
@@ -31,19 +35,18 @@ pub struct Client {
     pub owner: Owner,
     /// The client's own number, like a client id.
     pub number: u64,
-    pub link: Rc<Link>,
+    pub link: Link,
 }
 
 impl Client {
     pub fn new(route: &Rc<Route>) -> Rc<Self> {
-        let machine = route.master();
-        let owner = machine.world.new_owner();
+        let (Site { world, history, .. }, process) = (&route.site, Process::new(&route.host));
         Rc::new(Self {
-            world: machine.world.clone(),
-            history: machine.history.clone(),
-            owner,
-            number: owner.0,
-            link: Link::new(route),
+            world: world.clone(),
+            history: history.clone(),
+            owner: process.owner,
+            number: process.owner.0,
+            link: Link::new(route, &process),
         })
     }
 

@@ -125,7 +125,7 @@ impl PopConsumer {
             let may_fail = habits.forgets_one_in > 0 && message.reconsume_times < FAILS_MAX;
             if may_fail && client.world.one_in(habits.forgets_one_in) {
                 if client.world.one_in(2) {
-                    if client.link.has_planted(Planted::PopsCountAsAcknowledged) {
+                    if client.link.route.site.planted == Some(Planted::PopsCountAsAcknowledged) {
                         self.acknowledge(message, &receipt).await;
                     }
                     continue;

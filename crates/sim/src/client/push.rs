@@ -44,6 +44,8 @@ pub struct Habits {
     pub topics: Vec<(String, i32)>,
     /// True for a pull consumer. It has no retry topic, and its pulls commit no offset.
     pub is_pull: bool,
+    /// True for a consumer that commits nothing. Its connections end from time to time.
+    pub keeps_offsets: bool,
     /// One in this many messages fails; 0 means none.
     pub fails_one_in: u64,
     /// The longest time for which pulled messages wait for a free thread.
@@ -249,7 +251,7 @@ impl PushConsumer {
 
     /// Records that the application has finished some messages of a queue.
     fn note_progress(&self, queue: &Queue, assigned: &Assigned) {
-        if assigned.dropped.get() {
+        if assigned.dropped.get() || self.habits.keeps_offsets {
             return;
         }
         let first = assigned.in_work.borrow().first().copied();
@@ -277,6 +279,9 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<Assigned>) 
         if assigned.in_work.borrow().len() > 100 {
             world.sleep(50).await;
             continue;
+        }
+        if consumer.habits.keeps_offsets && world.one_in(20) {
+            consumer.client.link.pool.retire_all();
         }
         let from = assigned.pulled_to.get();
         let commit = consumer.offsets.borrow().get(&queue).copied().filter(|offset| *offset > 0);
@@ -308,10 +313,15 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<Assigned>) 
             world.pause(AFTER_ERROR_MS).await;
             continue;
         };
+        let next = header.next_begin_offset;
+        if answer.code == OFFSET_MOVED || next < from {
+            let (group, queue) = (consumer.habits.group.clone(), queue.clone());
+            consumer.client.history.note(What::OffsetMoved { group, queue, from, to: next });
+        }
         match answer.code {
             FOUND => {
                 let messages = Message::decode_all(&answer.body).unwrap_or_default();
-                assigned.pulled_to.set(header.next_begin_offset);
+                assigned.pulled_to.set(next);
                 let offsets = messages.iter().map(|message| message.queue_offset);
                 assigned.in_work.borrow_mut().extend(offsets);
                 let group = &consumer.habits.group;
@@ -321,20 +331,19 @@ async fn pull(consumer: Rc<PushConsumer>, queue: Queue, assigned: Rc<Assigned>) 
                 world.spawn(consumer.client.owner, work);
             }
             NOTHING_NEW | NOTHING_WANTED => {
-                assigned.pulled_to.set(header.next_begin_offset);
+                assigned.pulled_to.set(next);
                 if assigned.in_work.borrow().is_empty() {
                     consumer.note_progress(&queue, &assigned);
                 }
             }
             OFFSET_MOVED => {
+                if consumer.habits.keeps_offsets {
+                    assigned.pulled_to.set(next);
+                    continue;
+                }
                 // The consumer drops the queue and takes it again at the offset that the broker has
                 // named.
                 assigned.dropped.set(true);
-                let next = header.next_begin_offset;
-                consumer.client.history.note(What::Note(format!(
-                    "{} is sent from offset {from} to {next} of queue {} of {}",
-                    consumer.habits.group, queue.1, queue.0
-                )));
                 world.pause(10_000).await;
                 consumer.offsets.borrow_mut().insert(queue.clone(), next);
                 consumer.give_up(&queue);

@@ -4,7 +4,10 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::rc::Rc;
-use std::task::{Poll, Waker};
+use std::sync::{Arc, Mutex};
+use std::task::{Poll, Wake, Waker};
+
+use skua_protocol::sync::lock;
 
 /// The state that both ends of a channel share.
 struct Shared<T> {
@@ -89,5 +92,32 @@ impl Signal {
             state.1 = Some(context.waker().clone());
             Poll::Pending
         })
+    }
+}
+
+/// A signal that the product's code gives through a [`Waker`].
+#[derive(Default)]
+pub struct Woken(Mutex<(bool, Option<Waker>)>);
+
+impl Woken {
+    pub fn new() -> (Arc<Self>, Waker) {
+        let woken = Arc::<Self>::default();
+        (woken.clone(), woken.into())
+    }
+
+    pub fn wait(&self) -> impl Future<Output = ()> + '_ {
+        std::future::poll_fn(|context| {
+            let mut state = lock(&self.0);
+            let is_woken = std::mem::take(&mut state.0);
+            state.1 = (!is_woken).then(|| context.waker().clone());
+            if is_woken { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+}
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        let (_, waiting) = std::mem::replace(&mut *lock(&self.0), (true, None));
+        waiting.into_iter().for_each(Waker::wake);
     }
 }

@@ -11,8 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::atomic::AtomicI64;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
@@ -29,6 +27,9 @@ const POLLS_MAX: u64 = 100_000;
 /// The owner of a task. All tasks of an owner end together, like the threads of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Owner(pub u64);
+
+/// The owner of everything that is not part of a process.
+pub const OPERATOR: Owner = Owner(0);
 
 struct Task {
     owner: Owner,
@@ -57,7 +58,7 @@ impl Wake for TaskWaker {
 pub struct World(Rc<Inner>);
 
 struct Inner {
-    now: Arc<AtomicI64>,
+    now: Cell<i64>,
     pace: i64,
     dice: RefCell<Random>,
     tasks: RefCell<BTreeMap<u64, Task>>,
@@ -75,7 +76,7 @@ impl World {
     /// Clients and operators act `pace` times as fast as real ones.
     pub fn new(seed: u64, pace: i64) -> Self {
         Self(Rc::new(Inner {
-            now: Arc::new(START.0.into()),
+            now: Cell::new(START.0),
             pace,
             dice: RefCell::new(Random(seed)),
             tasks: RefCell::default(),
@@ -88,12 +89,7 @@ impl World {
     }
 
     pub fn now(&self) -> Millis {
-        Millis(self.0.now.load(Relaxed))
-    }
-
-    /// The time in milliseconds, for code that must not hold the world.
-    pub fn clock(&self) -> Arc<AtomicI64> {
-        self.0.now.clone()
+        Millis(self.0.now.get())
     }
 
     /// The number of times that a task has run.
@@ -160,8 +156,11 @@ impl World {
     /// Ends all tasks. Tasks have a handle to the world, so without this the memory would never be
     /// freed.
     pub fn end(&self) {
-        let tasks = std::mem::take(&mut *self.0.tasks.borrow_mut());
-        drop(tasks);
+        // A task that is dropped may start another one.
+        while !self.0.tasks.borrow().is_empty() {
+            drop(self.0.tasks.take());
+        }
+        drop(self.0.sleeping.take());
     }
 
     pub fn sleep_until(&self, at: Millis) -> Sleep {
@@ -170,6 +169,18 @@ impl World {
 
     pub fn sleep(&self, ms: i64) -> Sleep {
         self.sleep_until(self.now().plus(ms))
+    }
+
+    /// Lets other tasks run first, if the seed wants that.
+    pub fn yield_now(&self) -> impl Future<Output = ()> + use<> {
+        let mut has_yielded = false;
+        std::future::poll_fn(move |context| {
+            if std::mem::replace(&mut has_yielded, true) {
+                return Poll::Ready(());
+            }
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
     }
 
     /// The milliseconds that a client or operator needs here if a real one needs `ms`.
@@ -210,13 +221,13 @@ impl World {
             let next = sleeping.first_key_value().map(|(&(at, _), _)| at);
             match next {
                 Some(at) if at <= end.0 => {
-                    self.0.now.fetch_max(at, Relaxed);
+                    self.0.now.set(self.0.now.get().max(at));
                     while let Some(due) = sleeping.first_entry().filter(|next| next.key().0 == at) {
                         due.remove().wake();
                     }
                 }
                 _ => {
-                    self.0.now.fetch_max(end.0, Relaxed);
+                    self.0.now.set(self.0.now.get().max(end.0));
                     return;
                 }
             }

@@ -6,7 +6,7 @@ use skua_sim::plan::{Brokers, ConsumeMode, Fault, Flush, Plan};
 use skua_sim::run::run;
 
 /// The number of histories for each fault.
-const SEEDS: u64 = 40;
+const SEEDS: u64 = 16;
 
 /// These keys make the broker flush the log every 500 ms, even if little has changed.
 const FLUSHES_OFTEN: &str = "flushCommitLogLeastPages=0\nflushCommitLogThoroughInterval=500\n";

@@ -1,6 +1,7 @@
 //! The tests of this crate: histories of whole brokers.
 
 mod known_faults;
+mod open_faults;
 mod planted;
 mod same_seed;
 mod seeds;

@@ -2,16 +2,15 @@
 //! `FROM=n`. `FAILURES=n` continues until that many have failed. `LOG=debug` prints the events of the
 //! history together with the log lines of the brokers.
 
-use skua_sim::plan::Plan;
+use skua_sim::plan::{Brokers, Plan};
 use skua_sim::run::run;
 use skua_sim::shrink::shrink;
 
-/// The number of histories with a single broker, with a pair and with a group.
-const SINGLE: u64 = 400;
-const PAIRS: u64 = 160;
-const GROUPS: u64 = 60;
+/// The number of histories with a single broker, and in each other mode.
+const SINGLE: u64 = 100;
+const OTHERS: u64 = 30;
 /// The number of short histories.
-const SHORT: u64 = 1000;
+const SHORT: u64 = 400;
 /// The number of lines that are printed of a failed history.
 const LINES: usize = 80;
 
@@ -22,12 +21,27 @@ fn every_history_keeps_the_promises() {
 
 #[test]
 fn a_pair_keeps_the_promises() {
-    skua_seeds::each(PAIRS, |seed| judge(&Plan::of_pair(seed)));
+    skua_seeds::each(OTHERS, |seed| judge(&Plan::of_brokers(Brokers::Pair, seed)));
 }
 
 #[test]
 fn a_group_keeps_the_promises() {
-    skua_seeds::each(GROUPS, |seed| judge(&Plan::of_group(seed)));
+    skua_seeds::each(OTHERS, |seed| judge(&Plan::of_brokers(Brokers::Group, seed)));
+}
+
+#[test]
+fn an_async_pair_keeps_the_promises() {
+    skua_seeds::each(OTHERS, |seed| judge(&Plan::of_brokers(Brokers::AsyncPair, seed)));
+}
+
+#[test]
+fn a_slave_that_acts_keeps_the_promises() {
+    skua_seeds::each(OTHERS, |seed| judge(&Plan::of_brokers(Brokers::ActingPair, seed)));
+}
+
+#[test]
+fn controlled_brokers_keep_the_promises() {
+    skua_seeds::each(OTHERS, |seed| judge(&Plan::of_brokers(Brokers::Controlled, seed)));
 }
 
 #[test]

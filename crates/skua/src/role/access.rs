@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail};
 use skua_acl::plain::{Rules, file::FILE_LEN_MAX};
-use skua_acl::{Book, Door};
+use skua_acl::{AclTable, Authorizer};
 use skua_broker::{Broker, UsersError, brokers_administer, configured_users};
 use skua_config::Settings;
 use tokio::task::JoinHandle;
@@ -47,21 +47,21 @@ pub fn check(settings: &Settings) -> anyhow::Result<()> {
 
 /// Sets up the broker's access control. With ACL 1.0, also starts the task that reads changed
 /// files.
-pub fn open_door(
+pub fn start_authorizer(
     settings: &Settings,
     broker: &Broker,
-) -> anyhow::Result<(Arc<Door>, Option<JoinHandle<()>>)> {
+) -> anyhow::Result<(Arc<Authorizer>, Option<JoinHandle<()>>)> {
     let auth = &settings.auth;
-    let door = broker.door().clone();
-    let is_shut = settings.broker.acl_enable || auth.authentication_enabled;
-    if door.brokers().is_none() && is_shut {
+    let authorizer = broker.authorizer().clone();
+    let is_enabled = settings.broker.acl_enable || auth.authentication_enabled;
+    if authorizer.brokers().is_none() && is_enabled {
         tracing::warn!(
             "access control without innerClientAuthenticationCredentials: name servers, and members \
              of a group that elects its master, cannot recognise this broker"
         );
-    } else if is_shut
+    } else if is_enabled
         && !settings.broker.acl_enable
-        && brokers_administer(auth, &broker.book().load())?
+        && brokers_administer(auth, &broker.acl_table().load())?
     {
         tracing::warn!(
             "innerClientAuthenticationCredentials is an administrator's account: give brokers one of \
@@ -71,12 +71,13 @@ pub fn open_door(
     if auth.migrate_auth_from_v1_enabled {
         migrate(broker, &PlainFiles::of(settings, "migrateAuthFromV1Enabled")?.read()?.0)?;
     }
-    if auth.authentication_enabled && broker.book().load().is_empty() {
+    if auth.authentication_enabled && broker.acl_table().load().is_empty() {
         bail!(NO_USER);
     }
     let of_java = Path::new(&settings.store.store_path_root_dir).join("config/users/CURRENT");
-    let has_only_configured =
-        || Ok::<_, UsersError>(count(&configured_users(auth)?) == count(&broker.book().load()));
+    let has_only_configured = || {
+        Ok::<_, UsersError>(count(&configured_users(auth)?) == count(&broker.acl_table().load()))
+    };
     if auth.authentication_enabled && of_java.exists() && has_only_configured()? {
         tracing::error!(
             "the users and rules that RocketMQ stored here are not read, so clients are refused: copy \
@@ -84,18 +85,18 @@ pub fn open_door(
         );
     }
     if !settings.broker.acl_enable {
-        return Ok((door, None));
+        return Ok((authorizer, None));
     }
     let files = PlainFiles::of(settings, "aclEnable")?;
     let (rules, seen) = files.read()?;
     tell(&rules);
-    door.set_plain(rules);
-    let task = tokio::spawn(follow(files, seen, door.clone()));
-    Ok((door, Some(task)))
+    authorizer.set_plain(rules);
+    let task = tokio::spawn(follow(files, seen, authorizer.clone()));
+    Ok((authorizer, Some(task)))
 }
 
-fn count(book: &Book) -> usize {
-    book.users(None).count()
+fn count(acl_table: &AclTable) -> usize {
+    acl_table.users(None).count()
 }
 
 fn tell(rules: &Rules) {
@@ -104,10 +105,10 @@ fn tell(rules: &Rules) {
 
 fn migrate(broker: &Broker, rules: &Rules) -> anyhow::Result<()> {
     let mut users = 0;
-    broker.change_book(|book: &Book| {
-        let migrated = rules.migrate(book)?;
+    broker.change_acl_table(|acl_table: &AclTable| {
+        let migrated = rules.migrate(acl_table)?;
         users = migrated.users;
-        Ok(migrated.book)
+        Ok(migrated.acl_table)
     })?;
     tracing::info!(users, "accounts of ACL 1.0 were added as users");
     Ok(())
@@ -187,7 +188,7 @@ impl PlainFiles {
 }
 
 /// Applies changes of the files. If a file is wrong, the old rules stay.
-async fn follow(files: PlainFiles, mut seen: Vec<Seen>, door: Arc<Door>) {
+async fn follow(files: PlainFiles, mut seen: Vec<Seen>, authorizer: Arc<Authorizer>) {
     loop {
         tokio::time::sleep(LOOK).await;
         if files.look() == seen {
@@ -197,11 +198,11 @@ async fn follow(files: PlainFiles, mut seen: Vec<Seen>, door: Arc<Door>) {
             Ok((rules, now)) => {
                 seen = now;
                 tell(&rules);
-                door.set_plain(rules);
+                authorizer.set_plain(rules);
             }
             Err(error) => {
                 tracing::error!(
-                    cause = crate::with_causes(&error),
+                    cause = skua_node::with_causes(&error),
                     "the access control lists cannot be read, so the old ones stay active"
                 );
                 seen = files.look();

@@ -1,7 +1,6 @@
 //! The broker's address for clients.
 
-use std::fmt::Display;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,16 +88,10 @@ impl Service for Refusing {
     fn closed(&self, _: ConnectionId, _: Millis) {}
 }
 
-/// A host with a port, as other programs read it. IPv6 addresses get brackets.
-pub fn host_and_port(host: &str, port: impl Display) -> String {
-    match host.parse::<Ipv6Addr>() {
-        Ok(ip) => format!("[{ip}]:{port}"),
-        Err(_) => format!("{host}:{port}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use skua_node::host_and_port;
+
     use super::*;
 
     fn given(ip: &str, advertised_port: u16) -> String {

@@ -6,21 +6,21 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::BytesMut;
-use skua_acl::{Arrival, Door, LetIn, Signer, Statement, Turn, forwarded};
+use skua_acl::{Arrival, Authorizer, LetIn, Signer, Statement, Turn, forwarded};
 use skua_broker::deny;
+use skua_node::JavaSlaves;
 use skua_protocol::request::{Vouch, VouchResponse};
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, frame};
 use tokio::sync::Semaphore;
 
-use super::java_slaves::JavaSlaves;
 use crate::clock;
 
 /// Limits how many requests that had to wait here use the disk at the same time.
 static BLOCKING: Semaphore = Semaphore::const_new(2);
 
 pub struct Guarded {
-    door: Arc<Door>,
+    authorizer: Arc<Authorizer>,
     service: Arc<dyn Service>,
     java_slaves: Arc<JavaSlaves>,
 }
@@ -28,11 +28,15 @@ pub struct Guarded {
 /// Returns `service` itself if access control is off, so that it costs nothing.
 pub fn guarded(
     service: Arc<dyn Service>,
-    door: &Arc<Door>,
+    authorizer: &Arc<Authorizer>,
     java_slaves: &Arc<JavaSlaves>,
 ) -> Arc<dyn Service> {
-    match door.is_shut() {
-        true => Arc::new(Guarded { door: door.clone(), service, java_slaves: java_slaves.clone() }),
+    match authorizer.is_enabled() {
+        true => Arc::new(Guarded {
+            authorizer: authorizer.clone(),
+            service,
+            java_slaves: java_slaves.clone(),
+        }),
         false => service,
     }
 }
@@ -48,12 +52,14 @@ impl Guarded {
         let from = peer.remote_addr();
         // Name servers have no account. The signature to check is in the body.
         if request.code == RequestCode::Vouch as i32 {
-            let (door, peer) = (self.door.clone(), peer.clone());
-            let answer = move || Outcome::Reply(vouch(&door, &request, &*peer, now));
+            let (authorizer, peer) = (self.authorizer.clone(), peer.clone());
+            let answer = move || Outcome::Reply(vouch(&authorizer, &request, &*peer, now));
             return Outcome::Blocking(Box::new(answer));
         }
         match forwarded::demand(&request) {
-            Some(demand) if !self.door.meets(demand) => return Outcome::Reply(forwarded::unmet()),
+            Some(demand) if !self.authorizer.meets(demand) => {
+                return Outcome::Reply(forwarded::unmet());
+            }
             // A proxy only asks whether this broker makes the checks.
             Some(_) if !forwarded::is_forwarded(&request) => {
                 return Outcome::Reply(Command::success());
@@ -61,20 +67,20 @@ impl Guarded {
             _ => {}
         }
         let arrival = Arrival { from, to: peer.local_addr(), now };
-        match self.door.admit(&mut request, arrival) {
+        match self.authorizer.admit(&mut request, arrival) {
             Ok(visitor) => {
-                if let Some(user) = self.door.user_of(&request) {
+                if let Some(user) = self.authorizer.user_of(&request) {
                     peer.signed_by(user);
                     if is_suspect {
-                        self.door.trials.passed(peer.id(), user);
+                        self.authorizer.trials.passed(peer.id(), user);
                     }
                 }
-                let brokers = self.door.brokers().map(|account| account.access_key());
-                if brokers.is_some() && brokers == self.door.user_of(&request) {
+                let brokers = self.authorizer.brokers().map(|account| account.access_key());
+                if brokers.is_some() && brokers == self.authorizer.user_of(&request) {
                     self.java_slaves.note(request.code, visitor, from.ip(), now);
                 }
                 let client = forwarded::client(&request).unwrap_or(from);
-                let let_in = self.door.let_in(&request, client.ip());
+                let let_in = self.authorizer.let_in(&request, client.ip());
                 let outcome = self.service.clone().serve(peer, request, now);
                 match let_in {
                     Some(let_in) => outcome.map(self.still_allowed(let_in, client)),
@@ -84,9 +90,9 @@ impl Guarded {
             Err(refusal) => {
                 // Brokers and proxies bring the signatures of others.
                 if refusal.is_wrong_password() && forwarded::client(&request).is_none() {
-                    self.door.trials.failed(peer.id(), from.ip(), now);
+                    self.authorizer.trials.failed(peer.id(), from.ip(), now);
                 }
-                Outcome::Reply(deny(&self.door, &request, from, &refusal, now))
+                Outcome::Reply(deny(&self.authorizer, &request, from, &refusal, now))
             }
         }
     }
@@ -99,10 +105,10 @@ impl Guarded {
         let_in: LetIn,
         client: SocketAddr,
     ) -> impl FnOnce(Command) -> Command + Send + 'static {
-        let door = self.door.clone();
-        move |answer| match door.check_again(&let_in) {
+        let authorizer = self.authorizer.clone();
+        move |answer| match authorizer.check_again(&let_in) {
             Ok(()) => answer,
-            Err(refusal) => deny(&door, let_in.request(), client, &refusal, clock::now()),
+            Err(refusal) => deny(&authorizer, let_in.request(), client, &refusal, clock::now()),
         }
     }
 }
@@ -111,13 +117,14 @@ impl Service for Guarded {
     fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
         let from = peer.remote_addr().ip();
         // The question of a name server is about the password of another user.
-        let user =
-            || self.door.user_of(&request).filter(|_| request.code != RequestCode::Vouch as i32);
-        if !self.door.trials.is_suspect(peer.id(), from, user) {
+        let user = || {
+            self.authorizer.user_of(&request).filter(|_| request.code != RequestCode::Vouch as i32)
+        };
+        if !self.authorizer.trials.is_suspect(peer.id(), from, user) {
             return self.decide(peer, request, false, now);
         }
         let (request, len) = without_frame(request);
-        match self.door.trials.turn(peer.id(), from, len, now) {
+        match self.authorizer.trials.turn(peer.id(), from, len, now) {
             Turn::Now => self.decide(peer, request, true, now),
             Turn::After(wait) => {
                 let peer = peer.clone();
@@ -143,7 +150,7 @@ impl Service for Guarded {
     }
 
     fn closed(&self, peer: ConnectionId, now: Millis) {
-        self.door.trials.closed(peer);
+        self.authorizer.trials.closed(peer);
         self.service.closed(peer, now);
     }
 }
@@ -182,10 +189,10 @@ pub(super) async fn answer_of(mut outcome: Outcome) -> Command {
 }
 
 /// Answers a name server's question: who signed the request in the body?
-fn vouch(door: &Door, request: &Command, peer: &dyn Peer, now: Millis) -> Command {
+fn vouch(authorizer: &Authorizer, request: &Command, peer: &dyn Peer, now: Millis) -> Command {
     let refuse = |why: &str| Command::error(ResponseCode::SystemError, why);
     let Ok(asked) = request.header::<Vouch>() else { return refuse("a field is missing") };
-    let is_here = |to: SocketAddr| door.is_here(to, peer.local_addr());
+    let is_here = |to: SocketAddr| authorizer.is_here(to, peer.local_addr());
     if !asked.to.parse().is_ok_and(is_here) {
         return refuse(&format!(
             "this broker is not at {}; if it is reached there, name the address in ownAddresses",
@@ -196,25 +203,25 @@ fn vouch(door: &Door, request: &Command, peer: &dyn Peer, now: Millis) -> Comman
     let (Ok(from), Ok(Some(came))) = (asked.from.parse(), frame::decode(&mut bytes)) else {
         return refuse("no frame of a request to look at");
     };
-    let (signer, cause) = match door.identify(&came, from, now) {
+    let (signer, cause) = match authorizer.identify(&came, from, now) {
         Ok(Signer::Brokers) => ("brokers", None),
         Ok(Signer::Administrator) => ("administrator", None),
         Ok(Signer::Other) => ("other", None),
         Err(refusal) => {
             if refusal.is_wrong_password() {
-                door.trials.failed(peer.id(), peer.remote_addr().ip(), now);
+                authorizer.trials.failed(peer.id(), peer.remote_addr().ip(), now);
             }
-            let answer = deny(door, &came, peer.remote_addr(), &refusal, now);
+            let answer = deny(authorizer, &came, peer.remote_addr(), &refusal, now);
             ("nobody", answer.remark)
         }
     };
-    let Some(voucher) = door.voucher() else {
+    let Some(voucher) = authorizer.voucher() else {
         return refuse("this broker has no innerClientAuthenticationCredentials");
     };
     // With the key or a proof, a stranger could try secrets without asking a server.
     let key = BASE64_STANDARD.encode(voucher.public_key());
     if matches!(signer, "other" | "nobody") && asked.key.as_deref() != Some(&key) {
-        door.trials.failed(peer.id(), peer.remote_addr().ip(), now);
+        authorizer.trials.failed(peer.id(), peer.remote_addr().ip(), now);
         return refuse("this broker answers only name servers at which it has registered");
     }
     let (challenge, to) = (&*asked.challenge, &*asked.to);

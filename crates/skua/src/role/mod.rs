@@ -1,40 +1,24 @@
-//! The roles of a process, with their sockets, threads and timers.
+//! The roles of a process, with their ports.
 
 pub mod access;
-mod acting;
 pub mod address;
 pub mod broker;
 pub mod controller;
-mod due;
 mod fast_port;
-mod grpc;
+mod grpc_metrics;
 mod guarded;
-pub mod healing;
-mod java_slaves;
-mod member;
-mod name_servers;
 pub mod namesrv;
 mod namesrv_checks;
 mod namesrv_guard;
-mod neighbours;
-mod outside;
-mod places;
 pub mod proxy;
-mod raft;
-mod refill;
-mod registration;
-mod replication;
-mod routes;
-pub mod store_options;
-mod switch;
 mod watch;
 
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use raft::peers::group_options;
 use skua_acl::Network;
+use skua_proxy::Transport;
 use skua_remoting::{BindOptions, Limits, Listener, Proxies, Server, ServerOptions};
 
 use crate::security::Tls;
@@ -92,6 +76,12 @@ pub fn server_options(
     let proxies = proxies(config, tls.brokers.guarded);
     let tls = Some(tls.server.clone());
     (bind, ServerOptions { limits, tls, proxies, ..ServerOptions::default() })
+}
+
+/// The TLS, the trusted proxies and the options for calls of a port for gRPC clients.
+fn grpc_transport(config: &skua_config::ServerConfig, tls: &Tls) -> Transport {
+    let proxies = proxies(config, tls.brokers.guarded);
+    Transport { server_tls: tls.server.clone(), proxies, calls: tls.signed_calls() }
 }
 
 /// Decides which senders may name a client's address (PROXY protocol). With access control the

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use skua_config::Settings;
@@ -10,7 +11,6 @@ use skua_protocol::{Command, RequestCode, request_code};
 use skua_remoting::{Client, ClientOptions, Server};
 use tokio::task::JoinHandle;
 
-use super::due::SLEEP_MAX;
 use super::namesrv_guard::{Accounts, guarded};
 use super::watch::WatchedNameServer;
 use super::{listen, server_options, stop_servers};
@@ -18,6 +18,9 @@ use crate::clock;
 use crate::files::Disk;
 use crate::http::Watched;
 use crate::security::Tls;
+
+/// Longest sleep, so that a clock that goes back delays timed work by no more than this.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 pub struct NameServer {
     server: Server,
@@ -36,7 +39,7 @@ impl NameServer {
             settings.server.listen_port,
             &bind,
         )?;
-        let to_brokers = ClientOptions { tls: tls.client.clone(), ..ClientOptions::default() };
+        let to_brokers = ClientOptions { hook: None, ..tls.signed_calls() };
         let to_brokers = Client::new(to_brokers);
         let accounts = Accounts::of(&settings)?;
         let namesrv = Arc::new(Namesrv::new(NamesrvOptions {

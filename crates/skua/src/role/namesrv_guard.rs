@@ -20,7 +20,9 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::{Bytes, BytesMut};
 use skua_acl::binding::BINDING;
-use skua_acl::{ACCESS_KEY, Check, Denials, Door, DoorRules, Signer, Statement, Trials, Turn};
+use skua_acl::{
+    ACCESS_KEY, Authorizer, AuthorizerRules, Check, Denials, Signer, Statement, Trials, Turn,
+};
 use skua_broker::{brokers_administer, configured_users, inner_credentials};
 use skua_config::Settings;
 use skua_namesrv::PendingRegistrations;
@@ -53,7 +55,7 @@ pub enum Accounts {
     NotConfigured,
     /// `authenticationEnabled=false`: like in RocketMQ, everybody may change everything.
     Open,
-    Known(Box<Door>),
+    Known(Box<Authorizer>),
 }
 
 impl Accounts {
@@ -64,16 +66,19 @@ impl Accounts {
             return Ok(Self::Open);
         }
         let Some(brokers) = inner_credentials(auth)? else { return Ok(Self::NotConfigured) };
-        let book = configured_users(auth)?;
-        let rules = DoorRules {
+        let acl_table = configured_users(auth)?;
+        let rules = AuthorizerRules {
             authentication: true,
             brokers: Some(brokers),
             // Without a first user, brokers check the signatures of administrators.
             brokers_administer: auth.init_authentication_user.is_some()
-                && brokers_administer(auth, &book)?,
-            ..DoorRules::default()
+                && brokers_administer(auth, &acl_table)?,
+            ..AuthorizerRules::default()
         };
-        Ok(Self::Known(Box::new(Door::new(rules, Arc::new(ArcSwap::from_pointee(book))))))
+        Ok(Self::Known(Box::new(Authorizer::new(
+            rules,
+            Arc::new(ArcSwap::from_pointee(acl_table)),
+        ))))
     }
 }
 
@@ -88,7 +93,7 @@ pub fn guarded(
     let accounts = match accounts {
         Accounts::Open => return Ok(service),
         Accounts::NotConfigured => None,
-        Accounts::Known(door) => Some(door),
+        Accounts::Known(authorizer) => Some(authorizer),
     };
     Ok(Arc::new(Guard {
         service,
@@ -106,7 +111,7 @@ pub fn guarded(
 struct Guard {
     service: Arc<dyn Service>,
     serves: fn(RequestCode) -> bool,
-    accounts: Option<Box<Door>>,
+    accounts: Option<Box<Authorizer>>,
     client: Client,
     brokers: Mutex<Brokers>,
     checks: Checks,
@@ -250,7 +255,7 @@ impl Guard {
         now: Millis,
     ) -> Outcome {
         let from = peer.remote_addr().ip();
-        let own = self.accounts.as_ref().map(|door| door.identify(&request, from, now));
+        let own = self.accounts.as_ref().map(|authorizer| authorizer.identify(&request, from, now));
         let is_known = matches!(own, Some(Ok(signer)) if may(signer, code));
         let is_guarded = lock(&self.brokers).key.is_some();
         if is_known || self.accounts.is_none() && !is_guarded {
@@ -398,7 +403,7 @@ impl Guard {
 
     /// Whether it is the public key of the brokers' account.
     fn is_of_brokers(&self, key: Vec<u8>) -> bool {
-        let own = self.accounts.as_ref().and_then(|door| door.voucher());
+        let own = self.accounts.as_ref().and_then(|authorizer| authorizer.voucher());
         if own.is_some_and(|own| own.public_key() != key) {
             return false;
         }

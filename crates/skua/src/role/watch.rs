@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use skua_acl::Door;
+use skua_acl::Authorizer;
 use skua_broker::{Broker, Figures};
+use skua_node::{Control, RegisteredAt};
 use skua_protocol::sync::lock;
 use skua_protocol::times::Times;
 use skua_protocol::{Millis, QueueId, QueueOffset, RequestCode, ResponseCode, names};
@@ -15,9 +16,7 @@ use skua_raft::{Role, Status};
 use skua_remoting::Metrics;
 use skua_store::Store;
 
-use super::grpc::metrics::WatchedPort;
-use super::raft::Control;
-use super::registration::RegisteredAt;
+use super::grpc_metrics::WatchedPort;
 use crate::clock;
 use crate::http::metric::{self, Metric};
 use crate::http::{Family, Watched};
@@ -36,7 +35,7 @@ pub struct WatchedBroker {
     pub name: String,
     pub ports: Ports,
     pub reached: Arc<RegisteredAt>,
-    pub door: Arc<Door>,
+    pub authorizer: Arc<Authorizer>,
     /// The group that elects its master, if there is one.
     pub group: Option<Arc<Control>>,
     /// The port for gRPC clients, if it is open.
@@ -79,7 +78,7 @@ impl Watched for WatchedBroker {
         }
         families.extend(of_ports(&self.ports));
         let (registered, known) = self.reached.counts();
-        let denials = &self.door.denials;
+        let denials = &self.authorizer.denials;
         families.push(
             Family::of(metric::DENIED_REQUESTS)
                 .with([("check", "authentication")], denials.authentication.load(Relaxed))

@@ -7,7 +7,7 @@ use std::path::Path;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// These crates still have circles.
-const TANGLED: [&str; 4] = ["protocol", "sim", "skua", "store"];
+const TANGLED: [&str; 2] = ["protocol", "store"];
 
 /// The parts of a path, counted from the root of the crate.
 type Name = Vec<String>;
@@ -154,4 +154,18 @@ fn code_reads_every_attribute_and_every_key_that_claims_an_effect() {
     assert!(keys > 100 && names.len() > keys + 10, "{names:?}");
     names.retain(|name| !(words.contains(&**name) || name.starts_with('"') && code.contains(name)));
     assert_eq!(names, [""; 0], "use these, or warn that they have no effect");
+}
+
+/// Each method of `Broker` can reach every field. New work belongs to an owner in
+/// `crates/broker/src/broker/`, which gets only the parts that it uses.
+#[test]
+fn the_broker_has_few_methods() {
+    const METHODS_MAX: usize = 79;
+    let mut code = String::new();
+    read_code(&Path::new(ROOT).join("crates/broker/src"), &mut code);
+    let blocks = code.split("\nimpl Broker {").skip(1);
+    let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "}"));
+    let is_method = |line: &&str| !line.trim().starts_with("//") && line.contains(" fn ");
+    let methods = lines.filter(is_method).count();
+    assert!((1..=METHODS_MAX).contains(&methods), "Broker has {methods} methods");
 }

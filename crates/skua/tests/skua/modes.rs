@@ -79,13 +79,18 @@ fn pair(scene: &Scene, name: &str, namesrv: &str, role: &str) -> [Broker; 2] {
     [master, slave]
 }
 
+/// The line `dLegerPeers`, with free ports.
+fn new_peers(size: usize) -> &'static str {
+    let peers: Vec<_> = (0..size).map(|nth| format!("n{nth}-127.0.0.1:{}", free_port())).collect();
+    format!("dLegerPeers={}", peers.join(";")).leak()
+}
+
 /// The members of a Raft group. Their folders have the name of the installation.
 fn group(scene: &Scene, installation: &str, size: usize, namesrv: &str, keys: &str) -> Vec<Broker> {
-    let peers: Vec<_> = (0..size).map(|nth| format!("n{nth}-127.0.0.1:{}", free_port())).collect();
+    let peers = new_peers(size);
     let member = |nth| {
         let keys = format!(
-            "brokerName=broker-a\nenableDLegerCommitLog=true\ndLegerPeers={}\ndLegerSelfId=n{nth}\n{keys}",
-            peers.join(";")
+            "brokerName=broker-a\nenableDLegerCommitLog=true\n{peers}\ndLegerSelfId=n{nth}\n{keys}"
         );
         broker(scene, &format!("{installation}-{nth}"), namesrv, &keys)
     };
@@ -105,6 +110,14 @@ fn wait_same_logs(brokers: &[Broker]) {
         let first = brokers[0].log();
         (!first.is_empty() && brokers.iter().all(|broker| broker.log() == first)).then_some(())
     });
+}
+
+/// The doctor's findings with this code.
+fn findings(namesrv: &str, code: &str) -> Vec<Value> {
+    let output = skua().args(["doctor", "--json", "-n", namesrv]).output().expect("it runs");
+    let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let all = report["findings"].as_array().expect("a list");
+    all.iter().filter(|finding| finding["code"] == code).cloned().collect()
 }
 
 fn route(namesrv: &str, topic: &str) -> Option<Value> {
@@ -244,6 +257,115 @@ fn a_controller_elects_the_slave_when_the_master_is_killed() {
     client.send();
     client.reads_all();
     cluster.wait_same_logs();
+}
+
+#[test]
+fn a_raft_group_goes_on_at_new_addresses() {
+    let scene = scene();
+    let namesrv = Namesrv::start(&scene, Kind::Skua);
+    let mut members = group(&scene, "member", 3, &namesrv.addr, "");
+    let mut client = Client::new(&namesrv.addr);
+    client.send();
+    wait_same_logs(&members);
+    members.iter_mut().for_each(|member| member.process.kill());
+    // A member with an empty store learns the old addresses from the others.
+    std::fs::remove_dir_all(members[2].store()).expect("its store");
+    let peers = new_peers(3);
+    members.iter_mut().for_each(|member| member.launch_moved(&[peers]));
+    client.send();
+    client.reads_all();
+    wait_same_logs(&members);
+    assert!(findings(&namesrv.addr, "raft-list-differs").is_empty());
+}
+
+#[test]
+fn a_member_that_is_added_again_at_a_new_address_is_reached_despite_old_files() {
+    let scene = scene();
+    let namesrv = Namesrv::start(&scene, Kind::Skua);
+    let mut members = group(&scene, "member", 3, &namesrv.addr, "");
+    let mut client = Client::new(&namesrv.addr);
+    client.send();
+    let moved = member_with_role(&members, "follower");
+    let status = wire::raft_status(&members[moved].addr).expect("a status");
+    let address = format!("127.0.0.1:{}", free_port());
+    let listed = (0..3).map(|nth| match nth == moved {
+        true => format!("n{nth}-{address}"),
+        false => format!("n{nth}-{}", status["members"][nth]["address"].as_str().expect("text")),
+    });
+    let peers: &str = format!("dLegerPeers={}", listed.collect::<Vec<_>>().join(";")).leak();
+    let raft = |action: &str, words: &str| {
+        let command = format!("raft {action} -n {} -b broker-a {words}", namesrv.addr);
+        wait_until(action, LIMIT, || run(&command, "").ok());
+    };
+    members[moved].process.kill();
+    raft("remove", &format!("n{moved}"));
+    std::fs::remove_dir_all(members[moved].store()).expect("its store");
+    members[moved].launch_moved(&[peers]);
+    raft("add", &format!("n{moved} {address}"));
+    client.send();
+    wait_same_logs(&members);
+
+    // The doctor advises to correct the other files, and to restart these members.
+    assert!(!findings(&namesrv.addr, "raft-list-differs").is_empty());
+    for nth in (0..3).filter(|nth| *nth != moved) {
+        members[nth].process.kill();
+        members[nth].set(&[peers]);
+        members[nth].start_again(Kind::Skua);
+    }
+    client.send();
+    wait_same_logs(&members);
+    assert!(findings(&namesrv.addr, "raft-list-differs").is_empty());
+}
+
+#[test]
+fn controllers_and_their_brokers_go_on_at_new_addresses() {
+    use_binary();
+    let mut cluster = ControlledCluster::start((Kind::Skua, 3), &[Kind::Skua; 2], &[]);
+    let mut client = Client::new(&cluster.namesrv.addr);
+    client.send();
+    cluster.brokers.iter_mut().for_each(|broker| broker.process.kill());
+    cluster.controllers.move_all();
+    let controllers: &str = format!("controllerAddr={}", cluster.controllers.addr()).leak();
+    cluster.brokers.iter_mut().for_each(|broker| broker.launch_moved(&[controllers]));
+    cluster.wait_in_sync(2);
+    client.send();
+    client.reads_all();
+    cluster.wait_same_logs();
+}
+
+#[test]
+fn a_master_and_its_slave_go_on_at_new_addresses() {
+    let scene = scene();
+    let namesrv = Namesrv::start(&scene, Kind::Skua);
+    let mut brokers = pair(&scene, "a", &namesrv.addr, "SYNC_MASTER");
+    let mut client = Client::new(&namesrv.addr);
+    client.send();
+    brokers.iter_mut().for_each(|broker| broker.process.kill());
+    brokers.iter_mut().for_each(|broker| broker.launch_moved(&[]));
+    client.send();
+    client.reads_all();
+    wait_same_logs(&brokers);
+}
+
+#[test]
+fn two_brokers_with_one_name_and_id_are_named_until_one_is_stopped() {
+    let scene = scene();
+    let namesrv = Namesrv::start(&scene, Kind::Skua);
+    let mut brokers = ["first", "second"].map(|folder| {
+        let mut broker = broker(&scene, folder, &namesrv.addr, "brokerName=a");
+        broker.wait_registered();
+        broker
+    });
+    let names_both = |text: &str| {
+        text.contains("same name and id") && brokers.iter().all(|one| text.contains(&one.addr))
+    };
+    let found = findings(&namesrv.addr, "broker-duplicate");
+    assert!(found.len() == 1 && names_both(&found[0].to_string()), "{found:?}");
+    wait_until("the line in the name server's log", LIMIT, || {
+        namesrv.process.output().lines().any(names_both).then_some(())
+    });
+    brokers[0].stop();
+    assert!(findings(&namesrv.addr, "broker-duplicate").is_empty());
 }
 
 #[test]

@@ -14,7 +14,20 @@ use super::{CommitLog, END_OF_FILE_LEN, Tail};
 use crate::consume_queue::Queue;
 use crate::disk::DiskError;
 use crate::error::AppendError;
-use crate::gate::Epoch;
+use crate::watermark::Epoch;
+
+/// Appends overtake each other all the time. Up to this many milliseconds, that is not worth a look
+/// at the clock.
+const OVERTAKEN_MS: i64 = 100;
+
+/// Returns the current time.
+pub(super) struct Clock(Box<dyn Fn() -> Millis + Send + Sync>);
+
+impl std::fmt::Debug for Clock {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Clock")
+    }
+}
 
 /// One record of an append: its bytes in the buffer, and its queue.
 #[derive(Debug)]
@@ -49,6 +62,10 @@ pub(crate) enum Appended {
 }
 
 impl CommitLog {
+    pub(crate) fn set_clock(&self, clock: Box<dyn Fn() -> Millis + Send + Sync>) {
+        let _ = self.clock.set(Clock(clock));
+    }
+
     /// Appends all parts of `buffer` as one contiguous piece of one file. Assigns a queue offset to
     /// each record, and calls `assigned` with both offsets of each.
     pub(crate) fn append(
@@ -58,6 +75,9 @@ impl CommitLog {
         now: Millis,
         mut assigned: impl FnMut(PhysicalOffset, QueueOffset),
     ) -> Result<Appended, AppendError> {
+        let covered =
+            parts.iter().try_fold(0, |at, part| (part.bytes.start == at).then_some(part.bytes.end));
+        assert!(covered == Some(buffer.len()), "the records of an append leave a gap or overlap");
         let len = buffer.len() as u64;
         let max = self.file_size - END_OF_FILE_LEN;
         if len > max {
@@ -89,12 +109,7 @@ impl CommitLog {
             }
             let first = self.make_room(tail, len).map_err(|cause| self.no_room(cause))?;
 
-            // As in Java, the time is taken under the lock, so that store times never decrease
-            // along the log.
-            let last_timestamp = self.last_timestamp.load(Ordering::Relaxed);
-            let timestamp = last_timestamp.max(now.0.max(0) as u64);
-            self.last_timestamp.store(timestamp, Ordering::Relaxed);
-            store_timestamp = Millis(timestamp as i64);
+            store_timestamp = self.next_timestamp(now);
 
             for part in parts {
                 let physical_offset = PhysicalOffset(first + part.bytes.start as u64);
@@ -116,6 +131,21 @@ impl CommitLog {
             self.files_wanted.wake();
         }
         Ok(Appended::At { store_timestamp, epoch })
+    }
+
+    /// Returns the store time of the next record. Call this under the append lock.
+    ///
+    /// As in Java, store times decrease along the log only if the clock does. `now` cannot show
+    /// that, because the caller may have waited since it took the time. So the clock decides.
+    fn next_timestamp(&self, now: Millis) -> Millis {
+        let last = Millis(self.last_timestamp.load(Ordering::Relaxed) as i64);
+        let timestamp = match self.clock.get() {
+            // A record without a store time is invalid.
+            Some(Clock(read)) if last.since(now) > OVERTAKEN_MS => read().min(last).max(Millis(1)),
+            _ => last.max(now),
+        };
+        self.last_timestamp.store(timestamp.0 as u64, Ordering::Relaxed);
+        timestamp
     }
 
     /// Returns the offset for the next `len` bytes and maps windows for them. Ends the active file

@@ -8,8 +8,8 @@ use skua_protocol::sync::{lock, write_lock};
 use super::{CommitLog, LOG};
 use crate::disk::{Allocation, DiskResult};
 use crate::error::ReplicateError;
-use crate::gate::Epoch;
 use crate::handles::FileKey;
+use crate::watermark::Epoch;
 
 impl CommitLog {
     /// Accepts appends from now on, if the log still ends at `end`. `begin` returns the new epoch.
@@ -18,8 +18,10 @@ impl CommitLog {
         if tail.end != end || tail.closed {
             return None;
         }
-        tail.epoch = Some(begin());
-        tail.epoch
+        let epoch = Some(begin());
+        assert!(epoch > tail.epoch, "the new epoch {epoch:?} is not after {:?}", tail.epoch);
+        tail.epoch = epoch;
+        epoch
     }
 
     /// Refuses appends. No append is running when this returns.
@@ -28,7 +30,9 @@ impl CommitLog {
     }
 
     pub(crate) fn resume_appends(&self, epoch: Epoch) {
-        lock(&self.tail).epoch = Some(epoch);
+        let mut tail = lock(&self.tail);
+        assert!(Some(epoch) >= tail.epoch, "appends resume in {epoch:?}, before {:?}", tail.epoch);
+        tail.epoch = Some(epoch);
     }
 
     /// Deletes all files. The empty log then begins at `at`.

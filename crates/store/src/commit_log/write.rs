@@ -24,6 +24,7 @@ impl CommitLog {
     /// Adds `bytes` to the log at `at`. Windows must cover them. Returns true if the caller must
     /// wake the files thread, after it has released the lock.
     pub(super) fn add(&self, tail: &mut Tail, at: u64, bytes: &[u8]) -> DiskResult<bool> {
+        assert!(at >= tail.end, "an append at {at} overwrites the log, which ends at {}", tail.end);
         let end = at + bytes.len() as u64;
         let gathers = self.write_by == WriteBy::Call
             && tail.epoch.is_some()
@@ -82,9 +83,15 @@ impl CommitLog {
         if let Some(Failure(cause)) = self.failure() {
             return Err(DiskError::clone(&cause));
         }
+        let from = self.gathered_from.load(Ordering::SeqCst);
+        assert!(
+            from == tail.end - tail.gathered.len() as u64,
+            "the records gathered from {from} on do not end with the log at {}",
+            tail.end
+        );
         // If the process dies during the call, recovery finds a torn record, as after a power cut.
         let gathered = std::mem::take(&mut tail.gathered);
-        let written = put(tail, tail.end - gathered.len() as u64, &gathered);
+        let written = put(tail, from, &gathered);
         tail.gathered = gathered;
         written.inspect_err(|cause| drop(self.fail(cause.clone())))?;
         tail.gathered.clear();

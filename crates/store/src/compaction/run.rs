@@ -35,6 +35,8 @@ impl Store {
     pub(crate) fn compaction_due(&self, now: Millis) -> Millis {
         {
             let mut next = lock(&self.compaction.next_round);
+            // The clock may have been set back.
+            *next = now.plus(self.options.compaction_interval_ms).min(*next);
             if now < *next {
                 return *next;
             }

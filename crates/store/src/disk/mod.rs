@@ -187,6 +187,27 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     /// Returns the whole content; `None` if the file does not exist.
     fn read_whole(&self, path: &Path) -> DiskResult<Option<Vec<u8>>>;
 
+    /// Gives a file new content. After a crash it has the old content or the new.
+    fn replace(&self, path: &Path, content: &[u8]) -> DiskResult<()> {
+        let path = self.resolve(path).unwrap_or_else(|| path.to_owned());
+        let mut new = path.clone();
+        new.as_mut_os_string().push(".tmp");
+        self.write_whole(&new, content)?;
+        self.rename(&new, &path)?;
+        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+        self.sync_dir(dir.unwrap_or(Path::new(".")))
+    }
+
+    /// The path of a file or directory without links; `None` if it does not exist.
+    fn resolve(&self, path: &Path) -> Option<PathBuf>;
+
+    fn exists(&self, path: &Path) -> bool {
+        self.resolve(path).is_some()
+    }
+
+    /// Creates a directory, and missing ones above it. An existing one is not an error.
+    fn create_dir(&self, dir: &Path) -> DiskResult<()>;
+
     /// Lists a directory, sorted by name. The list is empty if the directory does not exist.
     fn list(&self, dir: &Path) -> DiskResult<Vec<Listed>>;
 
@@ -196,7 +217,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     /// Deletes a directory and its content. A missing directory is not an error.
     fn remove_dir(&self, dir: &Path) -> DiskResult<()>;
 
-    /// Renames a file. Replaces an existing file `to` atomically.
+    /// Renames a file or directory. Replaces an existing file `to` atomically.
     fn rename(&self, from: &Path, to: &Path) -> DiskResult<()>;
 
     /// Makes creations, renames and deletions of the direct entries of `dir` durable.

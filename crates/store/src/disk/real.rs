@@ -118,6 +118,14 @@ impl Disk for RealDisk {
         }
     }
 
+    fn resolve(&self, path: &Path) -> Option<PathBuf> {
+        path.canonicalize().ok()
+    }
+
+    fn create_dir(&self, dir: &Path) -> DiskResult<()> {
+        make_dirs(dir).map_err(|e| DiskError::new("create", dir, e))
+    }
+
     fn list(&self, dir: &Path) -> DiskResult<Vec<Listed>> {
         let list = || -> io::Result<Vec<Listed>> {
             let mut listed = Vec::new();

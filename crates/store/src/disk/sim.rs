@@ -10,7 +10,6 @@ mod state;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -22,7 +21,7 @@ use super::{
     WindowsInUse,
 };
 use file::SimFile;
-use state::{Inode, NameChange, State};
+use state::{Inode, NameChange, State, names_below};
 
 /// How the machine went down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -200,6 +199,17 @@ impl Disk for SimDisk {
         })
     }
 
+    fn resolve(&self, path: &Path) -> Option<PathBuf> {
+        names_below(&lock(&self.state).names, path).next().map(|_| path.to_owned())
+    }
+
+    fn create_dir(&self, dir: &Path) -> DiskResult<()> {
+        self.run("create", dir, |state| {
+            state.dirs.extend(dir.ancestors().map(Path::to_owned));
+            Ok(())
+        })
+    }
+
     fn list(&self, dir: &Path) -> DiskResult<Vec<Listed>> {
         self.run("list", dir, |state| {
             let mut listed = BTreeMap::new();
@@ -253,8 +263,11 @@ impl Disk for SimDisk {
             if state.crashes_now() {
                 return Err(io::Error::other("machine is down"));
             }
-            if !state.names.contains_key(from) {
+            if names_below(&state.names, from).next().is_none() {
                 return Err(io::ErrorKind::NotFound.into());
+            }
+            if !state.names.contains_key(from) {
+                state.rename_dirs(from, to);
             }
             state.change_names(NameChange::Rename(from.to_owned(), to.to_owned()));
             Ok(())
@@ -323,16 +336,6 @@ fn is_gone_below(dir: &Path, path: &Path, names: &BTreeMap<PathBuf, usize>) -> b
     let Some(first) = below.components().next() else { return false };
     let child = dir.join(first);
     names_below(names, &child).next().is_none()
-}
-
-/// The entries of `names` that are `dir` or lie below it. Paths are sorted by their parts, so these
-/// entries stand together.
-fn names_below<'a>(
-    names: &'a BTreeMap<PathBuf, usize>,
-    dir: &'a Path,
-) -> impl Iterator<Item = (&'a PathBuf, &'a usize)> {
-    let from = names.range::<Path, _>((Bound::Included(dir), Bound::Unbounded));
-    from.take_while(move |(name, _)| name.starts_with(dir))
 }
 
 #[derive(Debug)]

@@ -83,7 +83,8 @@ impl Index {
         for (nth, view) in views.iter().rev().enumerate() {
             let header = &view.header;
             let (first, last) = (header.first_time, header.last_time);
-            if begin <= last && end >= first {
+            // The first time is the later one if the clock was set back.
+            if begin <= last && end >= first.min(last) {
                 let waiting = if nth == 0 { &waiting[..] } else { &[] };
                 for entry in waiting.iter().rev() {
                     if is_within(header, entry, begin, end) && !hit(entry.offset)? {
@@ -133,9 +134,9 @@ impl Index {
 }
 
 fn is_within(header: &Header, entry: &IndexEntry, begin: u64, end: u64) -> bool {
-    // Entries contain only seconds.
+    // Entries contain only seconds, and 0 for all times before the first one of the file.
     let time = header.first_time + u64::from(entry.seconds) * 1000;
-    time + 999 >= begin && time <= end
+    time + 999 >= begin && (time <= end || entry.seconds == 0)
 }
 
 /// The entries of one slot in one file, from the newest to the oldest.

@@ -1,5 +1,7 @@
 //! The index thread.
 
+use std::sync::atomic::Ordering;
+use std::task::Context;
 use std::time::Duration;
 
 use skua_protocol::Millis;
@@ -57,26 +59,25 @@ impl Store {
         cause
     }
 
-    /// Runs the index thread until [`close`](Self::close). `clock` returns the current time.
-    pub fn run_index(&self, clock: impl Fn() -> Millis) {
-        let Some(index) = &self.index else { return };
-        while !self.is_closing() {
-            let is_closing = || self.is_closing();
-            match self.index_round(clock()) {
-                Ok(0) => {
-                    let is_behind = || index.position() < self.dispatched().0;
-                    let ready = || self.is_closing() || (self.failure().is_none() && is_behind());
-                    self.index_wanted.sleep(LONG_SLEEP, ready);
-                    std::thread::sleep(REST);
-                }
-                Ok(_) => {}
-                Err(cause) if cause.is_temporary() => {
-                    tracing::warn!(%cause, "index files are written later");
-                    std::thread::sleep(FULL_DISK_PAUSE);
-                }
-                Err(_) => self.index_wanted.sleep(LONG_SLEEP, is_closing),
-            }
+    pub(crate) fn index_step(&self, context: &Context<'_>, now: Millis) -> Option<Duration> {
+        let index = self.index.as_ref()?;
+        if self.is_index_idle.swap(false, Ordering::Relaxed) {
+            return Some(REST);
         }
+        Some(match self.index_round(now) {
+            Ok(0) => {
+                self.is_index_idle.store(true, Ordering::Relaxed);
+                let is_behind = || index.position() < self.dispatched().0;
+                let ready = || self.is_closing() || (self.failure().is_none() && is_behind());
+                self.index_wanted.sleep(context, LONG_SLEEP, ready)
+            }
+            Ok(_) => Duration::ZERO,
+            Err(cause) if cause.is_temporary() => {
+                tracing::warn!(%cause, "index files are written later");
+                FULL_DISK_PAUSE
+            }
+            Err(_) => self.index_wanted.sleep(context, LONG_SLEEP, || self.is_closing()),
+        })
     }
 
     /// First step of a checkpoint. If the disk is full, the checkpoint keeps the old state of the

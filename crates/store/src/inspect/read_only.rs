@@ -2,7 +2,7 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::disk::{
@@ -36,6 +36,14 @@ impl Disk for ReadOnly {
 
     fn read_whole(&self, path: &Path) -> DiskResult<Option<Vec<u8>>> {
         self.0.read_whole(path)
+    }
+
+    fn resolve(&self, path: &Path) -> Option<PathBuf> {
+        self.0.resolve(path)
+    }
+
+    fn create_dir(&self, dir: &Path) -> DiskResult<()> {
+        refused("create", dir)
     }
 
     fn list(&self, dir: &Path) -> DiskResult<Vec<Listed>> {

@@ -189,6 +189,15 @@ impl Store {
             bytes_per_second: progress.forecast.bytes_per_second(),
             seconds_left: space.and(progress.forecast.seconds_for(until_refused)),
         };
+        // The clock may have been set back.
+        for (at, pause_ms) in [
+            (&mut progress.next_log_file, rules.log_pause_ms as i64),
+            (&mut progress.next_queue_file, rules.queue_pause_ms as i64),
+            (&mut progress.next_space_warning, WARNING_MS),
+            (&mut progress.next_failure_warning, WARNING_MS),
+        ] {
+            *at = now.plus(pause_ms).min(*at);
+        }
         let mut next = now.plus(LOOK_MS);
         if self.failure().is_some() {
             return next;

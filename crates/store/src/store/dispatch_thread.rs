@@ -2,6 +2,7 @@
 //! of a connection.
 
 use std::sync::MutexGuard;
+use std::task::Context;
 use std::time::Duration;
 
 use skua_protocol::Millis;
@@ -65,7 +66,9 @@ impl Store {
         let round = dispatcher.round(&self.log, &self.queues, end, Trust::Own, &tell);
         let cause = match round {
             Ok((count, Stop::Done)) => {
-                *lock(&self.dispatched) = (dispatcher.position, dispatcher.timestamp);
+                let (to, time) = (dispatcher.position, dispatcher.timestamp);
+                let (from, _) = std::mem::replace(&mut *lock(&self.dispatched), (to, time));
+                assert!(from <= to, "the dispatched offset goes back from {from} to {to}");
                 self.queues.forget_deleted(dispatcher.position);
                 if let (Some(index), Some(keys)) = (&self.index, &dispatcher.keys) {
                     index.hand_over(keys);
@@ -107,19 +110,17 @@ impl Store {
         Ok(())
     }
 
-    /// Runs the dispatch thread until [`close`](Self::close).
-    pub fn run_dispatch(&self) {
-        while !self.is_closing() {
-            let ready = || self.is_closing() || self.dispatched().0 < self.end.visible();
-            match self.dispatch_round(lock(&self.dispatcher)) {
-                Ok(0) => self.end.dispatch_wanted.sleep(LONG_SLEEP, ready),
-                Ok(_) => {}
-                Err(cause) if cause.is_temporary() => {
-                    tracing::warn!(%cause, "consume queues are written later");
-                    self.end.dispatch_wanted.sleep(FULL_DISK_PAUSE, || self.is_closing());
-                }
-                Err(_) => self.end.dispatch_wanted.sleep(LONG_SLEEP, || self.is_closing()),
+    pub(super) fn dispatch_step(&self, context: &Context<'_>) -> Duration {
+        let (wanted, is_closing) = (&self.end.dispatch_wanted, || self.is_closing());
+        let ready = || self.is_closing() || self.dispatched().0 < self.end.visible();
+        match self.dispatch_round(lock(&self.dispatcher)) {
+            Ok(0) => wanted.sleep(context, LONG_SLEEP, ready),
+            Ok(_) => Duration::ZERO,
+            Err(cause) if cause.is_temporary() => {
+                tracing::warn!(%cause, "consume queues are written later");
+                wanted.sleep(context, FULL_DISK_PAUSE, is_closing)
             }
+            Err(_) => wanted.sleep(context, LONG_SLEEP, is_closing),
         }
     }
 }

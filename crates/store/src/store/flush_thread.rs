@@ -4,6 +4,8 @@
 //! syncs the queues, which can take a minute if there are many.
 
 use std::sync::atomic::Ordering;
+use std::task::Context;
+use std::time::Duration;
 
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
@@ -62,22 +64,20 @@ impl Store {
         next
     }
 
-    /// Runs the checkpoint thread until [`close`](Self::close). `clock` returns the current time.
-    pub fn run_checkpoint(&self, clock: impl Fn() -> Millis) {
-        while !self.is_closing() {
-            let next = self.checkpoint_due(clock());
-            self.close_wanted.sleep(until(next, clock()), || self.is_closing());
-        }
+    pub(super) fn checkpoint_step(
+        &self,
+        context: &Context<'_>,
+        clock: &dyn Fn() -> Millis,
+    ) -> Duration {
+        let next = self.checkpoint_due(clock());
+        self.close_wanted.sleep(context, until(next, clock()), || self.is_closing())
     }
 
-    /// Runs the flush thread until [`close`](Self::close). `clock` returns the current time.
-    pub fn run_flush(&self, clock: impl Fn() -> Millis) {
-        while !self.is_closing() {
-            let next = self.flush_due(clock());
-            let is_due = || self.end.mark.is_waited_for() || self.is_flush_due_by_append();
-            let waits = || self.failure().is_none() && is_due();
-            self.end.mark.wanted.sleep(until(next, clock()), || self.is_closing() || waits());
-        }
+    pub(super) fn flush_step(&self, context: &Context<'_>, clock: &dyn Fn() -> Millis) -> Duration {
+        let next = self.flush_due(clock());
+        let is_due = || self.end.mark.is_waited_for() || self.is_flush_due_by_append();
+        let waits = || self.failure().is_none() && is_due();
+        self.end.mark.wanted.sleep(context, until(next, clock()), || self.is_closing() || waits())
     }
 
     fn is_flush_due_by_append(&self) -> bool {
@@ -89,7 +89,7 @@ impl Store {
     pub(crate) fn wake_for_append(&self) {
         self.end.tell_round();
         // In the other modes a record becomes visible later, and that event wakes dispatch.
-        if self.end.shows_unflushed && !self.gate.is_in_group() {
+        if self.end.shows_unflushed && !self.watermark.is_raft() {
             self.end.dispatch_wanted.wake();
         }
         self.wake_flush_for_append();
@@ -165,14 +165,14 @@ impl Store {
 mod tests {
     use std::sync::Arc;
     use std::sync::atomic::AtomicI64;
-    use std::time::{Duration, Instant};
+    use std::time::Instant;
 
     use skua_protocol::QueueId;
     use skua_protocol::record::NewRecord;
 
     use super::*;
-    use crate::StoreOptions;
     use crate::disk::SimDisk;
+    use crate::{StoreOptions, Worker};
 
     #[test]
     fn the_log_is_flushed_while_the_flush_of_the_queues_takes_for_ever() {
@@ -197,8 +197,8 @@ mod tests {
         };
         let all_are_flushed = std::thread::scope(|scope| {
             let flushing_queues = lock(&store.checkpoint);
-            scope.spawn(|| store.run_flush(clock));
-            scope.spawn(|| store.run_checkpoint(clock));
+            scope.spawn(|| store.run(Worker::Flush, clock));
+            scope.spawn(|| store.run(Worker::Checkpoint, clock));
             let all_are_flushed = (0..10).all(is_flushed);
             drop(flushing_queues);
             store.close().expect("nothing fails");

@@ -222,11 +222,6 @@ impl Timer {
         if !lock(&self.shared).delivers {
             return Ok(false);
         }
-        if slot.tick >= self.options.tick(now.0) {
-            // The clock was set back, so the remaining messages wait.
-            work.slot = Some(slot);
-            return Ok(false);
-        }
         let done = self.go_on(&mut slot, work, messages, now);
         if slot.phase == Phase::Damaged {
             work.is_damaged = true;
@@ -398,7 +393,7 @@ impl Timer {
         }
         let topic = given.get(REAL_TOPIC);
         let out = given.get(TIMER_OUT_MS).and_then(|out| out.parse::<i64>().ok());
-        // Never deliver a message early, whatever the unit contains.
+        // Never deliver a message early, whatever the unit contains and however the clock was set.
         let is_early = out.is_some_and(|out| self.options.tick(out) >= self.options.tick(now.0));
         let rolls = unit.rolls() || is_early;
         if !unit.rolls() {

@@ -159,7 +159,7 @@ impl Timer {
             let shared = lock(&self.shared);
             (options.tick(now.0), shared.read, shared.delivers)
         };
-        // After the clock was set back, messages must not get into a slot that was delivered.
+        // A slave's clock may be behind that of its master.
         let write_tick = now_tick.max(read);
         let out_tick = options.tick(out);
         // The first slot that still accepts messages.
@@ -253,9 +253,9 @@ impl Timer {
             }
             return Ok(None);
         }
-        if tick - self.options.tick(shared.saved.last_read_time) >= turn {
-            // At a start, all slots must be within one turn of the wheel, so write a checkpoint
-            // first.
+        if !(0..turn).contains(&(tick - self.options.tick(shared.saved.last_read_time))) {
+            // At a start, all slots must be within one turn of the wheel from the saved time, so
+            // write a checkpoint first.
             work.flush_at = Some(now);
             work.retry_at = Some(now.plus(1));
             return Ok(None);

@@ -9,7 +9,7 @@ use crate::Store;
 use crate::consume_queue::Entry;
 use crate::disk::{DiskError, DiskResult, Wait};
 use crate::error::{AppendError, ReadError, Unconfirmed};
-use crate::gate::Epoch;
+use crate::watermark::Epoch;
 
 pub use skua_protocol::names::TIMER_TOPIC;
 pub(super) const TIMER_QUEUE: QueueId = QueueId(0);

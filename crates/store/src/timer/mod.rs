@@ -18,6 +18,7 @@
 //! wheel, checkpoint (`config/timercheck`). So at a start, the wheel refers only to units that are
 //! in the timer log. Everything after the checkpoint is read again from the timer topic's queue
 //! (`recover.rs`). Damaged files are rebuilt from that queue, in one long step (`rebuild.rs`).
+//! If the clock was set back, the wheel is turned back too (`rewind.rs`).
 //!
 //! [`Timer::step`] gets the time as an argument and does a limited amount of work. The timer has no
 //! thread of its own, and keeps only one bit per slot in memory.
@@ -31,6 +32,7 @@ mod metrics;
 mod moved;
 mod rebuild;
 mod recover;
+mod rewind;
 mod run;
 #[cfg(test)]
 mod tests;
@@ -53,6 +55,7 @@ use dequeue::SlotWork;
 use enqueue::Late;
 use log::TimerLog;
 use metrics::Metrics;
+use rewind::MasterState;
 use wheel::Wheel;
 
 pub use layout::TimerCheckpoint;
@@ -191,6 +194,8 @@ struct Work {
     rolled_until: u64,
     /// Physical offsets of messages after the checkpoint that already have units, ascending.
     recovered: VecDeque<u64>,
+    /// On a slave, a state of the master that applies when the wheel is turned back.
+    rewind_to: Option<MasterState>,
     flush_at: Option<Millis>,
     retry_at: Option<Millis>,
     unflushed_units: u64,
@@ -236,6 +241,9 @@ impl Timer {
         if work.is_damaged {
             self.rebuild(work, messages, now)?;
         }
+        // Later times are from before the clock was set back.
+        work.flush_at = work.flush_at.map(|at| at.min(now.plus(self.flush_again_after())));
+        work.retry_at = work.retry_at.filter(|at| *at <= now.plus(RETRY_AFTER_MS));
         let is_much = work.unflushed_units >= UNFLUSHED_UNITS_MAX
             || lock(&self.shared).wheel.changed() >= CHANGED_SLOTS_MAX;
         if is_much || work.flush_at.is_some_and(|at| at <= now) {
@@ -246,8 +254,9 @@ impl Timer {
         }
         work.retry_at = None;
         work.log.write()?;
+        let is_open = self.rewind(work, messages, now)?;
         let delivered = self.deliver(work, messages, now)?;
-        let enqueued = !work.is_damaged && self.enqueue(work, messages, now)?;
+        let enqueued = is_open && !work.is_damaged && self.enqueue(work, messages, now)?;
         work.log.write()?;
         if work.is_damaged {
             // The pause keeps a disk that loses every write from causing a busy loop.
@@ -277,10 +286,15 @@ impl Timer {
         shared.queue_offset < until
     }
 
+    /// Returns the pause after a flush has failed. No flush is planned further ahead.
+    fn flush_again_after(&self) -> i64 {
+        self.options.flush_interval_ms.max(1000)
+    }
+
     /// Makes everything durable in the right order, then writes the checkpoint.
     fn flush(&self, work: &mut Work, messages: &dyn Messages, now: Millis) -> DiskResult<()> {
         // After an error, try again at this time.
-        work.flush_at = Some(now.plus(self.options.flush_interval_ms.max(1000)));
+        work.flush_at = Some(now.plus(self.flush_again_after()));
         let (changed, mut checkpoint, slots) = {
             let mut shared = lock(&self.shared);
             self.skip_empty_slots(work, &mut shared, messages, now)?;
@@ -455,8 +469,12 @@ impl Timer {
             {
                 shared.wheel.mark_delivered(tick)?;
             }
-            shared.read = shared.read.max(read);
-            shared.master_queue_offset = u64::try_from(master.master_queue_offset).unwrap_or(0);
+            let queue_offset = u64::try_from(master.master_queue_offset).unwrap_or(0);
+            let is_earlier = (1..shared.read).contains(&read);
+            work.rewind_to = is_earlier.then_some(MasterState { read, queue_offset });
+            if !is_earlier {
+                (shared.read, shared.master_queue_offset) = (shared.read.max(read), queue_offset);
+            }
         }
         work.slot = None;
         work.flush_at.get_or_insert(now.plus(self.options.flush_interval_ms));

@@ -3,7 +3,7 @@
 //! A message still waits if its slot is not delivered and it was not stored again for the remaining
 //! time. A mark in the checkpoint's file makes the next start repeat an interrupted rebuild.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
 use skua_protocol::Millis;
@@ -19,6 +19,14 @@ use crate::disk::DiskResult;
 
 /// Queue entries read at a time.
 const ENTRIES: u64 = if cfg!(test) { 3 } else { 1024 };
+
+/// The messages of the timer topic that are not delivered.
+pub(super) struct NotDelivered {
+    /// All messages that are due in this slot or later.
+    pub from: i64,
+    /// The physical offsets of further messages.
+    pub others: HashSet<u64>,
+}
 
 /// A message of the timer topic whose slot is not delivered.
 struct Undelivered<'a> {
@@ -39,7 +47,7 @@ impl Undelivered<'_> {
 }
 
 impl Timer {
-    /// Replaces all units and slots. Reads the whole timer topic twice.
+    /// Replaces damaged units and slots.
     pub(super) fn rebuild(
         &self,
         work: &mut Work,
@@ -47,27 +55,47 @@ impl Timer {
         now: Millis,
     ) -> DiskResult<()> {
         tracing::error!("the timer's files are damaged and are rebuilt from the commit log");
+        let (read, delivers) = {
+            let shared = lock(&self.shared);
+            (shared.read, shared.delivers)
+        };
+        // The clock may have been set back. A second delivery is better than none.
+        let from = read.min(self.options.tick(now.0));
+        let waiting = NotDelivered { from, others: HashSet::new() };
+        self.refill(work, messages, &waiting, if delivers { from } else { read }, now)
+    }
+
+    /// Replaces all units and slots, and makes `read` the first slot that is not delivered. Reads
+    /// the whole timer topic twice.
+    pub(super) fn refill(
+        &self,
+        work: &mut Work,
+        messages: &dyn Messages,
+        waiting: &NotDelivered,
+        read: i64,
+        now: Millis,
+    ) -> DiskResult<()> {
         mark_damaged(&*work.checkpoint_file, true)?;
+        work.is_damaged = true;
         (work.slot, work.late, work.barrier) = (None, None, None);
         work.recovered.clear();
         work.log.clear()?;
         lock(&self.shared).wheel.clear()?;
+        lock(&self.shared).read = read;
 
-        // After the clock was set back, messages wait although their own slot is delivered.
-        let read = lock(&self.shared).read.min(self.options.tick(now.0));
         let hasher = RandomState::new();
         let mut replaced: HashMap<(u64, i64), u64> = HashMap::new();
-        self.each_undelivered(messages, read, messages.queue()?.1, &mut |message| {
+        self.each_undelivered(messages, waiting, messages.queue()?.1, &mut |message| {
             if message.rolls > 0 {
                 *replaced.entry((message.identity(&hasher), message.rolls - 1)).or_default() += 1;
             }
             Ok(())
         })?;
         let until = lock(&self.shared).queue_offset;
-        self.each_undelivered(messages, read, until, &mut |message| {
+        self.each_undelivered(messages, waiting, until, &mut |message| {
             match replaced.get_mut(&(message.identity(&hasher), message.rolls)) {
                 Some(copies) if *copies > 0 => *copies -= 1,
-                _ => self.restore(work, message)?,
+                _ => self.restore(work, message, now)?,
             }
             Ok(())
         })?;
@@ -80,12 +108,11 @@ impl Timer {
         Ok(())
     }
 
-    /// Passes the messages before queue offset `until` to `show`, the oldest first, unless their
-    /// slot is before `read`.
+    /// Passes the `waiting` messages before queue offset `until` to `show`, the oldest first.
     fn each_undelivered(
         &self,
         messages: &dyn Messages,
-        read: i64,
+        waiting: &NotDelivered,
         until: u64,
         show: &mut dyn FnMut(&Undelivered<'_>) -> DiskResult<()>,
     ) -> DiskResult<()> {
@@ -111,7 +138,9 @@ impl Timer {
                 };
                 let numbers = record.properties().get_each([TIMER_OUT_MS, TIMER_ROLL_TIMES]);
                 let [out, rolls] = numbers.map(|number| number?.parse::<i64>().ok());
-                if let Some(out) = out.filter(|out| self.options.tick(*out) >= read) {
+                if let Some(out) = out
+                    && (self.options.tick(out) >= waiting.from || waiting.others.contains(&offset))
+                {
                     show(&Undelivered { record, offset, out, rolls: rolls.unwrap_or(0) })?;
                 }
             }
@@ -119,12 +148,13 @@ impl Timer {
     }
 
     /// Gives a message a unit again.
-    fn restore(&self, work: &mut Work, message: &Undelivered<'_>) -> DiskResult<()> {
+    fn restore(&self, work: &mut Work, message: &Undelivered<'_>, now: Millis) -> DiskResult<()> {
         let Undelivered { record, offset, out, .. } = message;
         let options = &self.options;
         let shared = lock(&self.shared);
         // The range counts from the time of the record, because it must roll before it expires.
         let stored = options.tick(record.store_timestamp().0.clamp(0, i64::MAX / 2));
+        let stored = stored.min(options.tick(now.0).max(shared.read));
         let tick = options.roll_tick(stored, *out).unwrap_or(options.tick(*out));
         let tick = tick.clamp(shared.read, shared.read.saturating_add(shared.wheel.turn() - 1));
         let slot = shared.wheel.get(tick)?;

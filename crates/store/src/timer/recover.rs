@@ -168,6 +168,7 @@ impl Timer {
             late: None,
             rolled_until: 0,
             recovered,
+            rewind_to: None,
             // Flush soon, to save what this start has changed.
             flush_at: Some(now),
             retry_at: None,

@@ -1,5 +1,6 @@
 //! The timer thread, and access to the timer for requests.
 
+use std::task::Context;
 use std::time::Duration;
 
 use skua_protocol::Millis;
@@ -17,34 +18,38 @@ const LONG_SLEEP: Duration = Duration::from_secs(3600);
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
 impl Store {
-    /// Runs the timer thread until [`close`](Self::close). `clock` returns the current time.
-    pub fn run_timer(&self, clock: impl Fn() -> Millis) {
-        let Some(timer) = &self.timer else { return };
-        while !self.is_closing() {
-            if self.failure().is_some() {
-                timer.wanted.sleep(LONG_SLEEP, || self.is_closing());
-                continue;
-            }
-            let until = |at: Millis| {
-                let left = at.since(clock()).max(0) as u64;
-                Duration::from_millis(left).min(SLEEP_MAX)
-            };
-            let step = timer.step(self, clock());
-            self.dispatch_here();
-            match step {
-                Ok(Step::Again) => {}
-                Ok(Step::Idle(at)) => {
-                    let ready = || self.is_closing() || timer.has_more(self);
-                    timer.wanted.sleep(at.map_or(LONG_SLEEP, until), ready);
-                }
-                Ok(Step::Refused(at)) => timer.wanted.sleep(until(at), || self.is_closing()),
-                Err(cause) if cause.is_temporary() => {
-                    tracing::warn!(%cause, "timer messages are delivered later");
-                    timer.wanted.sleep(FULL_DISK_PAUSE, || self.is_closing());
-                }
-                Err(cause) => self.fail(cause),
-            }
+    pub(crate) fn timer_step(
+        &self,
+        context: &Context<'_>,
+        clock: &dyn Fn() -> Millis,
+    ) -> Option<Duration> {
+        let timer = self.timer.as_ref()?;
+        let sleep = |limit| timer.wanted.sleep(context, limit, || self.is_closing());
+        if self.failure().is_some() {
+            return Some(sleep(LONG_SLEEP));
         }
+        let until = |at: Millis| {
+            let left = at.since(clock()).max(0) as u64;
+            Duration::from_millis(left).min(SLEEP_MAX)
+        };
+        let step = timer.step(self, clock());
+        self.dispatch_here();
+        Some(match step {
+            Ok(Step::Again) => Duration::ZERO,
+            Ok(Step::Idle(at)) => {
+                let ready = || self.is_closing() || timer.has_more(self);
+                timer.wanted.sleep(context, at.map_or(LONG_SLEEP, until), ready)
+            }
+            Ok(Step::Refused(at)) => sleep(until(at)),
+            Err(cause) if cause.is_temporary() => {
+                tracing::warn!(%cause, "timer messages are delivered later");
+                sleep(FULL_DISK_PAUSE)
+            }
+            Err(cause) => {
+                self.fail(cause);
+                Duration::ZERO
+            }
+        })
     }
 
     /// Does all timer work that is due at `now`. Returns when to call this again if no new message

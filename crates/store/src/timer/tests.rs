@@ -1,6 +1,7 @@
 //! The timer on a simulated disk with a small commit log in memory, with crashes and restarts.
 //! `SEED=n` runs one seed, `SEEDS=n` runs n seeds.
 
+mod clock;
 mod damage;
 
 use std::cell::RefCell;
@@ -18,9 +19,9 @@ use skua_seeds::Random;
 use super::*;
 use crate::disk::{Crash, DiskError, Faults, SimDisk};
 use crate::error::{AppendError, Unconfirmed};
-use crate::gate::Epoch;
 use crate::options::FileSize;
 use crate::recovery::LastRun;
+use crate::watermark::Epoch;
 
 const SEEDS: u64 = 3000;
 const NOW: i64 = 1_700_000_000_000;
@@ -216,6 +217,8 @@ struct World {
     long_outage: bool,
     /// The test has damaged the timer's files.
     damaged: bool,
+    /// The clock jumps far in both directions.
+    has_jumps: bool,
 }
 
 fn options() -> TimerOptions {
@@ -242,6 +245,7 @@ impl World {
             crashed: false,
             long_outage: false,
             damaged: false,
+            has_jumps: false,
         }
     }
 
@@ -345,8 +349,16 @@ impl World {
                 }
                 8 => self.now += self.random.below(4 * PRECISION as u64) as i64,
                 // The clock is changed.
+                _ if self.has_jumps => {
+                    let most = [10, 50, 1000][self.random.below(3) as usize] * PRECISION;
+                    self.now += self.random.below(2 * most as u64) as i64 - most;
+                }
                 _ if self.random.below(8) == 0 => {
                     self.now -= self.random.below(3 * PRECISION as u64) as i64;
+                    // Several steps can add up to a jump that starts a rebuild.
+                    let is_far = self.latest / PRECISION - self.now / PRECISION >= WINDOW / 2;
+                    self.damaged |= is_far;
+                    self.crashed |= is_far;
                 }
                 _ => {}
             }
@@ -417,6 +429,11 @@ impl World {
 fn run(seed: u64) -> (usize, bool) {
     let mut world = World::new(seed);
     world.fake.log.get_mut().agreed = seed.is_multiple_of(3).then_some(0);
+    if seed % 4 == 1 {
+        // A jump may start a rebuild, which may repeat messages.
+        (world.has_jumps, world.damaged, world.crashed, world.long_outage) =
+            (true, true, true, true);
+    }
     for _ in 0..1 + world.random.below(3) {
         let timer = world.open().expect("nothing fails");
         let closes = world.random.below(3) == 0;
@@ -465,7 +482,7 @@ fn run(seed: u64) -> (usize, bool) {
             Step::Idle(None) => break,
             Step::Idle(Some(at)) | Step::Refused(at) => world.now = world.now.max(at.0),
         }
-        assert!(!lock(&timer.work).is_damaged, "a false alarm");
+        assert!(world.damaged || !lock(&timer.work).is_damaged, "a false alarm");
         rounds += 1;
         assert!(rounds < 100_000, "it never comes to rest");
     }

@@ -122,6 +122,15 @@ impl Wheel {
         self.file.zero(0..self.file.len(), Allocation::Sparse)
     }
 
+    /// Empties the saved slots of these times, which are delivered, so that they can be used again.
+    pub fn reuse(&mut self, ticks: Range<i64>) -> DiskResult<()> {
+        let mut found = Vec::new();
+        self.each(&mut |index, slot| found.extend(ticks.contains(&slot.tick).then_some(index)))?;
+        let empty = WheelSlot::decode(&[0; SLOT_LEN]);
+        self.changed.extend(found.into_iter().map(|index| (index, empty)));
+        Ok(())
+    }
+
     fn index(&self, tick: i64) -> u64 {
         tick.rem_euclid(self.slots as i64) as u64
     }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use crate::common::{NOW, dispatch_all, entries, message, messages, open, small_options};
 use skua_protocol::record::{NewRecord, Peek, Record, next};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use skua_store::Worker;
 use skua_store::disk::{Crash, Faults, SimDisk};
 use skua_store::inspect::Directory;
 use skua_store::{
@@ -352,7 +353,7 @@ fn what_senders_dispatch_themselves_needs_no_dispatch_thread_to_notice() {
         count.fetch_add(arrivals.len(), Ordering::SeqCst);
     }));
     std::thread::scope(|threads| {
-        let dispatch = threads.spawn(|| store.run_dispatch());
+        let dispatch = threads.spawn(|| store.run(Worker::Dispatch, || NOW));
         let senders: Vec<_> = (0..SENDERS)
             .map(|sender| {
                 let store = &store;
@@ -401,10 +402,10 @@ fn many_senders_on_a_real_disk_with_all_threads_running() {
     }));
     std::thread::scope(|threads| {
         let loops = [
-            threads.spawn(|| store.run_dispatch()),
-            threads.spawn(|| store.run_flush(clock)),
-            threads.spawn(|| store.run_checkpoint(clock)),
-            threads.spawn(|| store.run_files(clock)),
+            threads.spawn(|| store.run(Worker::Dispatch, || NOW)),
+            threads.spawn(|| store.run(Worker::Flush, clock)),
+            threads.spawn(|| store.run(Worker::Checkpoint, clock)),
+            threads.spawn(|| store.run(Worker::Files, clock)),
         ];
         let senders: Vec<_> = (0..SENDERS)
             .map(|sender| {

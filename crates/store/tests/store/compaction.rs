@@ -208,3 +208,16 @@ fn run(seed: u64) -> bool {
     }
     deleted
 }
+
+#[test]
+fn compaction_goes_on_after_the_clock_was_ahead() {
+    let store = open(&SimDisk::new(1), NOW.0 + 3_600_000);
+    for _ in 0..3 {
+        store.append(&message(TOPIC, 0, b"x"), NOW).expect("nothing fails");
+    }
+    dispatch_all(&store);
+    store.flush().expect("nothing fails");
+    store.files_due(NOW);
+    store.files_due(NOW.plus(30_000));
+    assert_eq!(messages(&store, TOPIC, 0).len(), 1);
+}

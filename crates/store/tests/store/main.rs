@@ -1,6 +1,7 @@
 //! The tests of this crate: files, crashes and damage.
 
 mod behaviour;
+mod clock;
 mod common;
 mod compaction;
 mod corruption;
@@ -9,7 +10,6 @@ mod cut;
 mod damage;
 mod flush;
 mod folders;
-mod gate;
 mod golden;
 mod index;
 mod multi_dispatch;
@@ -17,3 +17,4 @@ mod replica;
 mod retention;
 mod roll;
 mod timers;
+mod watermark;

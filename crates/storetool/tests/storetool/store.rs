@@ -12,7 +12,8 @@ use serde_json::Value;
 use skua_protocol::record::{FLAG_INNER_BATCH, FLAG_NEED_UNWRAP, NewRecord, encode_batch_item};
 use skua_protocol::{Millis, QueueId};
 use skua_store::{FileSize, IndexOptions, RealDisk, Store, StoreOptions};
-use skua_storetool::{Args, REFILL_MARK, StoreLocation, move_aside, run_on};
+use skua_store::{REFILL_MARK, move_aside};
+use skua_storetool::{Args, StoreLocation, run_on};
 use tempfile::TempDir;
 
 struct Fixture {
@@ -296,10 +297,10 @@ fn what_a_kill_left_half_set_aside_is_finished_under_the_same_name() {
     let broker_identity = Some(fixture.path("own/id"));
     let options = StoreOptions { broker_identity, ..StoreOptions::new(fixture.root.clone()) };
     for name in ["elsewhere", "aside-1/..", "../aside-1"] {
-        assert!(move_aside(&options, name, &mut |_, _| Ok(())).is_err(), "{name}");
+        assert!(move_aside(&RealDisk, &options, name, &mut |_, _| ()).is_err(), "{name}");
     }
     assert!(fixture.path(REFILL_MARK).exists(), "until all is done");
-    let aside = move_aside(&options, "aside-1", &mut |_, _| Ok(())).expect("it goes on");
+    let aside = move_aside(&RealDisk, &options, "aside-1", &mut |_, _| ()).expect("it goes on");
     assert!(fixture.path("own/id").exists() && aside.join("own/epochs").exists());
     assert!(!fixture.path(REFILL_MARK).exists() && !fixture.path("consumequeue").exists());
     let aside = Fixture { root: aside, _dir: fixture._dir };

@@ -9,8 +9,8 @@ use arc_swap::ArcSwap;
 use bytes::BytesMut;
 use skua_acl::plain::{Addresses, Rules};
 use skua_acl::{
-    ACCESS_KEY, Arrival, Book, Credentials, Door, DoorRules, Network, Refusal, Resource,
-    ResourceType, SIGNATURE, User, UserType,
+    ACCESS_KEY, AclTable, Arrival, Authorizer, AuthorizerRules, Credentials, Network, Refusal,
+    Resource, ResourceType, SIGNATURE, User, UserType,
 };
 use skua_protocol::body::AclInfo;
 use skua_protocol::header::Fields;
@@ -22,7 +22,7 @@ pub type Target = (&'static str, fn(&[u8]));
 pub const TARGETS: &[Target] = &[
     ("acl_file", file),
     ("acl_rules", rules),
-    ("acl_book", book),
+    ("acl_book", acl_table),
     ("acl_pattern", pattern),
     ("acl_request", request),
 ];
@@ -30,13 +30,13 @@ pub const TARGETS: &[Target] = &[
 pub const HERE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7));
 pub const NOW: Millis = Millis(1_700_000_000_000);
 
-/// The decision of `door` about a new request from `from`.
-pub fn check(door: &Door, request: &Command, from: IpAddr) -> Result<(), Refusal> {
+/// The decision of `authorizer` about a new request from `from`.
+pub fn check(authorizer: &Authorizer, request: &Command, from: IpAddr) -> Result<(), Refusal> {
     let to = (Ipv4Addr::LOCALHOST, 10911).into();
     let arrival = Arrival { from: (from, 40_000).into(), to, now: NOW };
-    door.admit(&mut request.clone(), arrival).map(drop)
+    authorizer.admit(&mut request.clone(), arrival).map(drop)
 }
-/// The accounts of all doors in these tests, with their secrets.
+/// The accounts of all authorizers in these tests, with their secrets.
 pub const USERS: [(&str, &str); 3] = [
     ("rootroot", "secret of root"),
     ("annannann", "secret of ann"),
@@ -68,32 +68,32 @@ pub fn file(data: &[u8]) {
             account.white.contain(HERE) || rules.white.iter().any(|of| of.contain(HERE));
         assert_eq!(rules.check(&unsigned, HERE, "C").is_ok(), by_address, "{key}");
     }
-    if let Ok(migrated) = rules.migrate(&Book::default()) {
-        let written = migrated.book.to_json();
-        assert_eq!(Book::from_json(&written).expect("what was written").to_json(), written);
+    if let Ok(migrated) = rules.migrate(&AclTable::default()) {
+        let written = migrated.acl_table.to_json();
+        assert_eq!(AclTable::from_json(&written).expect("what was written").to_json(), written);
     }
 }
 
 /// The body of a request that changes rules.
 pub fn rules(data: &[u8]) {
     let Ok(info) = json::from_slice::<AclInfo>(data) else { return };
-    let users = USERS.iter().fold(Book::default(), |book, (name, secret)| {
-        book.with_user(User::new(name, secret, UserType::Normal))
+    let users = USERS.iter().fold(AclTable::default(), |acl_table, (name, secret)| {
+        acl_table.with_user(User::new(name, secret, UserType::Normal))
     });
-    let Ok(book) = users.put_acl(Some("User:annannann"), &info) else { return };
+    let Ok(acl_table) = users.put_acl(Some("User:annannann"), &info) else { return };
     // Applying the same rules twice must change nothing, and must not change other users.
-    let again = book.put_acl(Some("User:annannann"), &info).expect("said before");
-    assert_eq!(again.to_json(), book.to_json());
-    assert_eq!(book.acls(None, None).len(), 1);
-    let written = book.to_json();
-    assert_eq!(Book::from_json(&written).expect("what was written").to_json(), written);
+    let again = acl_table.put_acl(Some("User:annannann"), &info).expect("said before");
+    assert_eq!(again.to_json(), acl_table.to_json());
+    assert_eq!(acl_table.acls(None, None).len(), 1);
+    let written = acl_table.to_json();
+    assert_eq!(AclTable::from_json(&written).expect("what was written").to_json(), written);
 }
 
 /// Reads `config/auth.json`.
-pub fn book(data: &[u8]) {
-    let Ok(book) = Book::from_json(data) else { return };
-    let written = book.to_json();
-    let again = Book::from_json(&written).expect("what was written");
+pub fn acl_table(data: &[u8]) {
+    let Ok(acl_table) = AclTable::from_json(data) else { return };
+    let written = acl_table.to_json();
+    let again = AclTable::from_json(&written).expect("what was written");
     assert_eq!(again.to_json(), written);
 }
 
@@ -123,25 +123,31 @@ pub fn pattern(data: &[u8]) {
     }
 }
 
-/// One door for ACL 1.0 and one for ACL 2.0.
-pub fn doors() -> [Door; 2] {
-    let plain =
-        Door::new(DoorRules { plain: true, ..DoorRules::default() }, Arc::new(ArcSwap::default()));
+/// One authorizer for ACL 1.0 and one for ACL 2.0.
+pub fn authorizers() -> [Authorizer; 2] {
+    let plain = Authorizer::new(
+        AuthorizerRules { plain: true, ..AuthorizerRules::default() },
+        Arc::new(ArcSwap::default()),
+    );
     let mut rules = Rules::default();
     rules.add(PLAIN).expect("a good file");
     plain.set_plain(rules);
-    let book = USERS.iter().enumerate().fold(Book::default(), |book, (n, (name, secret))| {
-        let kind = if n == 0 { UserType::Super } else { UserType::Normal };
-        book.with_user(User::new(name, secret, kind))
-    });
-    let book =
-        [("annannann", "mine"), ("bobbobbob", "his")].iter().fold(book, |book, (name, topic)| {
+    let acl_table =
+        USERS.iter().enumerate().fold(AclTable::default(), |acl_table, (n, (name, secret))| {
+            let kind = if n == 0 { UserType::Super } else { UserType::Normal };
+            acl_table.with_user(User::new(name, secret, kind))
+        });
+    let acl_table = [("annannann", "mine"), ("bobbobbob", "his")].iter().fold(
+        acl_table,
+        |acl_table, (name, topic)| {
             let info: AclInfo =
                 json::from_slice(RULES.replace("NAME", topic).as_bytes()).expect("good JSON");
-            book.put_acl(Some(&format!("User:{name}")), &info).expect("good rules")
-        });
-    let rules = DoorRules { authentication: true, authorization: true, ..DoorRules::default() };
-    [plain, Door::new(rules, Arc::new(ArcSwap::from_pointee(book)))]
+            acl_table.put_acl(Some(&format!("User:{name}")), &info).expect("good rules")
+        },
+    );
+    let rules =
+        AuthorizerRules { authentication: true, authorization: true, ..AuthorizerRules::default() };
+    [plain, Authorizer::new(rules, Arc::new(ArcSwap::from_pointee(acl_table)))]
 }
 
 /// Returns the signed content of a request: the values in the order of their names, then the body.
@@ -157,12 +163,12 @@ pub fn signed_content(request: &Command, with_mark: bool) -> Vec<u8> {
     values.chain(request.body.iter().copied()).collect()
 }
 
-/// A frame from a sender without a secret. Every door must refuse it.
+/// A frame from a sender without a secret. Every authorizer must refuse it.
 pub fn request(data: &[u8]) {
     let mut buffer = BytesMut::from(data);
     let Ok(Some(request)) = frame::decode(&mut buffer) else { return };
-    for door in doors() {
-        assert!(check(&door, &request, HERE).is_err(), "{request:?}");
+    for authorizer in authorizers() {
+        assert!(check(&authorizer, &request, HERE).is_err(), "{request:?}");
     }
     // A known user must not get more than its rules allow, for example the topic of another user.
     for (user, secret) in &USERS[1..] {
@@ -175,8 +181,8 @@ pub fn request(data: &[u8]) {
         if sends.iter().any(|code| *code as i32 == request.code)
             && request.fields.get(field) == Some(other)
         {
-            for door in doors() {
-                assert!(check(&door, &request, HERE).is_err(), "{user}: {request:?}");
+            for authorizer in authorizers() {
+                assert!(check(&authorizer, &request, HERE).is_err(), "{user}: {request:?}");
             }
         }
     }

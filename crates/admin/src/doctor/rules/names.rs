@@ -1,13 +1,15 @@
-//! Name servers that do not answer or disagree, and brokers that lack topics.
+//! Name servers that do not answer or disagree, brokers with the same id, and brokers that lack
+//! topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Finding, Level, Tell};
-use crate::doctor::facts::{BrokerKey, Facts, Seen};
+use crate::doctor::facts::{Broker, BrokerKey, Facts, Seen};
 
 pub(super) fn examine(facts: &Facts, out: &mut Vec<Finding>) {
     dead(facts, out);
     disagreement(facts, out);
+    duplicates(facts, out);
     missing_topics(facts, out);
 }
 
@@ -73,6 +75,26 @@ fn disagreement(facts: &Facts, out: &mut Vec<Finding>) {
             let advice = "wait 30 s for the next registration; if that does not help, search the logs of the brokers for `not registered`";
             out.tell(Level::Warning, "name-servers-disagree", addr, what, advice);
         }
+    }
+}
+
+/// Brokers that run with the same name and id.
+fn duplicates(facts: &Facts, out: &mut Vec<Finding>) {
+    // A name server tells brokers apart by name and id, whatever their cluster is.
+    let mut claims = BTreeMap::<_, BTreeMap<_, &str>>::new();
+    for Broker { key, addr, answer } in facts.brokers.iter().chain(&facts.displaced) {
+        if let Some(answer) = answer.as_ref().ok().filter(|answer| answer.claims(key)) {
+            // One process may answer at two addresses.
+            let process = (answer.runtime.get("bootTimestamp"), &answer.config);
+            claims.entry((&key.name, key.id)).or_default().insert(process, addr);
+        }
+    }
+    for ((name, id), processes) in claims.into_iter().filter(|(_, all)| all.len() > 1) {
+        let mut addrs: Vec<&str> = processes.into_values().collect();
+        addrs.sort_unstable();
+        let what = format!("the brokers at {} have the same name and id", addrs.join(" and "));
+        let advice = "stop the broker that does not belong here; it may have messages that the other one lacks";
+        out.tell(Level::Critical, "broker-duplicate", format!("{name}:{id}"), what, advice);
     }
 }
 

@@ -72,6 +72,7 @@ fn healthy() -> Facts {
     let seen = Seen {
         brokers: members.iter().map(|(key, addr)| (key.clone(), (*addr).to_owned())).collect(),
         topics: ["Orders".to_owned()].into(),
+        ..Seen::default()
     };
     let server = |addr: &str| NameServer { addr: addr.into(), seen: Ok(seen.clone()) };
     let brokers = members
@@ -250,6 +251,32 @@ fn raft_groups_of_two_are_told() {
     assert!(with("n0-h:1;n1-h:2").contains(&(Level::Critical, "raft-peers")));
     assert!(with("n0-h:1;n1-h:2;n2-h:3;n3-h:4").contains(&(Level::Note, "raft-peers")));
     assert!(!with("n0-h:1;n1-h:2;n2-h:3").iter().any(|(_, code)| *code == "raft-peers"));
+}
+
+#[test]
+fn two_brokers_are_duplicates_only_if_both_claim_the_id() {
+    let process = |id: i64, port: &str| {
+        let mut answer = answer(id);
+        set(&mut answer, "brokerName", "a");
+        set(&mut answer, "brokerId", &id.to_string());
+        set(&mut answer, "listenPort", port);
+        answer
+    };
+    let with_displaced = |id: i64, answer: Result<Answer, String>| {
+        let mut facts = healthy();
+        for broker in &mut facts.brokers {
+            broker.answer = Ok(process(broker.key.id, "10911"));
+        }
+        facts.displaced.push(Broker { key: key("a", id), addr: "10.0.0.3:1".into(), answer });
+        told(&facts)
+    };
+    for id in [0, 1] {
+        let duplicate = (Level::Critical, "broker-duplicate");
+        assert_eq!(with_displaced(id, Ok(process(id, "1"))), [duplicate]);
+        assert_eq!(with_displaced(id, Ok(process(id, "10911"))), [], "the same process");
+        assert_eq!(with_displaced(id, Ok(process(1 - id, "1"))), [], "its role has changed");
+        assert_eq!(with_displaced(id, Err("no answer".into())), []);
+    }
 }
 
 #[test]

@@ -10,9 +10,10 @@ use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::UncheckedRecord;
 
+use super::ActingSlave;
 use super::escape::{Escape, Item, Kind};
-use crate::broker::Broker;
 use crate::broker::transactions::{self, Decision, Ended, HalfMessage};
+use crate::clock::is_due;
 use crate::delay;
 use crate::escaped::{ENTRIES_MAX, Key};
 use crate::pop::receipt::normal_topic;
@@ -62,23 +63,23 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    pub fn read(broker: &Broker, now: Millis) -> Self {
-        let levels = broker.delay.progress(&broker.store).into_iter();
+    pub fn read(acting: &ActingSlave<'_>, now: Millis) -> Self {
+        let levels = acting.delay.progress(acting.store).into_iter();
         let mut backlog = Self {
-            log_end: broker.store.appended(),
-            revivals: broker.read_revivals(),
+            log_end: acting.store.appended(),
+            revivals: acting.pops.read_revivals(),
             levels: levels.map(|(level, next, _)| (QueueId(level as u32 - 1), next)).collect(),
-            timer_next: broker.store.timer_queue_offset(),
+            timer_next: acting.store.timer_queue_offset(),
             ..Self::default()
         };
         for due in backlog.revivals.iter().flat_map(|all| all.due(Millis(i64::MAX), usize::MAX)) {
             backlog.popped.extend(due.offsets.iter().map(|&offset| due.key(offset)));
         }
-        let read = transactions::for_each_open(broker, now, |half| {
+        let read = transactions::for_each_open(&acting.transactions, now, |half| {
             let identity = half.identity();
-            if broker.escaped.has(|| Key::committed(identity)) {
+            if acting.escaped.has(|| Key::committed(identity)) {
                 backlog.push_waiting(&half.record(), Key::ended(identity), Kind::Committed);
-            } else if !broker.escaped.has(|| Key::ended(identity)) {
+            } else if !acting.escaped.has(|| Key::ended(identity)) {
                 backlog.halves.insert(identity, physical_offset(&half.record()));
             }
         });
@@ -89,14 +90,15 @@ impl Backlog {
     }
 
     /// Asks about open transactions in every interval. Only the master gives a transaction up.
-    pub fn ask_producers(&mut self, broker: &Broker, now: Millis) {
-        if now < self.next_check {
+    pub fn ask_producers(&mut self, acting: &ActingSlave<'_>, now: Millis) {
+        let interval_ms = acting.settings.load().broker.transaction_check_interval;
+        if !is_due(self.next_check, interval_ms, now) {
             return;
         }
-        self.next_check = now.plus(broker.settings().broker.transaction_check_interval);
+        self.next_check = now.plus(interval_ms);
         for at in self.halves.values() {
-            if let Some(half) = record_at(broker, *at).and_then(HalfMessage::of) {
-                transactions::ask_in_place(broker, &half, now);
+            if let Some(half) = record_at(acting, *at).and_then(HalfMessage::of) {
+                transactions::ask_in_place(&acting.transactions, &half, now);
             }
         }
     }
@@ -104,7 +106,7 @@ impl Backlog {
     /// Returns `None` if this slave cannot know whether the transaction is open.
     pub fn end(
         &mut self,
-        broker: &Broker,
+        acting: &ActingSlave<'_>,
         half: &HalfMessage,
         decision: Decision,
     ) -> Option<Ended> {
@@ -113,43 +115,48 @@ impl Backlog {
             return self.has_all_halves.then_some(Ended::Before);
         }
         if decision == Decision::Commit {
-            broker.escaped.add(Key::committed(identity), self.log_end);
+            acting.escaped.add(Key::committed(identity), self.log_end);
             self.push_waiting(&half.record(), Key::ended(identity), Kind::Committed);
         } else {
-            broker.escaped.add(Key::ended(identity), self.log_end);
+            acting.escaped.add(Key::ended(identity), self.log_end);
         }
         Some(Ended::Now)
     }
 
     /// The next messages to send. The topic that has waited longest for its turn comes first.
-    pub fn take_due(&mut self, broker: &Broker, now: Millis) -> Result<Vec<Escape>, WorkError> {
+    pub fn take_due(
+        &mut self,
+        acting: &ActingSlave<'_>,
+        now: Millis,
+    ) -> Result<Vec<Escape>, WorkError> {
         self.due.retain(|_, line| !line.items.is_empty());
         if self.due.values().map(|line| line.items.len()).sum::<usize>() < ENTRIES_MAX {
-            let oldest = broker.store.dispatched_time().plus(-OVERDUE_MS).0;
-            self.find_delayed(broker, oldest, now)?;
+            let oldest = acting.store.dispatched_time().plus(-OVERDUE_MS).0;
+            self.find_delayed(acting, oldest, now)?;
             // A record that cannot be read may be a delete request.
             if self.timer_next.is_some()
-                && let Err(error) = self.find_timers(broker, oldest, now)
+                && let Err(error) = self.find_timers(acting, oldest, now)
             {
                 tracing::error!(%error, "further timer messages wait for the master");
                 self.timer_next = None;
             }
-            self.find_popped(broker, now);
+            self.find_popped(acting, now);
         }
         let mut lines: Vec<_> = self.due.iter_mut().collect();
         lines.sort_by_key(|(_, line)| line.next_turn);
         let (mut taken, mut len) = (Vec::new(), 0);
-        for (topic, line) in lines.into_iter().filter(|(_, line)| line.next_turn <= now) {
+        lines.retain(|(_, line)| is_due(line.next_turn, RETRY_AFTER_MS, now));
+        for (topic, line) in lines {
             while taken.len() < SENT_MAX
                 && len < SENT_LEN_MAX
                 && let Some(item) = line.items.pop_front()
             {
                 line.next_turn = now;
-                if !broker.escaped.has(|| item.key)
-                    && let Some(bytes) = record_at(broker, item.at)
+                if !acting.escaped.has(|| item.key)
+                    && let Some(bytes) = record_at(acting, item.at)
                 {
                     len += bytes.len();
-                    taken.extend(Escape::new(broker, topic, item, &bytes));
+                    taken.extend(Escape::new(acting, topic, item, &bytes));
                 }
             }
         }
@@ -187,13 +194,18 @@ impl Backlog {
         }
     }
 
-    fn find_delayed(&mut self, broker: &Broker, oldest: i64, now: Millis) -> Result<(), WorkError> {
+    fn find_delayed(
+        &mut self,
+        acting: &ActingSlave<'_>,
+        oldest: i64,
+        now: Millis,
+    ) -> Result<(), WorkError> {
         let mut due = Vec::new();
         for (queue, next) in &mut self.levels {
-            let end = broker.store.max_offset(SCHEDULE_TOPIC, *queue).map_or(0, |end| end.0 as i64);
+            let end = acting.store.max_offset(SCHEDULE_TOPIC, *queue).map_or(0, |end| end.0 as i64);
             let end = end.min(next.saturating_add(LOOKED_AT_MAX as i64));
             while *next < end {
-                let waiting = delay::waiting(&broker.store, *queue, next);
+                let waiting = delay::waiting(acting.store, *queue, next);
                 let count = waiting.iter().take_while(|entry| entry.deliver_at <= now.0).count();
                 let Some(last) = waiting[..count].last() else { break };
                 *next = last.queue_offset + 1;
@@ -202,25 +214,30 @@ impl Backlog {
             }
         }
         for at in due {
-            let Some(bytes) = record_at(broker, at) else { continue };
+            let Some(bytes) = record_at(acting, at) else { continue };
             let record = Record::parse(&bytes)?;
             self.push_waiting(&record, Key::delivered(&record), Kind::Due);
         }
         Ok(())
     }
 
-    fn find_timers(&mut self, broker: &Broker, oldest: i64, now: Millis) -> Result<(), WorkError> {
+    fn find_timers(
+        &mut self,
+        acting: &ActingSlave<'_>,
+        oldest: i64,
+        now: Millis,
+    ) -> Result<(), WorkError> {
         // A message is delivered only after all delete requests for its slot were read.
-        if !self.read_timers(broker, oldest, now)? {
+        if !self.read_timers(acting, oldest, now)? {
             return Ok(());
         }
-        let over = now.0 - broker.store.timer_precision_ms();
+        let over = now.0 - acting.store.timer_precision_ms();
         for _ in 0..LOOKED_AT_MAX {
             let Some(&(slot, at)) = self.timers.first().filter(|(slot, _)| *slot <= over) else {
                 break;
             };
             self.timers.pop_first();
-            let Some(bytes) = record_at(broker, at) else { continue };
+            let Some(bytes) = record_at(acting, at) else { continue };
             let record = Record::parse(&bytes)?;
             let names = record.properties().get_each([REAL_TOPIC, UNIQ_KEY]);
             let [topic, id] = names.map(Option::unwrap_or_default);
@@ -235,11 +252,11 @@ impl Backlog {
     /// false if there are more.
     fn read_timers(
         &mut self,
-        broker: &Broker,
+        acting: &ActingSlave<'_>,
         oldest: i64,
         now: Millis,
     ) -> Result<bool, WorkError> {
-        let store = &broker.store;
+        let store = acting.store;
         let first = store.min_offset(TIMER_TOPIC, QueueId(0)).map_or(0, |first| first.0);
         let end = store.max_offset(TIMER_TOPIC, QueueId(0)).map_or(0, |end| end.0);
         let mut looked_at = 0;
@@ -248,12 +265,12 @@ impl Backlog {
             if let Some(next) = self.timer_next.map(|next| next.max(first)).filter(|at| *at < end) {
                 if let Some(at) = store.physical_offset(TIMER_TOPIC, QueueId(0), QueueOffset(next))
                 {
-                    self.note_timer(broker, at, oldest)?;
+                    self.note_timer(acting, at, oldest)?;
                 }
                 self.timer_next = Some(next + 1);
             } else if let Some((slot, records)) = store.due_timer_slot(self.timer_slot, now)? {
                 looked_at += records.len();
-                records.into_iter().try_for_each(|at| self.note_timer(broker, at, oldest))?;
+                records.into_iter().try_for_each(|at| self.note_timer(acting, at, oldest))?;
                 self.timer_slot = slot + 1;
             } else {
                 return Ok(true);
@@ -264,11 +281,11 @@ impl Backlog {
 
     fn note_timer(
         &mut self,
-        broker: &Broker,
+        acting: &ActingSlave<'_>,
         at: PhysicalOffset,
         oldest: i64,
     ) -> Result<(), WorkError> {
-        let Some(found) = broker.store.record_at(at, None)? else { return Ok(()) };
+        let Some(found) = acting.store.record_at(at, None)? else { return Ok(()) };
         let bytes = found.for_broker();
         let record = Record::parse(&bytes)?;
         let [slot, topic, deleted] =
@@ -286,13 +303,13 @@ impl Backlog {
         Ok(())
     }
 
-    fn find_popped(&mut self, broker: &Broker, now: Millis) {
+    fn find_popped(&mut self, acting: &ActingSlave<'_>, now: Millis) {
         for queue in 0..self.revivals.len() {
             for due in self.revivals[queue].due(now, SENT_MAX).into_iter().map(Arc::new) {
                 self.revivals[queue].drop_check_point(due.revive_offset);
                 for &offset in &due.offsets {
-                    if broker.tables.groups.contains(&due.group)
-                        && let Ok(bytes) = broker.popped_record(&due, offset)
+                    if acting.tables.groups.contains(&due.group)
+                        && let Ok(bytes) = acting.pops.popped_record(&due, offset)
                         && let Ok(record) = Record::parse(&bytes)
                     {
                         let topic = normal_topic(&due.topic, &due.group);
@@ -309,8 +326,8 @@ fn physical_offset(record: &Record<'_>) -> PhysicalOffset {
 }
 
 /// Returns `None` if the record has expired or cannot be read. Its message is left to the master.
-fn record_at(broker: &Broker, at: PhysicalOffset) -> Option<Bytes> {
-    let found = broker.store.record_at(at, None);
+fn record_at(acting: &ActingSlave<'_>, at: PhysicalOffset) -> Option<Bytes> {
+    let found = acting.store.record_at(at, None);
     let found = found.inspect_err(|error| tracing::warn!(%error, "a message waits for the master"));
     found.ok()?.map(UncheckedRecord::for_broker)
 }

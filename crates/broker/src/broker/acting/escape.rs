@@ -14,7 +14,7 @@ use skua_protocol::record::{FLAG_TRANSACTION_MASK, Record};
 use skua_protocol::request::{SendMessage, SendMessageV2};
 use skua_protocol::{Command, PhysicalOffset, ResponseCode};
 
-use crate::broker::Broker;
+use super::ActingSlave;
 use crate::escaped::Key;
 use crate::pop::receipt::retry_topic_v1;
 use crate::pop::record::revived_properties;
@@ -55,13 +55,18 @@ pub struct Escape {
 impl Escape {
     /// Returns `None` if the message must wait for its own master, because its consumers would not
     /// look for it on another broker.
-    pub(super) fn new(broker: &Broker, topic: &str, item: Item, bytes: &Bytes) -> Option<Self> {
+    pub(super) fn new(
+        acting: &ActingSlave<'_>,
+        topic: &str,
+        item: Item,
+        bytes: &Bytes,
+    ) -> Option<Self> {
         let record = Record::parse(bytes).ok()?;
         let mut message = PropertiesEditor::from(record.properties());
-        if !broker.tables.topics.contains(topic)
-            || broker.has_old_queues(topic)
-            || topic == broker.pop.revive_topic
-            || broker.static_topics.get(topic).is_some()
+        if !acting.tables.topics.contains(topic)
+            || acting.slave.has_old_queues(topic)
+            || topic == acting.pop.revive_topic
+            || acting.static_topics.get(topic).is_some()
             || message.get(properties::INNER_MULTI_DISPATCH).is_some()
         {
             return None;
@@ -70,7 +75,7 @@ impl Escape {
         let mut queue_id = message.get(properties::REAL_QID).and_then(|queue| queue.parse().ok());
         if let Kind::Popped(due) = &item.kind {
             // No broker takes a send to a retry topic of the second form.
-            let keys = &broker.settings().broker;
+            let keys = &acting.settings.load().broker;
             if keys.enable_retry_topic_v2 && !keys.retrieve_message_from_pop_retry_topic_v1 {
                 return None;
             }
@@ -109,13 +114,13 @@ impl Escape {
     }
 }
 
-impl Broker {
+impl ActingSlave<'_> {
     /// Sends the result of [`act`](Self::act), and returns it for the next call.
-    pub async fn escape(&self, mut due: Vec<Escape>) -> Vec<Escape> {
+    pub(super) async fn escape(&self, mut due: Vec<Escape>) -> Vec<Escape> {
         let mut masters = BTreeMap::new();
         for escape in &due {
             if !masters.contains_key(&escape.topic) {
-                let route = self.outside().route(&escape.topic).await.unwrap_or_default();
+                let route = self.outside.route(&escape.topic).await.unwrap_or_default();
                 masters.insert(escape.topic.clone(), self.other_masters(&route));
             }
         }
@@ -130,7 +135,7 @@ impl Broker {
     /// The other masters of this cluster in a route, each with the number of its queues that are
     /// both written and read.
     fn other_masters(&self, route: &RouteData) -> Vec<(String, i32)> {
-        let (own, both) = (&self.identity, PERM_READ | PERM_WRITE);
+        let (own, both) = (self.identity, PERM_READ | PERM_WRITE);
         let brokers = route.broker_datas.iter();
         brokers
             .filter(|other| other.cluster == own.cluster_name && other.broker_name != own.name)
@@ -153,7 +158,7 @@ impl Broker {
         let mut send =
             Command::request(&SendMessageV2::from(header)).with_body(escape.body.clone());
         send.fields.push(ESCAPED, "true");
-        let answer = self.outside().call(addr, send, SEND_MS).await;
+        let answer = self.outside.call(addr, send, SEND_MS).await;
         let answer = answer.map_err(|cause| cause.to_string())?;
         use ResponseCode as C;
         match C::from_i32(answer.code) {

@@ -16,6 +16,7 @@ use skua_protocol::request::{GetEscaped, GetEscapedResponse};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, ResponseCode};
 
+use super::ActingSlave;
 use crate::broker::Broker;
 use crate::escaped::Cursor;
 
@@ -47,7 +48,7 @@ impl Members {
     /// the others, including the consumer offsets that were committed there.
     pub async fn round(&mut self, listed: Option<&BTreeMap<i64, String>>, began: Millis) -> bool {
         let broker = &*self.broker;
-        if broker.slave_view().diverged {
+        if broker.slave_state.view().diverged {
             // This broker waits for an operator, and must not keep another one from acting.
             return false;
         }
@@ -67,7 +68,7 @@ impl Members {
             && answers.iter().all(|answer| answer.as_ref().is_some_and(|of| !of.is_sending));
         let is_cut_off =
             listed.is_none() && !answers.is_empty() && answers.iter().all(Option::is_none);
-        let timeout_ms = broker.acting.timeout_ms.unwrap_or_default();
+        let timeout_ms = broker.slave_state.acting_timeout_ms.unwrap_or_default();
         if is_cut_off {
             self.waits_since = None;
         } else if has_all
@@ -81,11 +82,11 @@ impl Members {
             }
             self.waits_since = None;
             broker.escaped.set_complete(began.plus(timeout_ms));
-            broker.outside().wake(began);
+            broker.outside.wake(began);
         }
         let is_lowest = listed.is_some_and(|listed| listed.values().next() == Some(own));
         let is_complete = broker.escaped.is_complete(began);
-        broker.acting.is_lowest.store(is_lowest && is_complete, Ordering::SeqCst);
+        broker.slave_state.is_lowest.store(is_lowest && is_complete, Ordering::SeqCst);
         has_all && answers.iter().flatten().all(|answer| !answer.has_offsets)
     }
 }
@@ -97,7 +98,7 @@ async fn copy(broker: &Broker, addr: &str, cursor: &mut Cursor) -> Option<GetEsc
         let asked = GetEscaped { broker_id: broker.role().id(), version, next };
         let mut request = Command::request(&asked);
         request.fields.push("bname", broker.identity.name.as_str());
-        let answer = broker.outside().call(addr, request, CALL_MS).await.ok()?;
+        let answer = broker.outside.call(addr, request, CALL_MS).await.ok()?;
         let header: GetEscapedResponse = match ResponseCode::from_i32(answer.code)? {
             ResponseCode::Success => answer.header().ok()?,
             // A broker of RocketMQ has no list.
@@ -113,11 +114,11 @@ async fn copy(broker: &Broker, addr: &str, cursor: &mut Cursor) -> Option<GetEsc
     None
 }
 
-impl Broker {
+impl ActingSlave<'_> {
     /// The answer to request 770020. May wait for the disk.
     pub(crate) fn list_escaped(&self, asked: &GetEscaped, now: Millis) -> Command {
-        if asked.broker_id < self.role().id() {
-            let period = i64::from(self.settings().broker.sync_broker_member_group_period);
+        if asked.broker_id < self.role.get().id() {
+            let period = i64::from(self.settings.load().broker.sync_broker_member_group_period);
             self.acting.yields_until.store(now.plus(YIELD_ROUNDS * period).0, Ordering::SeqCst);
         }
         // Work that began before holds this lock, or has set `is_sending`.
@@ -125,13 +126,8 @@ impl Broker {
         let is_sending = self.acting.is_sending.load(Ordering::SeqCst);
         let (lines, Cursor { version, next }) =
             self.escaped.page(Cursor { version: asked.version, next: asked.next });
-        let has_offsets = self.is_slave() && !self.local_commits().is_empty();
+        let has_offsets = self.role.is_slave() && !self.tables.offsets.local_commits().is_empty();
         let header = GetEscapedResponse { version, next, is_sending, has_offsets };
         Command::success().with_header(&header).with_body(lines)
-    }
-
-    /// Registers again, because a name server has removed this broker.
-    pub fn register_again(&self) {
-        drop(self.register_all());
     }
 }

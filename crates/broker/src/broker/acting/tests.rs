@@ -288,7 +288,7 @@ fn a_master_goes_on_without_a_silent_slave_but_not_if_it_is_cut_off() {
 #[test]
 fn the_list_forgets_messages_that_have_left_the_log() {
     let test = TestBroker::new();
-    let key = |offset| Key::popped(("T", "g", 0), offset, 0);
+    let key = |offset| Key::popped(GroupQueue { topic: "T", group: "g", queue: 0 }, offset, 0);
     for end in [100, 200] {
         test.broker.escaped.add(key(end), PhysicalOffset(end as u64));
         test.broker.save_escaped().expect("saved");

@@ -34,11 +34,12 @@ fn tenants(conf: &str) -> TestBroker {
         let entries = vec![rule(format!("Topic:{topic}")), rule(format!("Group:{group}"))];
         let acl =
             AclInfo { policies: vec![PolicyInfo { entries, policy_type: None }], subject: None };
-        let change = |book: &skua_acl::Book| {
-            let book = book.clone().with_user(User::new(user, "secret", UserType::Normal));
-            book.put_acl(Some(&format!("User:{user}")), &acl)
+        let change = |acl_table: &skua_acl::AclTable| {
+            let acl_table =
+                acl_table.clone().with_user(User::new(user, "secret", UserType::Normal));
+            acl_table.put_acl(Some(&format!("User:{user}")), &acl)
         };
-        test.broker.change_book(change).expect("saved");
+        test.broker.change_acl_table(change).expect("saved");
         test.create_topic(TopicConfig::new(topic, 1, 6));
     }
     test
@@ -56,7 +57,7 @@ fn sent(test: &TestBroker, topic: &str, properties: &str) -> SendMessageResponse
     answer.header().expect("an answer to a send")
 }
 
-fn place(sent: &SendMessageResponse) -> i64 {
+fn position(sent: &SendMessageResponse) -> i64 {
     parse_offset_id(&sent.msg_id).expect("an id").1.0 as i64
 }
 
@@ -71,15 +72,15 @@ fn a_message_found_by_its_offset_needs_the_right_to_its_real_topic() {
             test.call(by(user, &ViewMessageById { topic, offset })).code
         };
         for named in [None, Some("Mine")] {
-            assert_eq!(view("mallory", place(&victims), named), no_permission, "{properties}");
-            assert_eq!(view("mallory", place(&own), named), 0, "{properties}");
+            assert_eq!(view("mallory", position(&victims), named), no_permission, "{properties}");
+            assert_eq!(view("mallory", position(&own), named), 0, "{properties}");
         }
-        assert_eq!(view("alice", place(&victims), None), 0, "{properties}");
+        assert_eq!(view("alice", position(&victims), None), 0, "{properties}");
     }
 
     let (plain, half) = (sent(&test, "Victim", ""), sent(&test, "Victim", HALF));
     let back = ConsumerSendMsgBack {
-        offset: place(&plain),
+        offset: position(&plain),
         group: "MineG".into(),
         delay_level: -1,
         ..ConsumerSendMsgBack::default()
@@ -93,7 +94,7 @@ fn a_message_found_by_its_offset_needs_the_right_to_its_real_topic() {
     let end = EndTransaction {
         producer_group: "PG".into(),
         tran_state_table_offset: half.queue_offset,
-        commit_log_offset: place(&half),
+        commit_log_offset: position(&half),
         commit_or_rollback: TRANSACTION_ROLLBACK,
         ..EndTransaction::default()
     };

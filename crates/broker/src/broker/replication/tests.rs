@@ -1,9 +1,12 @@
 use skua_ha::{Progress, Replica};
+use skua_protocol::ResponseCode;
+use skua_protocol::body::ConsumerOffsets;
 use skua_protocol::request::{
     PULL_SUBSCRIPTION, PullMessage, PullMessageResponse, QueryConsumerOffset, UpdateConsumerOffset,
 };
 
 use super::*;
+use crate::broker::table_copy::ONLY_FORWARD;
 use crate::test_broker::{TestBroker, ready};
 
 /// A slave that has the log before `held`.
@@ -209,17 +212,17 @@ fn table(offset: i64) -> ConsumerOffsets {
 #[test]
 fn an_offset_committed_at_the_slave_stays_until_the_master_has_it() {
     let test = with_topic(SLAVE);
-    test.broker.take_offsets(table(5), None, test.now);
-    assert!(test.broker.local_commits().is_empty());
+    test.broker.table_copier().take_offsets(table(5), None, test.now);
+    assert!(test.broker.tables.offsets.local_commits().is_empty());
     test.request(&commit(9));
-    test.broker.take_offsets(table(6), None, test.now);
+    test.broker.table_copier().take_offsets(table(6), None, test.now);
     assert_eq!(committed(&test), Some(9), "the master is behind");
-    let local = test.broker.local_commits();
+    let local = test.broker.tables.offsets.local_commits();
     assert_eq!(local.iter().map(|commit| commit.offset).collect::<Vec<_>>(), [9]);
-    test.broker.mark_commit_known(&local[0]);
-    assert!(test.broker.local_commits().is_empty());
+    test.broker.tables.offsets.mark_commit_known(&local[0]);
+    assert!(test.broker.tables.offsets.local_commits().is_empty());
     // From now on the master's offsets replace the slave's, even smaller ones.
-    test.broker.take_offsets(table(2), None, test.now);
+    test.broker.table_copier().take_offsets(table(2), None, test.now);
     assert_eq!(committed(&test), Some(2));
 }
 

@@ -14,7 +14,7 @@ use skua_protocol::request::CheckTransactionState;
 use skua_protocol::{Command, Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{Entry, ReadLimits, ReadStatus, Receipt, Store, UncheckedRecord};
 
-use crate::broker::Broker;
+use super::TransactionContext;
 use crate::client::Member;
 use crate::escaped::Key;
 use crate::fingerprint::fingerprint;
@@ -90,7 +90,7 @@ fn halves_of(record: &Record<'_>) -> Vec<u64> {
 }
 
 pub struct StoredQueues<'a> {
-    pub broker: &'a Broker,
+    pub broker: &'a TransactionContext<'a>,
 }
 
 impl StoredQueues<'_> {
@@ -203,7 +203,7 @@ impl Queues for StoredQueues<'_> {
     }
 
     fn committed_since(&self, half: &HalfMessage) -> Result<Vec<Committed>, WorkError> {
-        let store = &self.broker.store;
+        let store = self.broker.store;
         let from = PhysicalOffset(half.record().physical_offset().max(0) as u64);
         let mut halves = Vec::new();
         store.walk(from, &mut |record| {
@@ -250,13 +250,13 @@ impl Queues for StoredQueues<'_> {
             checks,
             immunity_ms,
             is_copy: checks.is_some() || first.is_some(),
-            place: record.physical_offset().max(0) as u64,
+            physical_offset: record.physical_offset().max(0) as u64,
             size: record.size() as u64,
         }
     }
 
     fn adopt_decision(&self, half: &HalfMessage, now: Millis) -> bool {
-        let escaped = &self.broker.escaped;
+        let escaped = self.broker.escaped;
         escaped.has(|| Key::ended(half.identity()))
             || escaped.has(|| Key::committed(half.identity()))
                 && super::deliver(self.broker, &half.record(), Store::append, now).is_ok()
@@ -335,7 +335,7 @@ impl Queues for StoredQueues<'_> {
         let question = Command::request(&header).with_body(body);
         let may_see = |member: &Member| {
             let from = member.peer.remote_addr().ip();
-            self.broker.door.check_publish(member.user.as_deref(), from, topic).is_ok()
+            self.broker.authorizer.check_publish(member.user.as_deref(), from, topic).is_ok()
         };
         if !self.broker.producers.notify_one(group, &question, may_see) {
             tracing::warn!(group, topic, "no producer of the group to ask about a transaction");
@@ -348,7 +348,7 @@ impl Queues for StoredQueues<'_> {
         why: GiveUpReason,
         now: Millis,
     ) -> Result<(), WorkError> {
-        self.broker.ensure_own_topic(CHECK_MAX_TIME_TOPIC, now)?;
+        self.broker.agreement.ensure_own_topic(CHECK_MAX_TIME_TOPIC, now)?;
         let record = message.record();
         let receipt = self.store_as(&record, CHECK_MAX_TIME_TOPIC, &editor(&record), now)?;
         let topic = record.properties().get(properties::REAL_TOPIC).unwrap_or_default();

@@ -21,12 +21,12 @@ fn half(test: &TestBroker, properties: &str) -> SendMessageResponse {
 
 /// A producer's decision about the half message that it sent as `sent`.
 fn end_of(sent: &SendMessageResponse, decision: i32) -> EndTransaction {
-    let (_, place) = skua_protocol::message_id::parse_offset_id(&sent.msg_id).expect("an id");
+    let (_, position) = skua_protocol::message_id::parse_offset_id(&sent.msg_id).expect("an id");
     EndTransaction {
         topic: Some("T".into()),
         producer_group: "PG".into(),
         tran_state_table_offset: sent.queue_offset,
-        commit_log_offset: place.0 as i64,
+        commit_log_offset: position.0 as i64,
         commit_or_rollback: decision,
         ..EndTransaction::default()
     }
@@ -100,8 +100,8 @@ fn records_are_those_that_java_writes() {
     let [delivered] = &test.stored("T", 1)[..] else { panic!("one message") };
     assert_eq!(properties(delivered), expected(&[]));
     assert_eq!(delivered.sys_flag, 8);
-    let place = end_of(&other, 0).commit_log_offset;
-    assert_eq!(delivered.prepared_transaction_offset, place);
+    let position = end_of(&other, 0).commit_log_offset;
+    assert_eq!(delivered.prepared_transaction_offset, position);
 
     assert!(test.stored(OP_HALF_TOPIC, 0).is_empty(), "gathered first");
     test.run_after(3000);
@@ -330,4 +330,33 @@ fn metrics_count_open_and_ended_transactions_by_topic() {
     let mut test = test.restart();
     pass_a_round(&mut test);
     assert_eq!(counted(&test), (1, 0, 0));
+}
+
+#[test]
+fn producers_are_asked_after_the_clock_was_ahead() {
+    const ERROR_MS: i64 = 8 * 3_600_000;
+    for has_new_one in [false, true] {
+        let mut test = TestBroker::with(CONF);
+        test.run_after(ERROR_MS);
+        half(&test, "");
+        test.pass(-ERROR_MS);
+        if has_new_one {
+            half(&test, "");
+        }
+        test.dispatch();
+        pass_a_round(&mut test);
+        let copies = test.stored(HALF_TOPIC, 0).len() / 2;
+        assert_eq!(copies, 1 + usize::from(has_new_one), "each is stored again to be asked");
+    }
+}
+
+#[test]
+fn decisions_are_written_after_the_clock_was_ahead() {
+    let mut test = TestBroker::with(CONF);
+    test.run_after(3_600_000);
+    test.run_after(-3_600_000);
+    end(&test, &end_of(&half(&test, ""), TRANSACTION_COMMIT));
+    test.run_after(3000);
+    test.dispatch();
+    assert_eq!(test.stored(OP_HALF_TOPIC, 0).len(), 1);
 }

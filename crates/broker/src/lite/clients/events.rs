@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashSet, VecDeque};
 use skua_protocol::Millis;
 
 use super::{Change, Effect, GroupFacts, LiteClients, Member, Name, member, wildcard_mark};
+use crate::clock::is_due;
 use crate::lite::parent_of;
 
 /// A client that has events but does not ask for them counts as gone after this time.
@@ -253,8 +254,8 @@ impl LiteClients {
     /// Removes clients that do not ask for their events, and does the checks that are due.
     pub fn run_due(&mut self, at: &mut Change<'_>) {
         let now = at.now;
-        if self.scan_at.is_some_and(|due| due <= now) {
-            self.unresponsive.retain(|_, until| now < *until);
+        if self.scan_at.is_some_and(|due| is_due(due, at.rules.scan_every_ms.max(1), now)) {
+            self.unresponsive.retain(|_, until| !is_due(*until, UNRESPONSIVE_MS, now));
             let idle = self.events.iter().filter(|(_, events)| events.is_idle(now));
             let idle: Vec<Member> = idle.map(|(member, _)| member.clone()).collect();
             for member in idle {
@@ -275,7 +276,8 @@ impl LiteClients {
                 Round::Wildcard { group } => self.round_of_wildcard(&group, at),
             }
         }
-        if self.check_at.is_some_and(|due| due <= now) {
+        let every = at.rules.subscriptions_checked_every_ms.max(1);
+        if self.check_at.is_some_and(|due| is_due(due, every, now)) {
             let lives = at.rules.subscription_lives_ms;
             let over = self.subscriptions.iter().filter(|(_, s)| now.since(s.updated) > lives);
             let over: Vec<Member> = over.map(|(member, _)| member.clone()).collect();
@@ -283,7 +285,6 @@ impl LiteClients {
                 self.remove_client(&client, &group, at);
             }
             let more = !self.subscriptions.is_empty();
-            let every = at.rules.subscriptions_checked_every_ms.max(1);
             self.check_at = more.then(|| now.plus(every));
         }
     }

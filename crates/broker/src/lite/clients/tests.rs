@@ -172,9 +172,10 @@ impl World {
         }
         for (name, members) in &self.clients.members {
             for (_, group) in members {
-                let queues: Vec<String> = match name.contains(WILDCARD_MARK) {
-                    true => self.store.queues_of(PARENT),
-                    false => vec![name.to_string()],
+                let queues: Vec<String> = if name.contains(WILDCARD_MARK) {
+                    self.store.queues_of(PARENT)
+                } else {
+                    vec![name.to_string()]
                 };
                 for queue in queues {
                     let (max, committed) =

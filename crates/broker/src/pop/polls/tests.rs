@@ -28,21 +28,23 @@ struct Scene {
 const LIMITS: Limits = Limits { all: 4, queue: 1 };
 
 impl Scene {
-    fn park(&self, name: &'static str, place: (&str, &str, i32), deadline: i64) -> Option<Ticket> {
-        self.park_for(name, place, deadline, None)
+    fn park(&self, name: &'static str, key: (&str, &str, i32), deadline: i64) -> Option<Ticket> {
+        self.park_for(name, key, deadline, None)
     }
 
     fn park_for(
         &self,
         name: &'static str,
-        place: (&str, &str, i32),
+        (topic, group, queue): (&str, &str, i32),
         deadline: i64,
         tag: Option<i64>,
     ) -> Option<Ticket> {
         let sleeper = Sleeper { name, tag, woken: self.woken.clone() };
         let holder = skua_protocol::share::Holder::at([10, 0, 0, 1].into());
         let by = PollOwner { connection: ConnectionId(1), holder };
-        self.polls.park(place, by, Millis(deadline), sleeper, LIMITS).ok()
+        self.polls
+            .park(GroupQueue { topic, group, queue }, by, Millis(deadline), sleeper, LIMITS)
+            .ok()
     }
 
     fn arrived(&self, topic: &str, queue: i32, tags_code: i64) {

@@ -120,8 +120,8 @@ impl Target {
         let mut values = Values::new();
         match self {
             // A deletion that has started counts as done.
-            Self::Topic(name) if broker.check_topic_stays(name).is_err() => {}
-            Self::Group(name) if broker.check_group_stays(name).is_err() => {}
+            Self::Topic(name) if broker.deletions.check_topic_stays(name).is_err() => {}
+            Self::Group(name) if broker.deletions.check_group_stays(name).is_err() => {}
             Self::Topic(name) => {
                 add(
                     &mut values,
@@ -145,12 +145,12 @@ impl Target {
                 add(&mut values, "", broker.pop.modes.get(topic, group));
             }
             Self::User(name) => {
-                let book = broker.book().load();
-                add(&mut values, "", book.user(name).map(|user| user.info_with_password()));
+                let acl_table = broker.acl_table().load();
+                add(&mut values, "", acl_table.user(name).map(|user| user.info_with_password()));
                 values.remove("username");
             }
             Self::Rules(subject) => {
-                let acl = broker.book().load().acl(Some(subject)).ok().flatten();
+                let acl = broker.acl_table().load().acl(Some(subject)).ok().flatten();
                 for policy in acl.unwrap_or_default().policies {
                     let kind = policy.policy_type.filter(|kind| kind != "Custom");
                     let kind = kind.map(|kind| format!(" ({kind})")).unwrap_or_default();

@@ -32,7 +32,7 @@ fn parent(broker: &Broker, topic: &str) -> Result<Arc<Topic>, RequestError> {
 }
 
 fn group(broker: &Broker, name: &str) -> Result<Arc<SubscriptionGroupConfig>, RequestError> {
-    let auto = broker.auto_create_groups();
+    let auto = broker.settings.auto_create_groups();
     let found = broker.tables.groups.find(name, auto, broker.clock.now())?;
     found.ok_or_else(|| RequestError::NoLiteGroup(names::shown(name)))
 }
@@ -135,7 +135,7 @@ pub fn topic_info(call: &Call<'_>, request: Command) -> Answer {
 }
 
 fn offsets(broker: &Broker, queue: &str) -> TopicOffset {
-    let max_offset = broker.max_offset(queue);
+    let max_offset = broker.lite_topics().max_offset(queue);
     if max_offset <= 0 {
         return TopicOffset::default();
     }
@@ -149,7 +149,7 @@ fn offsets(broker: &Broker, queue: &str) -> TopicOffset {
 
 /// When a message was stored; -1 if it does not exist.
 fn stored_at(broker: &Broker, queue: &str, offset: i64) -> i64 {
-    broker.lite_store_time(queue, offset).map_or(-1, |at| at.0)
+    broker.lite_topics().lite_store_time(queue, offset).map_or(-1, |at| at.0)
 }
 
 pub fn client_info(call: &Call<'_>, request: Command) -> Answer {
@@ -210,12 +210,12 @@ pub fn group_info(call: &Call<'_>, request: Command) -> Answer {
 }
 
 fn of_queue(broker: &Broker, group: &str, queue: &str, body: &mut LiteGroupInfo) {
-    let max = broker.max_offset(queue);
+    let max = broker.lite_topics().max_offset(queue);
     if max <= 0 {
         body.total_lag_count = -1;
         return;
     }
-    let committed = broker.committed(group, queue);
+    let committed = broker.lite_topics().committed(group, queue);
     if committed < 0 {
         return;
     }
@@ -236,8 +236,8 @@ fn lags(broker: &Broker, group: &str, most: usize, body: &mut LiteGroupInfo) {
         broker.tables.offsets.topics_of(group).into_iter().filter(|topic| lite::is_queue(topic));
     let mut lags: Vec<LiteLag> = behind
         .filter_map(|queue| {
-            let committed = broker.committed(group, &queue);
-            let lag_count = broker.max_offset(&queue) - committed;
+            let committed = broker.lite_topics().committed(group, &queue);
+            let lag_count = broker.lite_topics().max_offset(&queue) - committed;
             (committed >= 0 && lag_count > 0).then(|| LiteLag {
                 earliest_unconsumed_timestamp: stored_at(broker, &queue, committed),
                 lag_count,
@@ -263,9 +263,11 @@ pub fn trigger_dispatch(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let TriggerLiteDispatch { group, client_id } = request.header()?;
     lite_group(broker, &group)?;
-    broker.with_lite(now, |clients, at| match client_id.as_deref().filter(|id| !id.is_empty()) {
-        Some(client) => clients.round_of_client(client, &group, at),
-        None => clients.round_of_group(&group, at),
+    broker.lite_topics().with_lite(now, |clients, at| {
+        match client_id.as_deref().filter(|id| !id.is_empty()) {
+            Some(client) => clients.round_of_client(client, &group, at),
+            None => clients.round_of_group(&group, at),
+        }
     });
     Ok(Command::success())
 }

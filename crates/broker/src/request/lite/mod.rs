@@ -67,7 +67,7 @@ fn subscribe_one(
         return Err(RequestError::LiteGroupForbidden);
     }
     let of = Subscriber { client: &client, group: &group, parent: &parent, holder: &peer.holder() };
-    broker.with_lite(now, |clients, at| {
+    broker.lite_topics().with_lite(now, |clients, at| {
         match entry.action {
             Action::PartialAdd => clients.add(of, queues, start(entry.offset_option), at)?,
             Action::PartialRemove => clients.remove(of, &queues, at),

@@ -18,6 +18,7 @@ use skua_store::{Read, ReadLimits, ReadStatus};
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::filter::Filter;
+use crate::group_queue::GroupQueue;
 use crate::lite::clients::BrokerView;
 use crate::lite::{self, QUEUE, REVIVE_QUEUE};
 use crate::long_poll::Woken;
@@ -59,8 +60,8 @@ impl Pop {
         &self.group.group_name
     }
 
-    fn place(&self) -> (&str, &str, i32) {
-        (&self.client, &self.group.group_name, ANY_QUEUE)
+    fn group_queue(&self) -> GroupQueue<&str> {
+        GroupQueue { topic: &self.client, group: &self.group.group_name, queue: ANY_QUEUE }
     }
 }
 
@@ -138,7 +139,7 @@ fn check(
     let config = broker
         .tables
         .groups
-        .find(group, broker.auto_create_groups(), now)?
+        .find(group, broker.settings.auto_create_groups(), now)?
         .ok_or_else(|| RequestError::NoGroupToPop(names::shown(group)))?;
     if !config.consume_enable {
         return Err(RequestError::GroupNotReadable(group.to_owned()));
@@ -185,7 +186,7 @@ fn park(
 ) -> Option<(Ticket, Receiver<Woken>)> {
     let has_more = || broker.lite.read(|clients| clients.has_event(&pop.client, pop.group()));
     let polls = &broker.waiting.lite_pops;
-    park_in(broker, polls, peer, pop.place(), (deadline, Filter::All), has_more)
+    park_in(broker, polls, peer, pop.group_queue(), (deadline, Filter::All), has_more)
 }
 
 async fn wait(
@@ -233,7 +234,7 @@ fn attempt(broker: &Broker, pop: &Pop, now: Millis) -> Attempt {
     if !by_events {
         let queues = broker.lite.read(|clients| clients.queues(&pop.client, pop.group()));
         for queue in queues.unwrap_or_default() {
-            if attempt.messages < pop.max_messages && broker.max_offset(&queue) > 0 {
+            if attempt.messages < pop.max_messages && broker.lite_topics().max_offset(&queue) > 0 {
                 from_queue(broker, pop, &queue, &mut attempt, now);
             }
         }
@@ -242,10 +243,14 @@ fn attempt(broker: &Broker, pop: &Pop, now: Millis) -> Attempt {
     let mut seen = HashSet::new();
     while attempt.messages < pop.max_messages {
         let (client, group) = (&pop.client, pop.group());
-        let next = broker.with_lite(now, |clients, at| clients.next_event(client, group, at.now));
+        let next = broker
+            .lite_topics()
+            .with_lite(now, |clients, at| clients.next_event(client, group, at.now));
         let Some(queue) = next else { break };
         if seen.insert(queue.clone()) && !from_queue(broker, pop, &queue, &mut attempt, now) {
-            broker.with_lite(now, |clients, _| clients.put_back(client, group, &queue));
+            broker
+                .lite_topics()
+                .with_lite(now, |clients, _| clients.put_back(client, group, &queue));
             attempt.busy = true;
             break;
         }
@@ -276,7 +281,7 @@ fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, no
         }
         None => first_offset(broker, queue, group, QUEUE, INIT_MAX, now),
     };
-    broker.wake_to_save_offsets(now);
+    broker.scheduler().wake_to_save_offsets(now);
     let most = pop.max_messages - attempt.messages;
     let read = read(broker, group, queue, (offset, most), now);
     if read.status != ReadStatus::Found {
@@ -300,7 +305,7 @@ fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, no
     broker.counters.get(offsets.len() as u32, now);
     let got =
         Traffic { queue: QUEUE, messages: offsets.len() as u64, bytes: read.body.len() as u64 };
-    broker.count_got(&pop.topic, group, got, now);
+    broker.stats().count_got(&pop.topic, group, got, now);
     let most = broker.settings().broker.max_messages_per_second_of_group;
     broker.limits.got(group, offsets.len() as u32, most, now);
     attempt.bodies.push(read.body);
@@ -374,7 +379,7 @@ pub fn ack(
         return Err(RequestError::LiteAckBinding);
     }
     let queue = lite::queue_name(topic, lite).ok_or(RequestError::LiteAckQueue)?;
-    let max = broker.max_offset(&queue);
+    let max = broker.lite_topics().max_offset(&queue);
     if header.offset > max {
         return Err(RequestError::LiteAckOffset { offset: header.offset, max });
     }
@@ -382,13 +387,13 @@ pub fn ack(
     if header.queue_id != QUEUE || receipt.revive_queue != REVIVE_QUEUE {
         return Err(RequestError::LiteAckQueue);
     }
-    let is_past = || header.offset < broker.committed(group, &queue);
+    let is_past = || header.offset < broker.lite_topics().committed(group, &queue);
     if is_past() {
         return Ok(Command::success());
     }
     let _guard = broker.pop.lock_queue(&queue, group, QUEUE);
     // The lite topic may have been deleted during the wait for the lock.
-    if is_past() || broker.max_offset(&queue) < max {
+    if is_past() || broker.lite_topics().max_offset(&queue) < max {
         return Ok(Command::success());
     }
     let orders = &broker.lite.orders;
@@ -398,9 +403,9 @@ pub fn ack(
             if !broker.tables.offsets.is_reset(group, &queue, QUEUE) {
                 broker.tables.offsets.commit(group, &queue, QUEUE, next, now);
             }
-            broker.wake_to_save_offsets(now);
+            broker.scheduler().wake_to_save_offsets(now);
             if !orders.blocks(&queue, group, QUEUE, None, receipt.invisible_time, now) {
-                broker.lite_is_free(&queue, group, now);
+                broker.lite_topics().lite_is_free(&queue, group, now);
             }
             Ok(Command::success())
         }
@@ -419,11 +424,11 @@ pub fn change_invisible_time(
     let nothing = || Command::success().with_header(&ChangeMessageInvisibleTimeResponse::default());
     let group = &*header.consumer_group;
     let queue = lite::queue_name(&header.topic, lite).ok_or(RequestError::LiteAckQueue)?;
-    if header.offset > broker.max_offset(&queue) {
+    if header.offset > broker.lite_topics().max_offset(&queue) {
         return Ok(Command { code: ResponseCode::NoMessage as i32, ..nothing() });
     }
     let receipt = Receipt::parse(&header.extra_info)?;
-    let is_past = || header.offset < broker.committed(group, &queue);
+    let is_past = || header.offset < broker.lite_topics().committed(group, &queue);
     if is_past() {
         return Ok(nothing());
     }

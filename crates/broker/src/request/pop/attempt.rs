@@ -13,6 +13,7 @@ use skua_store::{AppendError, Entry, MoreFilters, Read, ReadLimits, ReadStatus, 
 use super::{Pop, retry_topics};
 use crate::broker::Broker;
 use crate::error::RequestError;
+use crate::group_queue::GroupQueue;
 use crate::pop::order::OrderedPop;
 use crate::pop::receipt::{ORDERED, Receipt, Texts, may_be_shared};
 use crate::pop::record::{self, CheckPoint, is_retried_for, is_retried_for_other};
@@ -109,7 +110,7 @@ pub fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Atte
     };
     // The first queue changes with each pop, and so does the order of the topic and its retry
     // topic.
-    let turn = broker.any_queue(100);
+    let turn = broker.round_robin.next_queue(100);
     let keys = &settings.broker;
     let (order, retry_percent) = match follows_priorities(pop, turn) {
         true if keys.priority_order_asc => {
@@ -136,7 +137,7 @@ pub fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Atte
         from_topic(broker, pop, retry, order, &mut attempt, now);
     }
     if attempt.messages > 0 && attempt.rest > 0 {
-        let (topic, group, queue) = pop.place();
+        let GroupQueue { topic, group, queue } = pop.group_queue();
         broker.waiting.pops.more(topic, group, queue);
     }
     attempt
@@ -185,7 +186,7 @@ fn from_queue(
     now: Millis,
 ) {
     let (name, group) = (&*topic.config.topic_name, pop.group_name());
-    let Some(queue_id) = broker.queue(name, queue) else { return };
+    let Some(queue_id) = broker.queues().find(name, queue) else { return };
     let rest = |offset: i64| max_of(broker, name, queue).saturating_sub(offset).max(0);
     let Some(_guard) = broker.pop.try_lock_queue(name, group, queue) else {
         attempt.busy = true;
@@ -207,7 +208,7 @@ fn from_queue(
         }
         None => first_offset(broker, name, group, queue, pop.init_mode, now),
     };
-    broker.wake_to_save_offsets(now);
+    broker.scheduler().wake_to_save_offsets(now);
     if pop.ordered {
         let attempt_id = pop.attempt_id.as_deref();
         let invisible_time = pop.invisible_time;
@@ -222,7 +223,7 @@ fn from_queue(
     let may_block = attempt.may_block;
     let is_retry = name != pop.topic_name();
     // A pop can also name a retry topic itself.
-    let is_shared = broker.door.is_shut() && may_be_shared(name);
+    let is_shared = broker.authorizer.is_enabled() && may_be_shared(name);
     let limits = ReadLimits { max_messages: (pop.max_messages - attempt.messages) as u32 };
     let read_at = |offset| {
         let filter = &pop.filter;
@@ -271,8 +272,8 @@ fn from_queue(
     }
     match read.status {
         ReadStatus::Found => {
-            let place = (name, queue);
-            if let Err(error) = take(broker, pop, place, (offset, &read), attempt, now) {
+            let source = (name, queue);
+            if let Err(error) = take(broker, pop, source, (offset, &read), attempt, now) {
                 tracing::warn!(%error, topic = name, group, queue, "a pop gets no messages, because its check point cannot be stored");
                 attempt.failed = Some(error);
                 attempt.rest += rest(offset);
@@ -327,17 +328,18 @@ fn take(
             broker.clock.wake_at(Millis(at));
         }
     } else {
-        let place = (broker.identity.name.as_str(), topic, group, queue);
-        let check_point = CheckPoint::of(place, start, &offsets, now.0, pop.invisible_time);
+        let key = GroupQueue { topic, group, queue };
+        let check_point =
+            CheckPoint::of(&broker.identity.name, key, start, &offsets, now.0, pop.invisible_time);
         let revive_queue = attempt.header.revive_qid;
-        broker.append_pop_entries(
+        broker.pops().append_pop_entries(
             revive_queue,
             &[record::Entry::CheckPoint(check_point)],
             !attempt.may_block,
             now,
         )?;
         let (end, confirmed) = (broker.store.appended(), broker.store.confirmed());
-        broker.tables.offsets.note_pop((group, topic, queue), start, end, confirmed);
+        broker.tables.offsets.note_pop(key, start, end, confirmed);
         broker.tables.offsets.commit(group, topic, queue, read.next_offset, now);
     }
     attempt.texts.add(topic, queue, start, &offsets);
@@ -346,7 +348,7 @@ fn take(
     let messages = offsets.len() as u64;
     let got = Traffic { queue, messages, bytes: read.body.len() as u64 };
     if let Some(topic) = broker.tables.topics.get(topic) {
-        broker.count_got(&topic, group, got, now);
+        broker.stats().count_got(&topic, group, got, now);
     }
     let most = broker.settings().broker.max_messages_per_second_of_group;
     broker.limits.got(group, offsets.len() as u32, most, now);
@@ -444,7 +446,7 @@ fn offset_of(broker: &Broker, topic: &str, group: &str, queue: i32, init_mode: i
     }
     let by_memory = broker.settings().broker.init_pop_offset_by_check_msg_in_mem;
     let in_memory = |id| broker.store.in_memory(topic, id, QueueOffset(0));
-    if by_memory && min <= 0 && broker.queue(topic, queue).is_some_and(in_memory) {
+    if by_memory && min <= 0 && broker.queues().find(topic, queue).is_some_and(in_memory) {
         return 0;
     }
     // Java: the group gets the last message, so that it has an offset from now on.
@@ -456,7 +458,7 @@ fn offset_of(broker: &Broker, topic: &str, group: &str, queue: i32, init_mode: i
 /// Whether a pop of the group may find a message in a queue, in all queues, or in the retry topics.
 pub fn has_messages(
     broker: &Broker,
-    (topic, group, queue): (&str, &str, i32),
+    GroupQueue { topic, group, queue }: GroupQueue<&str>,
     ordered: Option<&Option<ByteString>>,
 ) -> bool {
     let now = broker.clock.now();

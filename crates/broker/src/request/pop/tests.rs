@@ -418,3 +418,23 @@ fn a_message_comes_again_although_the_name_of_its_retry_topic_is_too_long() {
     assert_eq!(test.request(&of_client).code, 0);
     assert!(pop_later(&mut test).is_empty());
 }
+
+#[test]
+fn messages_return_after_the_clock_was_ahead() {
+    const ERROR_MS: i64 = 8 * 3_600_000;
+    for was_read in [false, true] {
+        let mut test = with_topic("");
+        test.send("T", 0, "", "ahead");
+        test.send("T", 0, "", "right");
+        after(&mut test, ERROR_MS);
+        assert_eq!(bodies(&test.request(&request(1))), ["ahead"]);
+        after(&mut test, if was_read { 100 } else { 0 });
+        test.pass(-ERROR_MS);
+        assert_eq!(bodies(&test.request(&request(1))), ["right"]);
+        after(&mut test, 0);
+        after(&mut test, INVISIBLE_MS - 100);
+        assert_eq!(bodies(&test.request(&request(2))), [""; 0]);
+        after(&mut test, 100);
+        assert_eq!(bodies(&test.request(&request(2))).len(), 2);
+    }
+}

@@ -120,7 +120,7 @@ fn a_slave_waits_for_what_a_consumer_has_seen_elsewhere() {
         assert_eq!(header(&answer).next_begin_offset, from);
     };
     holds(7);
-    drop(test.broker.lead(1, test.now).expect("it has all"));
+    drop(test.broker.lead(1, crate::Succession::MayLackRecords, test.now).expect("it has all"));
     test.send("T", 0, "", "x");
     test.broker.follow(2, test.now);
     holds(7);

@@ -78,14 +78,14 @@ impl Send<'_> {
         }
         self.limit(settings, &topic.config.topic_name, records.len())?;
         let store = &self.broker.store;
-        let append = || match self.on_connection {
-            true => store.append_batch_only(&records, self.now),
-            false => store.append_batch(&records, self.now),
+        let append = || {
+            if self.on_connection {
+                store.append_batch_only(&records, self.now)
+            } else {
+                store.append_batch(&records, self.now)
+            }
         };
-        let receipts = match waits(wait) {
-            true => append()?,
-            false => store.unawaited(append)?,
-        };
+        let receipts = if waits(wait) { append()? } else { store.unawaited(append)? };
         let Some(first) = receipts.first() else {
             return Err(RequestError::EmptyBody.into());
         };

@@ -19,7 +19,7 @@ const PUSH_TIMEOUT_MS: u64 = 10_000;
 impl Send<'_> {
     /// Notes whose request this message is.
     pub(super) fn expect_reply(&self, request: Properties<'_>) {
-        if let Some(user) = self.broker.door.user_of(self.request) {
+        if let Some(user) = self.broker.authorizer.user_of(self.request) {
             self.broker.producers.requests.note(request, user);
         }
     }
@@ -59,7 +59,8 @@ impl Send<'_> {
             match broker.store.append(&record, self.now) {
                 Ok(receipt) => {
                     let bytes = u64::from(receipt.size);
-                    broker.count_put(topic, Traffic { queue, messages: 1, bytes }, self.now);
+                    let put = Traffic { queue, messages: 1, bytes };
+                    broker.stats().count_put(topic, put, self.now);
                     response.msg_id =
                         offset_id(broker.identity.store_host, receipt.physical_offset).into();
                     response.queue_offset = receipt.queue_offset.0 as i64;

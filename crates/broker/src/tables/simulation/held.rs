@@ -142,8 +142,10 @@ impl World {
     fn allow_pops(&self, nth: usize) {
         let changes = Properties::parse(b"timerWheelEnable=true", "test");
         let broker = &self.group.at(nth).broker;
+        let broker = &broker;
         broker
-            .update_settings(&changes, Editor::Operator, self.group.now)
+            .settings
+            .update(&changes, Editor::Operator, &broker.store, &*broker.outside, self.group.now)
             .expect("a key that may be changed");
     }
 

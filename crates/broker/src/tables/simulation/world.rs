@@ -177,9 +177,10 @@ impl World {
     pub fn client_of(&mut self) -> usize {
         let masters: Vec<usize> =
             (0..self.group.len()).filter(|nth| self.group.is_master(*nth)).collect();
-        match masters.is_empty() || self.dice.one_in(4) {
-            true => self.any(),
-            false => *self.dice.pick(&masters),
+        if masters.is_empty() || self.dice.one_in(4) {
+            self.any()
+        } else {
+            *self.dice.pick(&masters)
         }
     }
 
@@ -268,7 +269,7 @@ impl World {
                 self.sent.push((topic, records));
             }
             Expected::HandedOn { of, commit } if self.group.is_up(of) => {
-                self.group.at(of).broker.commit_answered(&commit, answer);
+                self.group.at(of).broker.table_copier().commit_answered(&commit, answer);
             }
             Expected::Copy { to, of } if success => self.take(to, of, answer),
             Expected::Held(asked) => self.held_answered(began, asked, answer),
@@ -302,8 +303,8 @@ impl World {
             let request = Command::raw_request(of, Fields::new());
             return self.begin(from, request, Expected::Copy { to, of });
         }
-        for commit in self.group.at(to).broker.local_commits() {
-            let request = self.group.at(to).broker.commit_request(&commit);
+        for commit in self.group.at(to).broker.tables.offsets.local_commits() {
+            let request = self.group.at(to).broker.table_copier().commit_request(&commit);
             self.begin(from, request, Expected::HandedOn { of: to, commit });
         }
     }
@@ -320,22 +321,27 @@ impl World {
             RequestCode::GetAllTopicConfig => {
                 let table = json::from_slice::<TopicConfigSerializeWrapper>(&answer.body);
                 broker
+                    .table_copier()
                     .take_topics(table.expect("a table"), at)
                     .expect("nothing fails on this disk");
             }
             RequestCode::GetAllSubscriptionGroupConfig => {
                 let table = json::from_slice::<SubscriptionGroupTable>(&answer.body);
                 broker
+                    .table_copier()
                     .take_groups(table.expect("a table"), at)
                     .expect("nothing fails on this disk");
             }
             RequestCode::GetAllHeld => {
-                broker.take_held(&answer.body, at, self.group.now).expect("a table");
+                broker
+                    .table_copier()
+                    .take_queue_state(&answer.body, at, self.group.now)
+                    .expect("a table");
             }
             _ => {
                 self.has_others[to] = true;
                 let table = json::from_slice::<ConsumerOffsets>(&answer.body);
-                broker.take_offsets(table.expect("a table"), at, self.group.now);
+                broker.table_copier().take_offsets(table.expect("a table"), at, self.group.now);
             }
         }
     }
@@ -427,7 +433,7 @@ impl World {
             if self.has_others[nth] {
                 (tables.offsets, said.offsets) = Default::default();
             }
-            for commit in broker.local_commits() {
+            for commit in broker.tables.offsets.local_commits() {
                 let key = (format!("{}@{}", commit.topic, commit.group), commit.queue);
                 tables.offsets.remove(&key);
                 said.offsets.remove(&key);
@@ -493,7 +499,8 @@ impl World {
             let what = format!("at {nth} and at the leader {leader}");
             Tables::of(&self.group, nth).assert_are(&all, &what);
             assert!(
-                self.group.at(nth).broker.local_commits().is_empty() || nth == leader,
+                self.group.at(nth).broker.tables.offsets.local_commits().is_empty()
+                    || nth == leader,
                 "{nth} has handed on all"
             );
         }

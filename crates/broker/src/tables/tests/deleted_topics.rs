@@ -60,7 +60,11 @@ fn hides_old_messages_after(learn: impl FnOnce(&TestBroker, &TestBroker)) {
 fn a_follower_that_has_copied_the_new_topic_hides_the_old_messages() {
     hides_old_messages_after(|leader, follower| {
         let copy = leader.broker.tables.topics.snapshot();
-        follower.broker.take_topics(copy, leader.broker.tables_written()).expect("the disk works");
+        follower
+            .broker
+            .table_copier()
+            .take_topics(copy, leader.broker.agreement().tables_written())
+            .expect("the disk works");
     });
 }
 
@@ -69,7 +73,8 @@ fn a_follower_that_has_forwarded_an_offset_of_the_new_topic_hides_the_old_messag
     hides_old_messages_after(|leader, follower| {
         follower.broker.follow(1, follower.now);
         follower.reach("leader", leader);
-        follower.broker.master_is_at("", Some("leader"));
+        follower.broker.outside.master_is_at("", Some("leader"));
+        follower.broker.master_has_moved();
         let mut asked = follower.start(&follower.peer, query()).expect_err("the group must agree");
         assert!(poll(&mut asked).is_pending());
         agree(&leader.store);
@@ -94,7 +99,7 @@ fn old_messages_stay_away_from_a_follower_whose_disk_was_full() {
     follower.disk.set_faults(Faults { no_space: true, ..Faults::default() });
     agree(&follower.store);
     follower.run_after(1);
-    assert!(follower.broker.tables_read() > 1 && follower.store.dispatched() == at);
+    assert!(follower.broker.tables.records_read() > 1 && follower.store.dispatched() == at);
 
     follower.disk.set_faults(Faults::default());
     replicate(&leader, &mut follower);

@@ -28,7 +28,7 @@ fn delete() -> Command {
 fn elect(at: &TestBroker, epoch: i64) {
     agree(&at.store);
     if at.store.is_controlled() {
-        at.broker.set_sync_state(2, true);
+        at.broker.set_sync_state(2);
         at.broker.adopt_newest_topics(at.now).expect("the disk works");
     }
     lead(at, epoch);
@@ -50,7 +50,10 @@ fn pair(conf: &str) -> (TestBroker, TestBroker) {
     ok(&a, commit(2));
     replicate(&a, &mut b);
     if b.store.is_controlled() {
-        b.broker.take_topics(a.broker.tables.topics.snapshot(), None).expect("the disk works");
+        b.broker
+            .table_copier()
+            .take_topics(a.broker.tables.topics.snapshot(), None)
+            .expect("the disk works");
         b.broker.controlled.note_topics_known(b.store.dispatched().0);
         b.broker.tables.offsets.commit(GROUP, "T", 0, 2, b.now);
     }
@@ -123,7 +126,7 @@ fn a_popped_message_comes_again_if_the_leader_loses_the_record_that_revived_it()
                 let other = NewRecord::own("Other", skua_protocol::QueueId(0), host, a.now);
                 a.append(&NewRecord { body: &body, ..other });
                 agree(&a.store);
-                a.broker.revive_entry_arrived();
+                a.broker.pops().revive_entry_arrived();
                 work(&mut a, true);
             }
             if steps_down {
@@ -186,7 +189,7 @@ fn a_topic_stays_if_a_java_master_has_used_it_since_its_deletion_started() {
 fn a_master_without_a_lease_deletes_no_topic() {
     let (master, _) = pair(CONTROLLED);
     for has_lease in [false, true] {
-        master.broker.set_sync_state(2, has_lease);
+        master.asked.lacks_lease.store(!has_lease, std::sync::atomic::Ordering::SeqCst);
         assert_eq!(agreed(&master, delete()).code == 0, has_lease);
         assert_eq!(master.broker.tables.topics.contains("T"), !has_lease);
         let changes = master.broker.audit_log.newest(9).expect("the disk works");

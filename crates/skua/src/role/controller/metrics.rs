@@ -3,12 +3,11 @@
 
 use std::sync::Arc;
 
+use skua_node::{Calls, ControllerService, Counters};
 use skua_protocol::sync::lock;
 use skua_raft::Role;
 
-use super::counters::Labels;
-use super::service::ControllerService;
-use crate::http::{Family, Watched, metric};
+use crate::http::{Distribution, Family, Watched, metric};
 use crate::role::watch::{Ports, of_ports};
 
 pub struct WatchedController {
@@ -62,8 +61,42 @@ impl Watched for WatchedController {
                 .with(labels, u32::from(status.leader.is_some())),
         ];
         all.extend(self.of_table(labels));
-        all.extend(lock(&self.service.counters).figures(labels));
+        all.extend(of_counters(&lock(&self.service.counters), labels));
         all.extend(of_ports(&self.ports));
         all
     }
+}
+
+fn of_counters(counters: &Counters, [address, group, id]: Labels<'_>) -> [Family; 5] {
+    let mut requests = Family::of(metric::CONTROLLER_REQUESTS);
+    let mut latency = Family::of(metric::CONTROLLER_REQUEST_LATENCY);
+    for (name, calls) in &counters.requests {
+        let name = format!("controller_{}", name.trim_start_matches("CONTROLLER_")).to_lowercase();
+        let kind = ("request_type", name.as_str());
+        for (result, count) in calls.results() {
+            requests.add([address, group, id, kind, ("request_handle_status", result)], count);
+        }
+        latency.add_distribution([address, group, id, kind], durations(calls));
+    }
+    let mut appends = Family::of(metric::CONTROLLER_APPENDS);
+    let mut append_latency = Family::of(metric::CONTROLLER_APPEND_LATENCY);
+    let kind = ("dledger_operation", "append");
+    for (result, count) in counters.appends.results() {
+        appends.add([address, group, id, kind, ("dLedger_operation_status", result)], count);
+    }
+    append_latency.add_distribution([address, group, id, kind], durations(&counters.appends));
+    let mut elections = Family::of(metric::CONTROLLER_ELECTIONS);
+    for (name, (cluster, counts)) in &counters.elections {
+        let (cluster, name) = (("cluster", cluster.as_str()), ("broker_set", name.as_str()));
+        for (result, count) in ["no_master_elected", "new_master_elected"].into_iter().zip(counts) {
+            elections.add([address, group, id, cluster, name, ("election_result", result)], *count);
+        }
+    }
+    [requests, latency, appends, append_latency, elections]
+}
+
+type Labels<'a> = [(&'static str, &'a str); 3];
+
+fn durations(calls: &Calls) -> Distribution {
+    Distribution { ranges: calls.durations(), sum: calls.micros }
 }

@@ -1,33 +1,29 @@
-//! A controller in this process: its store, its part in the group of controllers, and its one port
-//! for brokers, tools and other controllers. The rules are in `skua_controller`.
+//! A controller in this process: a [`ControllerNode`], and its one port for brokers, tools and other
+//! controllers.
 
-mod counters;
 mod metrics;
 mod paced;
-mod service;
 
+use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread;
 
-use anyhow::Context;
 use skua_config::Settings;
-use skua_controller::{Log, request};
-use skua_remoting::{Client, Server};
-use skua_store::{RealDisk, Store, check_start};
+use skua_controller::request;
+use skua_node::runtime::Accepted;
+use skua_node::{ControllerNode, controller_options};
+use skua_remoting::{Client, OtherClient, OtherProtocol, Server};
+use tokio::io::AsyncReadExt;
 use tokio::task::JoinHandle;
 
-use super::broker::store_threads;
 use super::namesrv_guard::{Accounts, guarded};
-use super::raft::{self, Raft, peers};
 use super::{listen, server_options, stop_servers};
-use crate::clock;
 use crate::http::Watched;
+use crate::runtime;
 use crate::security::Tls;
 use metrics::WatchedController;
 use paced::Paced;
-use service::ControllerService;
 
 /// The longest request. It is short, because requests are read while the table is locked.
 const FRAME_LEN_MAX: usize = 32 << 10;
@@ -35,17 +31,16 @@ const FRAME_LEN_MAX: usize = 32 << 10;
 const IN_FLIGHT_MAX: usize = 64;
 
 pub struct ControllerRole {
-    service: Arc<ControllerService>,
+    node: ControllerNode,
     server: Server,
-    raft: Raft,
-    tasks: Vec<JoinHandle<()>>,
-    threads: Vec<thread::JoinHandle<()>>,
+    /// The task that reads renewed certificates.
+    following: JoinHandle<()>,
 }
 
 impl ControllerRole {
     /// Opens the log, listens, and joins the other controllers.
     pub async fn start(settings: Settings) -> anyhow::Result<Self> {
-        let group = peers::controller_options(&settings)?;
+        let group = controller_options(&settings)?;
         let accounts = match Accounts::of(&settings)? {
             // No broker can check signatures for a controller, because brokers need it to start.
             Accounts::NotConfigured => Accounts::Open,
@@ -59,32 +54,18 @@ impl ControllerRole {
         let (bind, mut options) = server_options(&settings.server, &tls);
         let (host, port) = (&settings.server.bind_address, settings.server.listen_port);
         let listener = listen("controllerDLegerPeers", host, port, &bind)?;
-        let mut store_options = Log::store_options(&group.root);
-        let cannot_open = || {
-            format!(
-                "cannot open {} (controllerStorePath); the other controllers can fill an empty folder",
-                group.root.display()
-            )
-        };
-        check_start(&store_options, &RealDisk).with_context(cannot_open)?;
-        raft::prepare_store(&group, &mut store_options)?;
-        let opening = move || Store::open(store_options, Arc::new(RealDisk), clock::now());
-        let store =
-            Arc::new(tokio::task::spawn_blocking(opening).await?.with_context(cannot_open)?);
-        Log::delete_old_files(&store);
-        let (raft, members) = Raft::of_controller(group, &store, &settings, &tls).await?;
-        let threads = store_threads(&store)?;
+        let runtime =
+            runtime::of_server(&tls, Some((&settings.controller.config_store_path).into()));
+        let node = ControllerNode::start(&runtime, settings, &tls.brokers).await?;
 
         let to_brokers = Client::new(tls.signed_calls());
-        let service = ControllerService::new(settings, store, raft.control(), to_brokers.clone());
         let serves = |code| request::handler(code).is_some();
-        let guarded = guarded(service.clone(), serves, accounts, to_brokers)?;
+        let guarded = guarded(node.service().clone(), serves, accounts, to_brokers)?;
         options.limits.frame_len_max = FRAME_LEN_MAX;
         options.limits.requests_in_flight_max = IN_FLIGHT_MAX;
-        options.other_protocol = Some(members);
+        options.other_protocol = Some(members(node.acceptor()));
         let server = Server::start(listener, Paced::new(guarded), options)?;
-        let tasks = vec![tokio::spawn(service.clone().run()), tls.follow()];
-        Ok(Self { service, server, raft, tasks, threads })
+        Ok(Self { node, server, following: tls.follow() })
     }
 
     pub fn local_addr(&self) -> SocketAddr {
@@ -94,27 +75,27 @@ impl ControllerRole {
     /// The health and the metrics of this controller, for the HTTP port.
     pub fn watched(&self) -> Arc<dyn Watched> {
         let ports = vec![("controller", self.server.metrics().clone())];
-        Arc::new(WatchedController { service: self.service.clone(), ports })
+        Arc::new(WatchedController { service: self.node.service().clone(), ports })
     }
 
     pub async fn stop(self) -> anyhow::Result<()> {
-        for task in self.tasks {
-            task.abort();
-            let _ = task.await;
-        }
-        // This comes before the connections end, because their end would count as the death of masters.
-        self.service.follow();
-        self.raft.leave().await;
-        stop_servers(vec![self.server]).await;
-        self.raft.stop();
-        let closed = self.service.store.close();
-        for thread in self.threads {
-            if thread.join().is_err() {
-                tracing::error!("a thread of the store had panicked");
-            }
-        }
-        closed.context("the controller's store was not closed cleanly")
+        self.following.abort();
+        self.node.stop(stop_servers(vec![self.server])).await
     }
+}
+
+/// Passes on the connections of other controllers. All their first words begin with `SKUA`.
+fn members(accept: impl Fn(Accepted) + Send + Sync + 'static) -> OtherProtocol {
+    let serve = move |OtherClient { stream, read, remote_addr, local_addr }| {
+        if let Err(error) = stream.keep_alive() {
+            tracing::debug!(%error, "a connection of a controller has no keepalive");
+        }
+        let (rest, write) = tokio::io::split(stream);
+        let stream = Box::new(tokio::io::join(io::Cursor::new(read).chain(rest), write));
+        let stream = Box::pin(std::future::ready(Ok(stream as _)));
+        accept(Accepted { remote: remote_addr, local: local_addr, stream });
+    };
+    OtherProtocol { start: *b"SKUA", serve: Arc::new(serve) }
 }
 
 fn warn_of_risks(settings: &Settings, root: &Path, controllers: usize) {

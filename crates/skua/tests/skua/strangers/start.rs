@@ -160,9 +160,10 @@ fn a_stored_password_that_is_the_name_of_a_variable_lets_nobody_in() {
     let store = dir.path().join("store");
     let guessable =
         |name| skua_acl::User::new(name, "${ADMIN_PASSWORD}", skua_acl::UserType::Super);
-    let book = skua_acl::Book::default().with_user(guessable("admin")).with_user(guessable("old"));
+    let acl_table =
+        skua_acl::AclTable::default().with_user(guessable("admin")).with_user(guessable("old"));
     fs::create_dir_all(store.join("config")).expect("made");
-    fs::write(store.join("config/auth.json"), book.to_json()).expect("written");
+    fs::write(store.join("config/auth.json"), acl_table.to_json()).expect("written");
     let conf = format!(
         "{ACCESS}listenPort={port}\nbindAddress=127.0.0.1\nhttpPort=-1\ngrpcServerPort=-1\n\
          mappedFileSizeCommitLog=16777216\nstorePathRootDir={}",

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
-use std::ops::Range;
+use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 
 use skua_protocol::Millis;
@@ -57,12 +57,29 @@ impl NameChange {
                 names.remove(&path);
             }
             Self::Rename(from, to) => {
-                if let Some(inode) = names.remove(&from) {
-                    names.insert(to, inode);
+                let below = names_below(names, &from).map(|(path, inode)| (path.clone(), *inode));
+                for (path, inode) in below.collect::<Vec<_>>() {
+                    names.remove(&path);
+                    names.insert(moved(&path, &from, &to), inode);
                 }
             }
         }
     }
+}
+
+/// The new name of `path` after `from` was renamed.
+fn moved(path: &Path, from: &Path, to: &Path) -> PathBuf {
+    path.strip_prefix(from).map_or_else(|_| path.to_owned(), |rest| to.iter().chain(rest).collect())
+}
+
+/// The entries of `names` that are `dir` or lie below it. Paths are sorted by their parts, so these
+/// entries stand together.
+pub(super) fn names_below<'a>(
+    names: &'a BTreeMap<PathBuf, usize>,
+    dir: &'a Path,
+) -> impl Iterator<Item = (&'a PathBuf, &'a usize)> {
+    let from = names.range::<Path, _>((Bound::Included(dir), Bound::Unbounded));
+    from.take_while(move |(name, _)| name.starts_with(dir))
 }
 
 #[derive(Clone, Debug, Default)]
@@ -200,6 +217,15 @@ impl State {
         }
         change.clone().apply(&mut self.names);
         self.journal.push(change);
+    }
+
+    /// Prepares the rename of a directory. Earlier changes of names become durable, because the
+    /// journal has them under their old paths.
+    pub(super) fn rename_dirs(&mut self, from: &Path, to: &Path) {
+        for change in std::mem::take(&mut self.journal) {
+            change.apply(&mut self.durable_names);
+        }
+        self.dirs = self.dirs.iter().map(|dir| moved(dir, from, to)).collect();
     }
 
     pub(super) fn sync(&mut self, inode: usize) -> io::Result<()> {

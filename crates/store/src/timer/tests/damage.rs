@@ -3,7 +3,7 @@
 use super::*;
 
 /// Does all work of the next `ms` milliseconds, or until the disk fails.
-fn pass(world: &mut World, timer: &Timer, ms: i64) {
+pub(super) fn pass(world: &mut World, timer: &Timer, ms: i64) {
     let end = world.now + ms;
     for _ in 0..100_000 {
         match timer.step(&world.fake, Millis(world.now)) {

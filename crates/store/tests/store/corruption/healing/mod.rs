@@ -101,7 +101,7 @@ fn replicate(from: &Store, to: &Store, commits: bool) {
         let len = from.appended().0.min((at.0 / FILE + 1) * FILE) - at.0;
         to.append_copy(at, &from.log_bytes(at, len as usize).expect("read")).expect("copied");
     }
-    if commits && to.is_in_group() {
+    if commits && to.is_raft() {
         to.confirm(to.appended());
     }
     while to.dispatch() > 0 || to.index(NOW) > 0 {}

@@ -1,0 +1,462 @@
+//! Users and access rules, which administrators change with requests (Java:
+//! `AuthenticationMetadataManager`, `AuthorizationMetadataManager`).
+//!
+//! Every change of a [`AclTable`] returns a new one. So decisions that are in progress use the old
+//! ACL table, and a change that cannot be saved has no effect. The texts of errors are those of Java.
+
+mod decide;
+mod json;
+
+use std::collections::BTreeMap;
+
+use skua_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
+
+use crate::ip::{Network, NetworkError};
+use crate::placeholder::is_placeholder;
+use crate::resource::{Action, Resource};
+use crate::sign::SigningKey;
+
+pub use decide::Unauthorized;
+
+/// The most users, and the most rules of one user. The whole ACL table is in memory and is saved as one
+/// file.
+pub const USERS_MAX: usize = 100_000;
+pub const ENTRIES_MAX: usize = 10_000;
+
+skua_protocol::named! {
+    UserType {
+        /// Has all rights.
+        Super = "Super",
+        Normal = "Normal",
+    }
+    UserStatus {
+        Enable = "enable",
+        Disable = "disable",
+    }
+    PolicyType {
+        /// Checked first.
+        Custom = "Custom",
+        /// Checked if no custom rule matches the request.
+        Default = "Default",
+    }
+    Decision {
+        Allow = "Allow",
+        Deny = "Deny",
+    }
+}
+
+#[derive(Clone)]
+pub struct User {
+    pub name: String,
+    password: String,
+    key: SigningKey,
+    pub kind: UserType,
+    pub status: UserStatus,
+}
+
+impl User {
+    pub fn new(name: &str, password: &str, kind: UserType) -> Self {
+        Self {
+            name: name.to_owned(),
+            password: password.to_owned(),
+            key: SigningKey::new(password),
+            kind,
+            status: UserStatus::Enable,
+        }
+    }
+
+    pub fn key(&self) -> &SigningKey {
+        &self.key
+    }
+
+    /// Returns true if everybody can guess the password. Nobody can log in as such a user.
+    pub fn has_placeholder(&self) -> bool {
+        is_placeholder(&self.password)
+    }
+
+    pub fn has_password_of(&self, other: &Self) -> bool {
+        self.password == other.password
+    }
+
+    /// The user without the password.
+    pub fn info(&self) -> UserInfo {
+        UserInfo { password: None, ..self.info_with_password() }
+    }
+
+    pub fn info_with_password(&self) -> UserInfo {
+        UserInfo {
+            password: Some(self.password.clone()),
+            user_status: Some(self.status.name().to_owned()),
+            user_type: Some(self.kind.name().to_owned()),
+            username: Some(self.name.clone()),
+        }
+    }
+}
+
+/// A rule: allows or denies some actions on a resource for requests from some addresses.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Entry {
+    pub resource: Resource,
+    pub actions: Vec<Action>,
+    /// Empty means all addresses.
+    pub sources: Vec<Network>,
+    pub decision: Decision,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Policy {
+    pub kind: PolicyType,
+    pub entries: Vec<Entry>,
+}
+
+/// The reason why a change is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AclTableError {
+    #[error("username can not be blank")]
+    BlankName,
+    #[error("password can not be blank")]
+    BlankPassword,
+    #[error(
+        "the password is the name of a variable that nothing has replaced: give the password itself"
+    )]
+    Placeholder,
+    #[error("The user is existed")]
+    UserExists,
+    #[error("The user is not exist")]
+    NoUser,
+    #[error("User:{0} is not found")]
+    UnknownSubject(String),
+    #[error("The super user can only be create by super user")]
+    CreateSuper,
+    #[error("The super user can only be update by super user")]
+    MakeSuper,
+    #[error("The super user can only be update by super user")]
+    UpdateSuper,
+    #[error("The body of acl is null")]
+    NoAcl,
+    #[error("The subject is null.")]
+    NoSubject,
+    #[error("The subject of {0} is not exist.")]
+    NoSubjectOf(String),
+    #[error("The subject is not exist.")]
+    SubjectNotThere,
+    #[error("The acl is not exist.")]
+    AclNotThere,
+    #[error("The policies is empty.")]
+    NoPolicies,
+    #[error("The resource is null.")]
+    NoResource,
+    #[error("The actions is empty.")]
+    NoActions,
+    #[error("The actions can not be Any.")]
+    AnyAction,
+    #[error(transparent)]
+    Network(#[from] NetworkError),
+    #[error("The decision is null or illegal.")]
+    NoDecision,
+    #[error("there are {limit} {what} already, the most there may be")]
+    Full { what: &'static str, limit: usize },
+}
+
+/// All users and their rules.
+#[derive(Clone, Default)]
+pub struct AclTable {
+    /// Grows with each change at a master, and is at least the time of that change in milliseconds.
+    pub version: i64,
+    /// The first version above 0. A master that has lost its ACL table begins with another one.
+    pub origin: i64,
+    users: BTreeMap<String, User>,
+    /// By the user's name.
+    policies: BTreeMap<String, Vec<Policy>>,
+}
+
+const USER_PREFIX: &str = "User:";
+
+/// Returns the name in `User:name`. No other kind of subject exists.
+fn subject_name(subject: &str) -> Option<&str> {
+    let (kind, name) = subject.split_once(':')?;
+    kind.eq_ignore_ascii_case("User").then_some(name)
+}
+
+fn is_blank(text: Option<&str>) -> bool {
+    text.is_none_or(|text| text.trim().is_empty())
+}
+
+impl AclTable {
+    pub fn user(&self, name: &str) -> Option<&User> {
+        self.users.get(name)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.users.is_empty()
+    }
+
+    /// Returns the users whose name contains `filter`, in alphabetical order.
+    pub fn users<'a>(&'a self, filter: Option<&'a str>) -> impl Iterator<Item = &'a User> {
+        let filter = filter.filter(|filter| !filter.trim().is_empty()).unwrap_or_default();
+        self.users.values().filter(move |user| user.name.contains(filter))
+    }
+
+    /// Adds a user if the name is free. The users from the configuration are added in this way. An
+    /// existing user gets the new password only in place of a placeholder.
+    pub fn with_user(mut self, user: User) -> Self {
+        let known = self.users.entry(user.name.clone()).or_insert_with(|| user.clone());
+        if known.has_placeholder() {
+            (known.password, known.key) = (user.password, user.key);
+        }
+        self
+    }
+
+    /// Returns true if `by` may create and change super users. As in Java, everybody may do this if
+    /// authentication is off, because then `by` is `None`.
+    fn is_super(&self, by: Option<&str>) -> Result<bool, AclTableError> {
+        match by.filter(|by| !by.is_empty()) {
+            None => Ok(true),
+            Some(by) => match self.user(by) {
+                Some(user) => Ok(user.kind == UserType::Super),
+                None => Err(AclTableError::UnknownSubject(by.to_owned())),
+            },
+        }
+    }
+
+    pub fn create_user(
+        &self,
+        name: &str,
+        info: &UserInfo,
+        by: Option<&str>,
+    ) -> Result<Self, AclTableError> {
+        let kind = info.user_type.as_deref().and_then(UserType::from_name);
+        if kind == Some(UserType::Super) && !self.is_super(by)? {
+            return Err(AclTableError::CreateSuper);
+        }
+        if name.trim().is_empty() {
+            return Err(AclTableError::BlankName);
+        }
+        if is_blank(info.password.as_deref()) {
+            return Err(AclTableError::BlankPassword);
+        }
+        if info.password.as_deref().is_some_and(is_placeholder) {
+            return Err(AclTableError::Placeholder);
+        }
+        if self.users.contains_key(name) {
+            return Err(AclTableError::UserExists);
+        }
+        if self.users.len() >= USERS_MAX {
+            return Err(AclTableError::Full { what: "users", limit: USERS_MAX });
+        }
+        let password = info.password.as_deref().unwrap_or_default();
+        let mut user = User::new(name, password, kind.unwrap_or(UserType::Normal));
+        if let Some(status) = info.user_status.as_deref().and_then(UserStatus::from_name) {
+            user.status = status;
+        }
+        Ok(self.clone().with_user(user))
+    }
+
+    pub fn update_user(
+        &self,
+        name: &str,
+        info: &UserInfo,
+        by: Option<&str>,
+    ) -> Result<Self, AclTableError> {
+        let kind = info.user_type.as_deref().and_then(UserType::from_name);
+        if kind == Some(UserType::Super) && !self.is_super(by)? {
+            return Err(AclTableError::MakeSuper);
+        }
+        let mut acl_table = self.clone();
+        let user = acl_table.users.get_mut(name).ok_or(AclTableError::NoUser)?;
+        if user.kind == UserType::Super && !self.is_super(by)? {
+            return Err(AclTableError::UpdateSuper);
+        }
+        if let Some(password) = info.password.as_deref().filter(|p| !p.trim().is_empty()) {
+            if is_placeholder(password) {
+                return Err(AclTableError::Placeholder);
+            }
+            user.password = password.to_owned();
+            user.key = SigningKey::new(password);
+        }
+        user.kind = kind.unwrap_or(user.kind);
+        if let Some(status) = info.user_status.as_deref().and_then(UserStatus::from_name) {
+            user.status = status;
+        }
+        Ok(acl_table)
+    }
+
+    /// Removes the user and its rules. Does nothing if there is no such user.
+    pub fn delete_user(&self, name: &str, by: Option<&str>) -> Result<Self, AclTableError> {
+        if name.trim().is_empty() {
+            return Err(AclTableError::BlankName);
+        }
+        let Some(user) = self.users.get(name) else { return Ok(self.clone()) };
+        if user.kind == UserType::Super && !self.is_super(by)? {
+            return Err(AclTableError::UpdateSuper);
+        }
+        let mut acl_table = self.clone();
+        acl_table.users.remove(name);
+        acl_table.policies.remove(name);
+        Ok(acl_table)
+    }
+
+    /// Adds rules, and replaces rules about the same resources. Requests 3006 and 3007 both do
+    /// this.
+    pub fn put_acl(&self, subject: Option<&str>, info: &AclInfo) -> Result<Self, AclTableError> {
+        if info.policies.is_empty() {
+            return Err(AclTableError::NoAcl);
+        }
+        // The subject in the body is used before the subject in the header.
+        let named = info.subject.as_deref().and_then(subject_name);
+        let name = named.or(subject.and_then(subject_name)).ok_or(AclTableError::NoSubject)?;
+        let given = policies(&info.policies)?;
+        if given.is_empty() {
+            return Err(AclTableError::NoPolicies);
+        }
+        self.with_policies(name, given)
+    }
+
+    pub(crate) fn with_policies(
+        &self,
+        name: &str,
+        given: Vec<Policy>,
+    ) -> Result<Self, AclTableError> {
+        if !self.users.contains_key(name) {
+            return Err(AclTableError::NoSubjectOf(format!("{USER_PREFIX}{name}")));
+        }
+        let mut acl_table = self.clone();
+        let own = acl_table.policies.entry(name.to_owned()).or_default();
+        for policy in given {
+            let at = match own.iter().position(|of| of.kind == policy.kind) {
+                Some(at) => at,
+                None => {
+                    own.push(Policy { kind: policy.kind, entries: Vec::new() });
+                    own.len() - 1
+                }
+            };
+            let entries = &mut own[at].entries;
+            for entry in policy.entries {
+                match entries.iter_mut().find(|of| of.resource == entry.resource) {
+                    Some(old) => *old = entry,
+                    None => entries.push(entry),
+                }
+            }
+            if entries.len() > ENTRIES_MAX {
+                return Err(AclTableError::Full { what: "rules of this user", limit: ENTRIES_MAX });
+            }
+        }
+        Ok(acl_table)
+    }
+
+    /// Removes the rule about `resource`, or all rules of the subject.
+    pub fn delete_acl(
+        &self,
+        subject: Option<&str>,
+        kind: Option<PolicyType>,
+        resource: Option<&Resource>,
+    ) -> Result<Self, AclTableError> {
+        let name = subject.and_then(subject_name).ok_or(AclTableError::NoSubject)?;
+        if !self.users.contains_key(name) {
+            return Err(AclTableError::SubjectNotThere);
+        }
+        let mut acl_table = self.clone();
+        let own = acl_table.policies.get_mut(name).ok_or(AclTableError::AclNotThere)?;
+        match resource {
+            None => own.clear(),
+            Some(resource) => {
+                let kind = kind.unwrap_or(PolicyType::Custom);
+                for policy in own.iter_mut().filter(|policy| policy.kind == kind) {
+                    policy.entries.retain(|entry| entry.resource != *resource);
+                }
+                own.retain(|policy| !policy.entries.is_empty());
+            }
+        }
+        if own.is_empty() {
+            acl_table.policies.remove(name);
+        }
+        Ok(acl_table)
+    }
+
+    /// Returns the subject's rules; `None` if it has none.
+    pub fn acl(&self, subject: Option<&str>) -> Result<Option<AclInfo>, AclTableError> {
+        let name = subject.and_then(subject_name).ok_or(AclTableError::NoSubject)?;
+        if !self.users.contains_key(name) {
+            return Err(AclTableError::SubjectNotThere);
+        }
+        Ok(self.policies.get(name).map(|policies| acl_info(name, policies)))
+    }
+
+    /// Returns the rules whose subject and resource contain the filters.
+    pub fn acls(&self, subject: Option<&str>, resource: Option<&str>) -> Vec<AclInfo> {
+        let given = |filter: Option<&str>| {
+            filter.filter(|filter| !filter.trim().is_empty()).unwrap_or_default().to_owned()
+        };
+        let (subject, resource) = (given(subject), given(resource));
+        let mut found = Vec::new();
+        for (name, policies) in &self.policies {
+            let key = format!("{USER_PREFIX}{name}");
+            if !key.contains(&subject) {
+                continue;
+            }
+            let mut policies = policies.clone();
+            // Java: if the filter is part of the subject's name, it does not filter resources.
+            if !key.contains(&resource) {
+                for policy in &mut policies {
+                    policy.entries.retain(|of| of.resource.to_string().contains(&resource));
+                }
+                policies.retain(|policy| !policy.entries.is_empty());
+            }
+            if !policies.is_empty() {
+                found.push(acl_info(name, &policies));
+            }
+        }
+        found
+    }
+}
+
+fn policies(infos: &[PolicyInfo]) -> Result<Vec<Policy>, AclTableError> {
+    let filled = infos.iter().filter(|info| !info.entries.is_empty());
+    filled
+        .map(|info| {
+            let kind = info.policy_type.as_deref().and_then(PolicyType::from_name);
+            let entries: Result<_, _> = info.entries.iter().map(entry).collect();
+            Ok(Policy { kind: kind.unwrap_or(PolicyType::Custom), entries: entries? })
+        })
+        .collect()
+}
+
+fn entry(info: &PolicyEntryInfo) -> Result<Entry, AclTableError> {
+    let resource = info.resource.as_deref().and_then(Resource::parse);
+    let resource = resource.ok_or(AclTableError::NoResource)?;
+    let actions: Vec<_> = info.actions.iter().filter_map(|name| Action::from_name(name)).collect();
+    if actions.is_empty() {
+        return Err(AclTableError::NoActions);
+    }
+    if actions.contains(&Action::Any) {
+        return Err(AclTableError::AnyAction);
+    }
+    let sources: Result<Vec<_>, _> = info.source_ips.iter().map(|ip| Network::parse(ip)).collect();
+    let decision = info.decision.as_deref().and_then(Decision::from_name);
+    Ok(Entry {
+        resource,
+        actions,
+        sources: sources?,
+        decision: decision.ok_or(AclTableError::NoDecision)?,
+    })
+}
+
+fn acl_info(name: &str, policies: &[Policy]) -> AclInfo {
+    let entry = |entry: &Entry| PolicyEntryInfo {
+        actions: entry.actions.iter().map(|action| action.name().to_owned()).collect(),
+        decision: Some(entry.decision.name().to_owned()),
+        resource: Some(entry.resource.to_string()),
+        source_ips: entry.sources.iter().map(Network::to_string).collect(),
+    };
+    let policy = |policy: &Policy| PolicyInfo {
+        entries: policy.entries.iter().map(entry).collect(),
+        policy_type: Some(policy.kind.name().to_owned()),
+    };
+    AclInfo {
+        policies: policies.iter().map(policy).collect(),
+        subject: Some(format!("{USER_PREFIX}{name}")),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,58 @@
+//! Reading and writing the ACL table as JSON.
+
+use serde::{Deserialize, Serialize};
+use skua_protocol::body::{AclInfo, UserInfo};
+use skua_protocol::json::{self, JsonError};
+
+use super::{AclTable, User, UserStatus, UserType, acl_info, policies, subject_name};
+
+#[derive(Serialize, Deserialize, Default)]
+#[serde(default)]
+struct Stored {
+    version: i64,
+    origin: i64,
+    users: Vec<UserInfo>,
+    acls: Vec<AclInfo>,
+}
+
+impl AclTable {
+    pub fn to_json(&self) -> Vec<u8> {
+        json::to_vec(&Stored {
+            version: self.version,
+            origin: self.origin,
+            users: self.users.values().map(User::info_with_password).collect(),
+            acls: self.policies.iter().map(|(name, policies)| acl_info(name, policies)).collect(),
+        })
+    }
+
+    /// # Errors
+    /// If the JSON is invalid, or if a user or rule is. Loading only the valid part could
+    /// allow or deny access against the administrator's intention.
+    pub fn from_json(content: &[u8]) -> Result<Self, JsonError> {
+        let stored: Stored = json::from_trusted(content)?;
+        let mut acl_table =
+            Self { version: stored.version, origin: stored.origin, ..Self::default() };
+        let broken =
+            |what: String| JsonError::from(<serde_json::Error as serde::de::Error>::custom(what));
+        for info in &stored.users {
+            let (Some(name), Some(password)) = (&info.username, &info.password) else {
+                return Err(broken("a user without name or password".into()));
+            };
+            let kind = info.user_type.as_deref().and_then(UserType::from_name);
+            let status = info.user_status.as_deref().and_then(UserStatus::from_name);
+            let (Some(kind), Some(status)) = (kind, status) else {
+                return Err(broken(format!("user {name}: type or status is unknown")));
+            };
+            let user = User { status, ..User::new(name, password, kind) };
+            acl_table.users.insert(name.clone(), user);
+        }
+        for info in &stored.acls {
+            let name = info.subject.as_deref().and_then(subject_name);
+            let name = name.ok_or_else(|| broken("rules without a subject".into()))?;
+            let own = policies(&info.policies)
+                .map_err(|error| broken(format!("rules of {name}: {error}")))?;
+            acl_table.policies.insert(name.to_owned(), own);
+        }
+        Ok(acl_table)
+    }
+}

@@ -1,0 +1,529 @@
+//! Access control of one server role. Every request is checked here before its handler gets it. If the
+//! handler finds a record by an offset, an id or a key, the record is checked here, too.
+
+mod caller;
+mod waiting;
+
+pub use waiting::LetIn;
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwap;
+use skua_protocol::record::Record;
+use skua_protocol::right::Action;
+use skua_protocol::{Command, Millis, RequestCode};
+
+use crate::access::{self, Access, Unreadable};
+use crate::acl_table::{AclTable, Unauthorized, UserStatus, UserType};
+use crate::binding::{BINDING, Binding, Purpose, Unbound};
+use crate::credentials::Credentials;
+use crate::sign::{ACCESS_KEY, Signed, SigningKey};
+use crate::trials::Trials;
+use crate::voucher::Voucher;
+use crate::{forwarded, plain};
+
+/// The most log lines about refusals per second. Further refusals are only counted.
+const LINES_PER_SECOND: u64 = 5;
+
+/// Request codes that are accepted without a check.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WhiteList(BTreeSet<i32>);
+
+impl WhiteList {
+    /// Reads codes that are separated by commas. Other text is ignored.
+    pub fn parse(text: &str) -> Self {
+        Self(text.split(',').filter_map(|code| code.trim().parse().ok()).collect())
+    }
+}
+
+/// The checks that a role makes.
+#[derive(Clone, Debug, Default)]
+pub struct AuthorizerRules {
+    pub cluster: String,
+    /// ACL 1.0.
+    pub plain: bool,
+    pub authentication: bool,
+    pub authentication_white: WhiteList,
+    pub authorization: bool,
+    pub authorization_white: WhiteList,
+    /// The account that brokers sign with (`innerClientAuthenticationCredentials`).
+    pub brokers: Option<Credentials>,
+    /// True if the brokers' account is the only administrator. Then it may do everything. With ACL 1.0
+    /// the lists decide this.
+    pub brokers_administer: bool,
+    /// Further addresses of this server, for example behind port forwarding.
+    pub addresses: Vec<SocketAddr>,
+    /// Brokers and administrators must add a [binding](crate::binding) to their requests.
+    pub bound_only: bool,
+}
+
+/// The time and the addresses of a request that has arrived.
+#[derive(Clone, Copy, Debug)]
+pub struct Arrival {
+    /// The address of its sender.
+    pub from: SocketAddr,
+    /// The address of this server that the sender reached.
+    pub to: SocketAddr,
+    pub now: Millis,
+}
+
+/// The signer of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Signer {
+    /// The account that brokers use among themselves, and nobody else.
+    Brokers,
+    /// May do everything.
+    Administrator,
+    /// Any other user, or a sender without a signature if none is needed.
+    Other,
+}
+
+/// The sender of an accepted request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Visitor {
+    pub signer: Signer,
+    /// The signature is [bound](crate::binding), which only Skua's programs do.
+    pub is_bound: bool,
+}
+
+impl Visitor {
+    const OTHER: Self = Self { signer: Signer::Other, is_bound: false };
+}
+
+/// The server that a binding must name as its receiver.
+#[derive(Clone, Copy)]
+enum Receiver {
+    /// This server, reached at this address.
+    At(SocketAddr),
+    /// Another server that asks about the request, or has forwarded it.
+    Another,
+}
+
+/// The reason why a request is refused. The sender gets this text.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    // The name of the class is part of the text, because Java prints an exception.
+    #[error("org.apache.rocketmq.acl.common.AclException: {0}")]
+    Plain(#[from] plain::Refused),
+    #[error("username cannot be null.")]
+    Unnamed,
+    /// Only senders with the correct password get this answer.
+    #[error("User:{0} is disabled.")]
+    Disabled(String),
+    /// Unknown users get the same answer, so that nobody can find out user names.
+    #[error("check signature failed.")]
+    Signature,
+    #[error(transparent)]
+    Unbound(#[from] Unbound),
+    #[error(
+        "User:{0} has to bind its signature to one request and server here, as Skua's brokers and \
+         tools do (boundSignaturesOnly=true)"
+    )]
+    NotBound(String),
+    #[error("`{0}` is not the time of this call, as 20261223T061500Z")]
+    CallTime(String),
+    #[error(
+        "the request comes from a proxy without the brokers' account; set \
+         innerClientAuthenticationCredentials in its rmq-proxy.json as on the brokers"
+    )]
+    UnknownProxy,
+    #[error("User:{user} is the brokers' own account, which may not send {request}")]
+    NotOfBrokers { user: String, request: &'static str },
+    #[error(transparent)]
+    Unreadable(#[from] Unreadable),
+    #[error("Authorization failed. Please verify your access rights and try again.")]
+    NoSubject,
+    #[error(transparent)]
+    Unauthorized(#[from] Unauthorized),
+}
+
+/// The kinds of checks in metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Check {
+    Authentication,
+    Authorization,
+}
+
+impl Refusal {
+    pub fn check(&self) -> Check {
+        match self {
+            Self::Plain(plain::Refused::NoAccessKey | plain::Refused::Signature(_))
+            | Self::Unnamed
+            | Self::Disabled(_)
+            | Self::Signature
+            | Self::Unbound(_)
+            | Self::CallTime(_)
+            | Self::UnknownProxy
+            | Self::NotBound(_) => Check::Authentication,
+            Self::Plain(_)
+            | Self::NotOfBrokers { .. }
+            | Self::Unreadable(_)
+            | Self::NoSubject
+            | Self::Unauthorized(_) => Check::Authorization,
+        }
+    }
+
+    /// Returns true if the sender may be trying passwords.
+    pub fn is_wrong_password(&self) -> bool {
+        matches!(self, Self::Signature | Self::Plain(plain::Refused::Signature(_)))
+    }
+
+    /// Returns true for refusals by ACL 1.0. Java answers them with another response code.
+    pub fn is_plain(&self) -> bool {
+        matches!(self, Self::Plain(_))
+    }
+}
+
+/// Refusals since the start, and how many of them were not logged.
+#[derive(Debug, Default)]
+pub struct Denials {
+    pub authentication: AtomicU64,
+    pub authorization: AtomicU64,
+    second: AtomicI64,
+    in_second: AtomicU64,
+    unlogged: AtomicU64,
+}
+
+impl Denials {
+    /// Counts a refusal. Returns `None` if it must not be logged, otherwise the number of refusals
+    /// since the last logged one.
+    pub fn count(&self, check: Check, now: Millis) -> Option<u64> {
+        match check {
+            Check::Authentication => &self.authentication,
+            Check::Authorization => &self.authorization,
+        }
+        .fetch_add(1, Relaxed);
+        let second = now.0.div_euclid(1000);
+        if self.second.swap(second, Relaxed) != second {
+            self.in_second.store(0, Relaxed);
+        }
+        if self.in_second.fetch_add(1, Relaxed) < LINES_PER_SECOND {
+            return Some(self.unlogged.swap(0, Relaxed));
+        }
+        self.unlogged.fetch_add(1, Relaxed);
+        None
+    }
+}
+
+/// Access control for the requests of one role.
+pub struct Authorizer {
+    rules: AuthorizerRules,
+    plain: ArcSwap<plain::Rules>,
+    acl_table: Arc<ArcSwap<AclTable>>,
+    /// Replaces the key of unknown users, so that checking them takes the same time.
+    nobody: SigningKey,
+    voucher: OnceLock<Option<Voucher>>,
+    pub denials: Denials,
+    pub trials: Trials,
+}
+
+impl Authorizer {
+    /// `acl_table` is shared with the code that changes it.
+    pub fn new(rules: AuthorizerRules, acl_table: Arc<ArcSwap<AclTable>>) -> Self {
+        let nobody = SigningKey::new("nobody");
+        let (denials, trials) = <_>::default();
+        let voucher = OnceLock::new();
+        Self { rules, plain: ArcSwap::default(), acl_table, nobody, voucher, denials, trials }
+    }
+
+    /// Returns true if any check is on.
+    pub fn is_enabled(&self) -> bool {
+        self.rules.plain || self.rules.authentication || self.rules.authorization
+    }
+
+    /// Sets the accounts of ACL 1.0. Until the first call, every request is refused.
+    pub fn set_plain(&self, rules: plain::Rules) {
+        self.plain.store(Arc::new(rules));
+    }
+
+    /// Accepts or refuses a request. If the request is forwarded, its remark keeps the client's address
+    /// only if a broker has proved it.
+    pub fn admit(&self, request: &mut Command, mut arrival: Arrival) -> Result<Visitor, Refusal> {
+        let rules = &self.rules;
+        let mut receiver = Receiver::At(arrival.to);
+        if forwarded::is_forwarded(request) {
+            let client = self.client_of_broker(request, &arrival);
+            forwarded::settle(request, client);
+            if client.is_some() || rules.brokers.is_none() {
+                receiver = Receiver::Another;
+            }
+            arrival.from = client.unwrap_or(arrival.from);
+            if let Some(text) = request.fields.remove(forwarded::SIGNED_TEXT) {
+                let client = client.ok_or(Refusal::UnknownProxy)?;
+                return self.admit_proxied(request, &text, client.ip(), arrival.now);
+            }
+        }
+        let from = arrival.from.ip();
+        let mut visitor = Visitor::OTHER;
+        if rules.plain {
+            let lists = self.plain.load();
+            let sender = lists.check(request, from, &rules.cluster)?;
+            visitor = self.known(&sender, request, receiver, arrival.now)?;
+        }
+        if rules.authentication && !rules.authentication_white.0.contains(&request.code) {
+            visitor = self.authenticate(request, receiver, arrival.now)?;
+        }
+        self.check_brokers_account(request)?;
+        if rules.authorization && !rules.authorization_white.0.contains(&request.code) {
+            self.authorize(request, from)?;
+        }
+        Ok(visitor)
+    }
+
+    /// The user whose signature let a request in. `None` if no signature was checked.
+    pub fn user_of<'a>(&self, request: &'a Command) -> Option<&'a str> {
+        let rules = &self.rules;
+        let is_checked =
+            rules.authentication && !rules.authentication_white.0.contains(&request.code);
+        request.fields.get(ACCESS_KEY).filter(|_| is_checked || rules.plain)
+    }
+
+    /// Checks a record that the handler of `request` has found by an offset, an id or a key. The
+    /// sender needs the same right on the record's real topic as if the request had named this
+    /// topic.
+    pub fn check_record(
+        &self,
+        request: &Command,
+        from: IpAddr,
+        record: &Record<'_>,
+    ) -> Result<(), Refusal> {
+        if !self.is_enabled() || self.rules.authorization_white.0.contains(&request.code) {
+            return Ok(());
+        }
+        let wanted = access::of_record(request.code, record);
+        self.allow(request.fields.get(ACCESS_KEY), &wanted, from)
+    }
+
+    /// Checks that an authenticated user may publish to `topic`.
+    pub fn check_publish(
+        &self,
+        user: Option<&str>,
+        from: IpAddr,
+        topic: &str,
+    ) -> Result<(), Refusal> {
+        if !self.is_enabled() {
+            return Ok(());
+        }
+        self.allow(user, &[Access::topic_or_group(topic, &[Action::Pub])], from)
+    }
+
+    /// Checks that an authenticated user has the right to one of the `actions` on `group`.
+    pub fn check_group(
+        &self,
+        user: Option<&str>,
+        from: IpAddr,
+        group: &str,
+        actions: &'static [Action],
+    ) -> Result<(), Refusal> {
+        self.allow(user, &[Access::own_group(group, actions)], from)
+    }
+
+    /// Returns true if a super user or an administrator of ACL 1.0 has signed the request.
+    pub fn is_super(&self, request: &Command) -> bool {
+        let Some(name) = request.fields.get(ACCESS_KEY) else { return false };
+        let acl_table = self.acl_table.load();
+        let is_checked =
+            self.rules.authentication && !self.rules.authentication_white.0.contains(&request.code);
+        is_checked && acl_table.user(name).is_some_and(|user| user.kind == UserType::Super)
+            || self.rules.plain && self.plain.load().is_admin(request)
+    }
+
+    fn allow(&self, user: Option<&str>, wanted: &[Access], from: IpAddr) -> Result<(), Refusal> {
+        if self.rules.plain {
+            self.plain.load().allow(user, wanted, from)?;
+        }
+        if !self.rules.authorization || wanted.is_empty() {
+            return Ok(());
+        }
+        let name = user.ok_or(Refusal::NoSubject)?;
+        let acl_table = self.acl_table.load();
+        for access in wanted {
+            acl_table.authorize(name, access, from)?;
+        }
+        Ok(())
+    }
+
+    /// Finds out who signed a request, for another server that received it.
+    pub fn identify(
+        &self,
+        request: &Command,
+        from: IpAddr,
+        now: Millis,
+    ) -> Result<Signer, Refusal> {
+        if self.rules.authentication {
+            return Ok(self.authenticate(request, Receiver::Another, now)?.signer);
+        }
+        if !self.rules.plain {
+            return Err(Refusal::NoSubject);
+        }
+        let lists = self.plain.load();
+        let sender = lists.identify(request, from).map_err(Refusal::Plain)?;
+        Ok(self.known(&sender, request, Receiver::Another, now)?.signer)
+    }
+
+    /// Whether the lists of ACL 1.0 allow everything from this address, without a signature.
+    pub fn is_white(&self, from: IpAddr) -> bool {
+        self.rules.plain && self.plain.load().is_white(from)
+    }
+
+    /// The addresses at which other programs reach this server.
+    pub fn own_addresses(&self) -> &[SocketAddr] {
+        &self.rules.addresses
+    }
+
+    /// The key pair of the brokers' account. The first call takes about 20 ms.
+    pub fn voucher(&self) -> Option<&Voucher> {
+        let make = || self.rules.brokers.as_ref().and_then(Voucher::of);
+        self.voucher.get_or_init(make).as_ref()
+    }
+
+    /// The account that brokers sign with.
+    pub fn brokers(&self) -> Option<&Credentials> {
+        self.rules.brokers.as_ref()
+    }
+
+    /// Returns the client for which a broker has forwarded the request; `None` if the broker has
+    /// not proved its account.
+    fn client_of_broker(&self, request: &Command, arrival: &Arrival) -> Option<SocketAddr> {
+        let key = self.rules.brokers.as_ref()?.key();
+        let client = forwarded::client(request)?;
+        let binding = Binding::parse(forwarded::binding(request)?)?;
+        let holds = binding.check(key, Purpose::Forwarded { client }, request, arrival.now);
+        (holds.is_ok() && self.is_here(binding.to, arrival.to)).then_some(client)
+    }
+
+    /// Returns true if `to` is an address of this server. `arrived` is the address that the connection
+    /// came in at.
+    pub fn is_here(&self, to: SocketAddr, arrived: SocketAddr) -> bool {
+        let own = &self.rules.addresses;
+        let is_port = |port| port == arrived.port() || own.iter().any(|own| own.port() == port);
+        // A loopback address with this port may lead into this container.
+        to == arrived || own.contains(&to) || to.ip().is_loopback() && is_port(to.port())
+    }
+
+    fn known(
+        &self,
+        sender: &plain::Sender<'_>,
+        request: &Command,
+        receiver: Receiver,
+        now: Millis,
+    ) -> Result<Visitor, Refusal> {
+        let (account, signed) = match sender {
+            plain::Sender::White => {
+                return Ok(Visitor { signer: Signer::Administrator, is_bound: false });
+            }
+            plain::Sender::Account(account, signed) => (account, *signed),
+        };
+        let name = &account.access_key;
+        let signer = match account.admin {
+            true if self.is_of_brokers_alone(name) => Signer::Brokers,
+            true => Signer::Administrator,
+            false => Signer::Other,
+        };
+        // Requests from this address need no signature.
+        let Some(signed) = signed else { return Ok(Visitor { signer, is_bound: false }) };
+        self.bound(name, account.key(), signer, signed, request, receiver, now)
+    }
+
+    fn authenticate(
+        &self,
+        request: &Command,
+        receiver: Receiver,
+        now: Millis,
+    ) -> Result<Visitor, Refusal> {
+        let name = request.fields.get(ACCESS_KEY).filter(|name| !name.is_empty());
+        let name = name.ok_or(Refusal::Unnamed)?;
+        let acl_table = self.acl_table.load();
+        let Some(user) = acl_table.user(name).filter(|user| !user.has_placeholder()) else {
+            // This takes as long as the check of a known user.
+            self.nobody.verify(request);
+            return Err(Refusal::Signature);
+        };
+        let signed = user.key().verify(request).ok_or(Refusal::Signature)?;
+        if user.status == UserStatus::Disable {
+            return Err(Refusal::Disabled(name.to_owned()));
+        }
+        let signer = match user.kind {
+            _ if self.is_of_brokers_alone(name) => Signer::Brokers,
+            UserType::Super => Signer::Administrator,
+            UserType::Normal => Signer::Other,
+        };
+        self.bound(name, user.key(), signer, signed, request, receiver, now)
+    }
+
+    /// Checks the binding of a request with a correct signature.
+    #[expect(clippy::too_many_arguments, reason = "the parts of one look at one request")]
+    fn bound(
+        &self,
+        name: &str,
+        key: &SigningKey,
+        signer: Signer,
+        signed: Signed,
+        request: &Command,
+        receiver: Receiver,
+        now: Millis,
+    ) -> Result<Visitor, Refusal> {
+        if signed == Signed::Values {
+            // Such a signature does not cover the request code, so a stolen one would open the log
+            // or the list of users.
+            let reads_all =
+                RequestCode::from_i32(request.code).is_some_and(RequestCode::needs_bound_signature);
+            if reads_all || self.rules.bound_only && signer != Signer::Other {
+                return Err(Refusal::NotBound(name.to_owned()));
+            }
+            return Ok(Visitor { signer, is_bound: false });
+        }
+        let text = request.fields.get(BINDING).ok_or(Unbound::OtherRequest)?;
+        let binding = Binding::parse(text).ok_or(Unbound::Unreadable)?;
+        binding.check(key, Purpose::Request, request, now)?;
+        if let Receiver::At(arrived) = receiver
+            && !self.is_here(binding.to, arrived)
+        {
+            return Err(Unbound::Elsewhere(binding.to).into());
+        }
+        Ok(Visitor { signer, is_bound: true })
+    }
+
+    fn is_of_brokers_alone(&self, name: &str) -> bool {
+        let rules = &self.rules;
+        rules.brokers.as_ref().is_some_and(|brokers| brokers.access_key() == name)
+            && match rules.plain {
+                true => self.plain.load().has_other_administrator(name),
+                false => !rules.brokers_administer,
+            }
+    }
+
+    /// Limits the brokers' account to requests that brokers send, even if rules allow more. Brokers sign
+    /// requests to any address that a name server gives them, so their signatures can be stolen.
+    fn check_brokers_account(&self, request: &Command) -> Result<(), Refusal> {
+        let Some(name) = request.fields.get(ACCESS_KEY) else { return Ok(()) };
+        if !self.is_of_brokers_alone(name) {
+            return Ok(());
+        }
+        match RequestCode::from_i32(request.code) {
+            Some(code) if !code.is_from_brokers() => {
+                Err(Refusal::NotOfBrokers { user: name.to_owned(), request: code.name() })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn authorize(&self, request: &Command, from: IpAddr) -> Result<(), Refusal> {
+        let wanted = access::accesses(request, &self.rules.cluster)?;
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let name = request.fields.get(ACCESS_KEY).ok_or(Refusal::NoSubject)?;
+        let acl_table = self.acl_table.load();
+        for access in &wanted {
+            acl_table.authorize(name, access, from)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

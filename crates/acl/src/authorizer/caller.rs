@@ -1,0 +1,187 @@
+//! Access control for gRPC clients. A client signs the time of its call, and the gRPC endpoint makes the
+//! broker's requests for it. The endpoint checks the signature once, and then the rights for each
+//! request. No field of a request says that this was done, so no connection can pretend it.
+//!
+//! A proxy has no users. It sends the client's signature on, and the broker checks both here.
+
+use std::net::IpAddr;
+
+use skua_protocol::{Command, Millis};
+
+use super::{Authorizer, Refusal, Visitor};
+use crate::acl_table::{UserStatus, UserType};
+use crate::forwarded::{self, Demand};
+use crate::plain;
+use crate::sign::{ACCESS_KEY, SIGNATURE};
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+
+/// Clients write the time as `20261223T061500Z`. Some write their local time, so it may be most of a day
+/// away.
+const APART_SECONDS_MAX: i64 = 15 * 3600;
+
+fn is_time_of_call(text: &str, now: Millis) -> bool {
+    let seconds = time_of_call(text).map(|time| time.as_second() - now.0.div_euclid(1000));
+    seconds.is_some_and(|apart| apart.abs() <= APART_SECONDS_MAX)
+}
+
+fn time_of_call(text: &str) -> Option<Timestamp> {
+    // The Rust client writes RFC 3339. The parser would also accept any text in brackets after it.
+    if text.as_bytes().get(4) == Some(&b'-') && !text.contains('[') {
+        return text.parse().ok();
+    }
+    let text = text.strip_suffix('Z').unwrap_or(text);
+    let is_digit =
+        |(at, byte): (usize, u8)| if at == 8 { byte == b'T' } else { byte.is_ascii_digit() };
+    if text.len() != 15 || !text.bytes().enumerate().all(is_digit) {
+        return None;
+    }
+    let time = DateTime::strptime("%Y%m%dT%H%M%S", text);
+    time.and_then(|time| TimeZone::UTC.to_timestamp(time)).ok()
+}
+
+impl Authorizer {
+    /// Checks that the user has signed `text`, the time of a call from `from`. If some requests need no
+    /// user, [`admit_caller`](Self::admit_caller) decides about callers without a name.
+    pub fn check_caller(
+        &self,
+        name: Option<&str>,
+        text: &str,
+        signature: &str,
+        from: IpAddr,
+        now: Millis,
+    ) -> Result<(), Refusal> {
+        let Some(name) = name else {
+            let is_known = || self.plain.load().white.iter().any(|white| white.contain(from));
+            if self.rules.plain && !is_known() {
+                return Err(plain::Refused::NoAccessKey.into());
+            }
+            let needs_name =
+                self.rules.authentication && self.rules.authentication_white.0.is_empty();
+            return if needs_name { Err(Refusal::Unnamed) } else { Ok(()) };
+        };
+        // The same key signs requests of the remoting protocol, which must not count here.
+        if !is_time_of_call(text, now) {
+            return Err(Refusal::CallTime(text.chars().take(32).collect()));
+        }
+        // Unknown names get the same answer as known ones, after the same time.
+        if self.rules.plain {
+            let lists = self.plain.load();
+            let account = lists.accounts.get(name);
+            let key = account.map_or(&self.nobody, |account| account.key());
+            if !key.verify_text(text, signature) || account.is_none() {
+                return Err(plain::Refused::Signature(name.to_owned()).into());
+            }
+            let is_admin = account.is_some_and(|account| account.admin);
+            if self.rules.bound_only && is_admin {
+                return Err(Refusal::NotBound(name.to_owned()));
+            }
+        }
+        if !self.rules.authentication {
+            return Ok(());
+        }
+        let acl_table = self.acl_table.load();
+        let user = acl_table.user(name).filter(|user| !user.has_placeholder());
+        let key = user.map_or(&self.nobody, |user| user.key());
+        let is_right = key.verify_text(text, signature);
+        let user = user.filter(|_| is_right).ok_or(Refusal::Signature)?;
+        if user.status == UserStatus::Disable {
+            return Err(Refusal::Disabled(name.to_owned()));
+        }
+        // The signature covers only the time, not the request or the server.
+        if self.rules.bound_only && user.kind == UserType::Super {
+            return Err(Refusal::NotBound(name.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Accepts or refuses a request that a proxy makes for a gRPC client. The proxy has proved that it has
+    /// the brokers' account. `text` is what the client has signed.
+    pub(super) fn admit_proxied(
+        &self,
+        request: &mut Command,
+        text: &str,
+        from: IpAddr,
+        now: Millis,
+    ) -> Result<Visitor, Refusal> {
+        let demand = forwarded::unwrap(request);
+        let signature = request.fields.remove(SIGNATURE).unwrap_or_default();
+        let name = request.fields.get(ACCESS_KEY);
+        self.check_caller(name, text, &signature, from, now)?;
+        self.admit_caller(name, request, from)?;
+        // The white lists of this broker make no exception from a proxy's demand.
+        let rules = &self.rules;
+        if demand.is_some() && rules.authentication && name.is_none() {
+            return Err(Refusal::Unnamed);
+        }
+        let is_white = rules.authorization && rules.authorization_white.0.contains(&request.code);
+        if demand == Some(Demand::Authorization) && is_white {
+            self.authorize(request, from)?;
+        }
+        Ok(Visitor::OTHER)
+    }
+
+    /// Returns true if this broker makes the checks that a proxy demands.
+    pub fn meets(&self, demand: Demand) -> bool {
+        let rules = &self.rules;
+        rules.plain
+            || rules.authentication && (rules.authorization || demand == Demand::Authentication)
+    }
+
+    /// Checks that an authenticated gRPC client may send `request`.
+    pub fn admit_caller(
+        &self,
+        name: Option<&str>,
+        request: &Command,
+        from: IpAddr,
+    ) -> Result<(), Refusal> {
+        let rules = &self.rules;
+        let mut request = request.clone();
+        request.fields.remove(ACCESS_KEY);
+        if let Some(name) = name {
+            request.fields.set(ACCESS_KEY, name);
+        }
+        if rules.plain {
+            let lists = self.plain.load();
+            if let Some(account) = name.and_then(|name| lists.accounts.get(name)) {
+                let signature = account.key().sign(&request);
+                request.fields.set(SIGNATURE, signature);
+            }
+            lists.check(&request, from, &rules.cluster)?;
+        }
+        let asks_who = !rules.authentication_white.0.contains(&request.code);
+        if rules.authentication && asks_who && name.is_none() {
+            return Err(Refusal::Unnamed);
+        }
+        self.check_brokers_account(&request)?;
+        if rules.authorization && !rules.authorization_white.0.contains(&request.code) {
+            self.authorize(&request, from)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_time_of_today_is_the_time_of_a_call() {
+        // 2026-12-23 06:15:00 UTC
+        let now = Millis(1_798_006_500_000);
+        let time = |text| is_time_of_call(text, now);
+        assert!(time("20261223T061500Z") && time("20261223T061500"), "as clients write it");
+        assert!(time("20261223T201500Z") && time("20261222T181500Z"), "other time zones");
+        assert!(
+            time("2026-12-23T06:15:00.084854251Z") && time("2026-12-23T14:15:00+08:00"),
+            "Rust"
+        );
+        assert!(!time("2026-12-22T06:15:00Z") && !time("2026-12-23T06:15:00Z[a=b]"));
+        assert!(!time("20261222T061500Z"), "yesterday");
+        for text in ["", "skua1 1 2 3", "20261223T0615001", "20261323T061500Z", "+0261223T061500Z"]
+        {
+            assert!(!time(text), "{text}");
+        }
+    }
+}

@@ -1,0 +1,316 @@
+use std::net::Ipv4Addr;
+
+use proptest::prelude::*;
+use ring::hmac;
+use skua_protocol::RequestCode;
+use skua_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo};
+use skua_protocol::header::Fields;
+
+use super::*;
+use crate::acl_table::{User, UserType};
+use crate::credentials::Credentials;
+
+const HERE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7));
+const NOW: Millis = Millis(1_700_000_000_000);
+
+/// The decision of `authorizer` about a new request from `from`.
+fn check(authorizer: &Authorizer, request: &Command, from: IpAddr) -> Result<(), Refusal> {
+    let to = (Ipv4Addr::LOCALHOST, 10911).into();
+    let arrival = Arrival { from: (from, 40_000).into(), to, now: NOW };
+    authorizer.admit(&mut request.clone(), arrival).map(drop)
+}
+
+fn acl_table() -> AclTable {
+    let entry = PolicyEntryInfo {
+        actions: vec!["Pub".into()],
+        decision: Some("Allow".into()),
+        resource: Some("Topic:mine".into()),
+        source_ips: vec![],
+    };
+    let policies = vec![PolicyInfo { entries: vec![entry], policy_type: None }];
+    let acl = AclInfo { policies, subject: Some("User:ann".into()) };
+    AclTable::default()
+        .with_user(User::new("root", "rootpass", UserType::Super))
+        .with_user(User::new("ann", "annpass1", UserType::Normal))
+        .put_acl(None, &acl)
+        .expect("right rules")
+}
+
+#[test]
+fn white_lists_make_no_exception_from_the_demand_of_a_proxy() {
+    let proxy = Credentials::new("root", "rootpass");
+    let authorizer = authorizer(AuthorizerRules {
+        authentication: true,
+        authentication_white: WhiteList::parse("46"),
+        brokers: Some(proxy.clone()),
+        ..AuthorizerRules::default()
+    });
+    assert!(authorizer.meets(forwarded::Demand::Authentication));
+    assert!(!authorizer.meets(forwarded::Demand::Authorization));
+    let decide = |mut request: Command| {
+        proxy.sign_for(&mut request, (Ipv4Addr::LOCALHOST, 10911).into(), NOW);
+        check(&authorizer, &request, HERE)
+    };
+    let request = Command::raw_request(RequestCode::CheckClientConfig, Fields::new());
+    let request = forwarded::mark_call(request, (HERE, 1).into(), None);
+    assert_eq!(decide(request.clone()), Ok(()));
+    let wrapped = forwarded::wrap(request, forwarded::Demand::Authentication);
+    assert_eq!(RequestCode::from_i32(wrapped.code), None, "no handler may know the code");
+    assert_eq!(decide(wrapped), Err(Refusal::Unnamed));
+}
+
+fn authorizer(rules: AuthorizerRules) -> Authorizer {
+    Authorizer::new(rules, Arc::new(ArcSwap::from_pointee(acl_table())))
+}
+
+fn shut() -> Authorizer {
+    let rules = AuthorizerRules {
+        cluster: "C".into(),
+        authentication: true,
+        authorization: true,
+        authorization_white: WhiteList::parse("30"),
+        authentication_white: WhiteList::parse("31, 34"),
+        ..AuthorizerRules::default()
+    };
+    authorizer(rules)
+}
+
+fn signed(code: RequestCode, field: (&'static str, &'static str), user: &str) -> Command {
+    let mut request = Command::raw_request(code, Fields::from_iter([field]));
+    Credentials::new(user, &format!("{user}pass{}", if user == "ann" { "1" } else { "" }))
+        .sign(&mut request);
+    request
+}
+
+fn refusal(request: &Command) -> String {
+    check(&shut(), request, HERE).expect_err("refused").to_string()
+}
+
+#[test]
+fn a_disabled_authorizer_lets_everything_through() {
+    let open = authorizer(AuthorizerRules::default());
+    assert!(!open.is_enabled());
+    let anonymous = Command::raw_request(RequestCode::UpdateBrokerConfig, Fields::new());
+    assert_eq!(check(&open, &anonymous, HERE), Ok(()));
+}
+
+#[test]
+fn who_sends_is_checked_first() {
+    let send = RequestCode::SendMessageV2;
+    assert_eq!(check(&shut(), &signed(send, ("b", "mine"), "ann"), HERE), Ok(()));
+    let anonymous = Command::raw_request(send, Fields::from_iter([("b", "mine")]));
+    assert_eq!(refusal(&anonymous), "username cannot be null.");
+    assert_eq!(refusal(&signed(send, ("b", "mine"), "eve")), "check signature failed.");
+    let replayed = signed(send, ("b", "mine"), "ann").with_body(&b"another"[..]);
+    assert_eq!(refusal(&replayed), "check signature failed.");
+    let mut other = signed(send, ("b", "mine"), "ann");
+    other.fields.set(ACCESS_KEY, "root");
+    assert_eq!(refusal(&other), "check signature failed.", "signed by ann, sent as root");
+}
+
+#[test]
+fn what_is_wanted_is_checked_next() {
+    assert_eq!(
+        refusal(&signed(RequestCode::SendMessageV2, ("b", "others"), "ann")),
+        "User:ann has no permission to access Topic:others from 192.0.2.7, no matched policies."
+    );
+    assert_eq!(
+        check(&shut(), &signed(RequestCode::SendMessageV2, ("b", "others"), "root"), HERE),
+        Ok(())
+    );
+    assert_eq!(
+        refusal(&signed(RequestCode::UpdateBrokerConfig, ("x", "y"), "ann")),
+        "User:ann has no permission to access Cluster:C from 192.0.2.7, no matched policies."
+    );
+    let broken = signed(RequestCode::LockBatchMq, ("x", "y"), "ann");
+    assert_eq!(refusal(&broken), "parse authorization context error.");
+}
+
+#[test]
+fn white_lists_let_codes_through() {
+    let max_offset = signed(RequestCode::GetMaxOffset, ("topic", "others"), "ann");
+    assert_eq!(check(&shut(), &max_offset, HERE), Ok(()), "no right is asked for");
+    let anonymous =
+        Command::raw_request(RequestCode::GetMinOffset, Fields::from_iter([("topic", "t")]));
+    assert_eq!(
+        refusal(&anonymous),
+        "Authorization failed. Please verify your access rights and try again.",
+        "no name is asked for, but a right"
+    );
+}
+
+#[test]
+fn a_disabled_user_is_out_at_once() {
+    let shared = Arc::new(ArcSwap::from_pointee(acl_table()));
+    let rules = AuthorizerRules { authentication: true, ..AuthorizerRules::default() };
+    let authorizer = Authorizer::new(rules, shared.clone());
+    let request = signed(RequestCode::GetMaxOffset, ("topic", "t"), "ann");
+    assert_eq!(check(&authorizer, &request, HERE), Ok(()));
+    let off =
+        skua_protocol::body::UserInfo { user_status: Some("disable".into()), ..Default::default() };
+    shared.store(Arc::new(acl_table().update_user("ann", &off, None).expect("changed")));
+    let refused = check(&authorizer, &request, HERE).expect_err("disabled");
+    assert_eq!(refused.to_string(), "User:ann is disabled.");
+}
+
+#[test]
+fn who_waits_needs_the_right_when_the_answer_comes() {
+    let shared = Arc::new(ArcSwap::from_pointee(acl_table()));
+    let rules =
+        AuthorizerRules { authentication: true, authorization: true, ..AuthorizerRules::default() };
+    let authorizer = Authorizer::new(rules, shared.clone());
+    let request = signed(RequestCode::QueryMessage, ("topic", "mine"), "root");
+    assert!(
+        authorizer.let_in(&signed(RequestCode::SendMessage, ("topic", "t"), "ann"), HERE).is_none()
+    );
+    let let_in = || authorizer.let_in(&request, HERE).expect("no send");
+    let change = |name: &str, user: skua_protocol::body::UserInfo| {
+        shared.store(Arc::new(acl_table().update_user(name, &user, None).expect("changed")));
+    };
+    let off =
+        || skua_protocol::body::UserInfo { user_status: Some("disable".into()), ..<_>::default() };
+
+    let before = let_in();
+    change("ann", off());
+    assert_eq!(authorizer.check_again(&before), Ok(()), "somebody else is disabled");
+    change("root", off());
+    assert_eq!(authorizer.check_again(&before), Err(Refusal::Disabled("root".into())));
+
+    shared.store(Arc::new(acl_table()));
+    let before = let_in();
+    let normal = Some("Normal".into());
+    change("root", skua_protocol::body::UserInfo { user_type: normal, ..<_>::default() });
+    assert!(
+        matches!(authorizer.check_again(&before), Err(Refusal::Unauthorized(_))),
+        "no rule for it"
+    );
+}
+
+#[test]
+fn disabled_users_have_no_rights_on_records() {
+    let rules =
+        AuthorizerRules { authentication: true, authorization: true, ..AuthorizerRules::default() };
+    let shared = Arc::new(ArcSwap::from_pointee(acl_table()));
+    let authorizer = Authorizer::new(rules, shared.clone());
+    assert_eq!(authorizer.check_publish(Some("ann"), HERE, "mine"), Ok(()));
+    let off =
+        skua_protocol::body::UserInfo { user_status: Some("disable".into()), ..<_>::default() };
+    shared.store(Arc::new(acl_table().update_user("ann", &off, None).expect("changed")));
+    assert!(authorizer.check_publish(Some("ann"), HERE, "mine").is_err());
+}
+
+#[test]
+fn acl_1_is_shut_until_its_files_are_read() {
+    let authorizer = authorizer(AuthorizerRules { plain: true, ..AuthorizerRules::default() });
+    let request = signed(RequestCode::GetMaxOffset, ("topic", "t"), "ann");
+    let refused = check(&authorizer, &request, HERE).expect_err("no file yet");
+    assert!(refused.is_plain());
+    assert_eq!(
+        refused.to_string(),
+        "org.apache.rocketmq.acl.common.AclException: Check signature failed for accessKey=ann"
+    );
+    let mut rules = plain::Rules::default();
+    rules.white.push(plain::Addresses::parse("192.0.2.*").expect("a range"));
+    authorizer.set_plain(rules);
+    assert_eq!(check(&authorizer, &request, HERE), Ok(()));
+}
+
+#[test]
+fn a_proxy_has_the_rights_of_its_client_alone() {
+    let account = Credentials::new("broker", "between1");
+    let (authentication, authorization, brokers) = (true, true, Some(account.clone()));
+    let authorizer = authorizer(AuthorizerRules {
+        authentication,
+        authorization,
+        brokers,
+        ..AuthorizerRules::default()
+    });
+    let call = |topic: &'static str, user: &str, password: &str| {
+        let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes());
+        let signature = hmac::sign(&key, b"20231114T221320Z");
+        let signature: String =
+            signature.as_ref().iter().map(|byte| format!("{byte:02X}")).collect();
+        let fields = Fields::from_iter([("b", topic)]);
+        let request = Command::raw_request(RequestCode::SendMessageV2, fields);
+        let caller = forwarded::Caller { user, text: "20231114T221320Z", signature: &signature };
+        forwarded::mark_call(request, (HERE, 1).into(), Some(caller))
+    };
+    let sent_by = |account: &Credentials, mut request: Command| {
+        account.sign_for(&mut request, (Ipv4Addr::LOCALHOST, 10911).into(), NOW);
+        check(&authorizer, &request, Ipv4Addr::LOCALHOST.into())
+    };
+    assert_eq!(sent_by(&account, call("mine", "ann", "annpass1")), Ok(()));
+    let others = sent_by(&account, call("others", "ann", "annpass1"));
+    assert!(matches!(others, Err(Refusal::Unauthorized(_))), "{others:?}");
+    assert_eq!(sent_by(&account, call("mine", "ann", "guessed")), Err(Refusal::Signature));
+    let stranger = Credentials::new("broker", "guessed");
+    let root = call("mine", "root", "rootpass");
+    assert_eq!(sent_by(&stranger, root.clone()), Err(Refusal::UnknownProxy));
+    assert_eq!(check(&authorizer, &root, HERE), Err(Refusal::UnknownProxy));
+}
+
+#[test]
+fn refusals_are_counted_and_few_are_told() {
+    let denials = Denials::default();
+    let told =
+        |ms| (0..20).filter_map(|_| denials.count(Check::Authentication, Millis(ms))).count();
+    assert_eq!(told(1000), 5);
+    assert_eq!(told(1999), 0);
+    assert_eq!(denials.count(Check::Authorization, Millis(2000)), Some(35));
+    assert_eq!(denials.authentication.load(Relaxed), 40);
+    assert_eq!(denials.authorization.load(Relaxed), 1);
+}
+
+/// Requests of an unknown sender, with any code, fields and body.
+fn hostile() -> impl Strategy<Value = Command> {
+    let names = prop_oneof![
+        Just("AccessKey".to_owned()),
+        Just("Signature".to_owned()),
+        Just("b".to_owned()),
+        Just("topic".to_owned()),
+        Just("consumerGroup".to_owned()),
+        ".{0,8}",
+    ];
+    let values = prop_oneof![
+        Just("root".to_owned()),
+        Just("ann".to_owned()),
+        Just("mine".to_owned()),
+        ".{0,30}"
+    ];
+    let fields = prop::collection::vec((names, values), 0..8);
+    let body = prop_oneof![
+        prop::collection::vec(any::<u8>(), 0..200),
+        "[{}\\[\\]\":,a-z0-9]{0,100}".prop_map(String::into_bytes),
+    ];
+    (prop_oneof![0..400, 900..1020, 2000..3020, 200_040..200_160], fields, body, any::<i32>())
+        .prop_map(|(code, mut fields, body, version)| {
+            fields.sort();
+            fields.dedup_by(|a, b| a.0 == b.0);
+            let fields = fields.into_iter().collect::<Fields>();
+            let mut request = Command::raw_request(RequestCode::HeartBeat, fields).with_body(body);
+            (request.code, request.version) = (code, version);
+            request
+        })
+}
+
+proptest! {
+    #[test]
+    fn no_stranger_gets_through(request in hostile()) {
+        let named = request.code == 31 || request.code == 34;
+        let passed = check(&shut(), &request, HERE).is_ok();
+        // If a white list turns authentication off, a name is enough, as in Java.
+        prop_assert!(!passed || named, "{request:?}");
+    }
+
+    #[test]
+    fn known_users_get_no_further_than_their_rules(request in hostile()) {
+        let mut request = request;
+        Credentials::new("ann", "annpass1").sign(&mut request);
+        let wanted = access::accesses(&request, "C");
+        let passed = check(&shut(), &request, HERE).is_ok();
+        let permitted = wanted.is_ok_and(|wanted| {
+            wanted.iter().all(|access| access.resource() == "Topic:mine" && access.actions.contains(&crate::Action::Pub))
+        });
+        prop_assert!(passed == (permitted || request.code == 30), "{request:?}");
+    }
+}

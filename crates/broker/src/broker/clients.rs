@@ -1,0 +1,57 @@
+//! The subscriptions of consumer groups, from heartbeats, pulls and pops.
+
+use skua_protocol::Millis;
+use skua_protocol::body::SubscriptionData;
+
+use crate::client::{Consumers, PulledSubscriptions};
+use crate::filters::Filters;
+use crate::settings::LiveSettings;
+use crate::tables::Tables;
+
+/// Finds and keeps the subscriptions of consumers.
+pub(crate) struct Clients<'a> {
+    pub(super) consumers: &'a Consumers,
+    pub(super) pulled_subscriptions: &'a PulledSubscriptions,
+    pub(super) filters: &'a Filters,
+    pub(super) tables: &'a Tables,
+    pub(super) settings: &'a LiveSettings,
+}
+
+impl Clients<'_> {
+    pub(crate) fn notifies_group(&self, group: &str) -> bool {
+        let wants = self.tables.groups.get(group);
+        self.settings.notifies_clients()
+            && wants.is_none_or(|config| config.notify_consumer_ids_changed_enable)
+    }
+
+    /// The subscription of a group to a topic, from its heartbeats, else from its pulls and pops.
+    pub(crate) fn subscription_data(
+        &self,
+        group: &str,
+        topic: &str,
+        now: Millis,
+    ) -> Option<SubscriptionData> {
+        if let Some(subscription) = self.consumers.subscription(group, topic) {
+            return Some(subscription.data.clone());
+        }
+        let expire_after_ms = self.settings.load().broker.subscription_expired_timeout;
+        self.pulled_subscriptions.find(group, topic, expire_after_ms, now)
+    }
+
+    /// Notes the subscription in a pull or pop: the type of the expression, and the expression.
+    #[inline]
+    pub(crate) fn note_subscription(
+        &self,
+        group_and_topic: (&str, &str),
+        wants: (&str, &str),
+        now: Millis,
+    ) {
+        let expire_after_ms = self.settings.load().broker.subscription_expired_timeout;
+        self.pulled_subscriptions.note(group_and_topic, wants, expire_after_ms, now);
+    }
+
+    /// Marks the SQL filters of groups that have no members any more.
+    pub(crate) fn expire_filters(&self, now: Millis) {
+        self.filters.groups_ended(|group| self.consumers.get(group).is_some(), now);
+    }
+}

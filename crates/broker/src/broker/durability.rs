@@ -1,0 +1,291 @@
+//! How safe a record must be before its answer: on the disk, and at slaves.
+//!
+//! [`Durability::when_safe`] is the only wait for that. Each kind of replication supplies the facts
+//! behind it, as a [`Safety`].
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::{Either, join, select};
+use skua_config::{BrokerRole, FlushDiskType, Settings};
+use skua_ha::{Copies, Replicas};
+use skua_protocol::service::BoxFuture;
+use skua_protocol::{Command, PhysicalOffset, ResponseCode};
+use skua_store::{Epoch, FlushError, Store};
+
+use super::slave::SlaveState;
+use crate::clock::{Clock, Sleep};
+use crate::error::RequestError;
+use crate::role::RoleState;
+use crate::settings::LiveSettings;
+
+/// Copies that a SYNC_MASTER needs if no number is configured: its own and one more. RocketMQ 5
+/// needs only its own, which contradicts the name.
+const SYNC_COPIES: usize = 2;
+
+/// The copies that a send waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CopiesWanted {
+    Nothing,
+    Slaves(Copies),
+    /// There are fewer slaves than the configuration asks for.
+    NotAvailable,
+}
+
+/// Whether the disk must have the records.
+enum DiskWait {
+    No,
+    /// The flush has a time limit of its own, and the wait for copies does not depend on it.
+    Separate(Sleep),
+    /// The flush is the first step, because only records on the disk are confirmed.
+    First,
+}
+
+/// The conditions under which records are safe, and the answer if they are not met in time.
+pub(crate) struct Safety {
+    disk: DiskWait,
+    /// The confirmed offset must reach the records in this epoch of the store. Without an epoch,
+    /// this broker must stay master during the wait.
+    epoch: Option<Epoch>,
+    copies: CopiesWanted,
+    /// The time limit for everything but a separate flush.
+    limit: Option<Sleep>,
+    late: UnsafeAnswer,
+}
+
+impl Safety {
+    /// Records are safe when a Raft group has agreed on them. Most members have synced them then.
+    pub(crate) fn of_group(epoch: Epoch, limit: Sleep) -> Self {
+        Self {
+            disk: DiskWait::No,
+            epoch: Some(epoch),
+            copies: CopiesWanted::Nothing,
+            limit: Some(limit),
+            late: UnsafeAnswer::NotAgreed,
+        }
+    }
+}
+
+/// Waits until records are as safe as the configuration demands.
+pub(crate) struct Durability<'a> {
+    pub(super) store: &'a Arc<Store>,
+    pub(super) replicas: &'a Arc<Replicas>,
+    pub(super) slave_state: &'a SlaveState,
+    pub(super) role: &'a Arc<RoleState>,
+    pub(super) settings: &'a LiveSettings,
+    pub(super) clock: &'a Clock,
+}
+
+impl Durability<'_> {
+    /// Refuses a message if too few slaves are in sync. Not for controller mode.
+    #[inline]
+    pub(crate) fn check_copies(&self, settings: &Settings) -> Result<(), RequestError> {
+        let store = &settings.store;
+        if store.broker_role != BrokerRole::SyncMaster
+            || !settings.is_given("minInSyncReplicas")
+            || self.store.is_raft()
+        {
+            return Ok(());
+        }
+        let least = store.min_in_sync_replicas;
+        let there = 1 + self.replicas.in_sync(self.store.appended().0) as i32;
+        if there < least {
+            return Err(RequestError::TooFewCopies { there, least });
+        }
+        Ok(())
+    }
+
+    fn wanted(&self, settings: &Settings, end: PhysicalOffset) -> CopiesWanted {
+        let store = &settings.store;
+        if store.broker_role != BrokerRole::SyncMaster {
+            return CopiesWanted::Nothing;
+        }
+        let given = settings.is_given("inSyncReplicas");
+        let count = |key: i32| usize::try_from(key).unwrap_or(1);
+        let in_sync = self.replicas.in_sync(end.0);
+        let mut copies = if given { count(store.in_sync_replicas) } else { SYNC_COPIES };
+        if store.enable_auto_in_sync_replicas {
+            copies = copies.min(in_sync + 1).max(count(store.min_in_sync_replicas));
+        }
+        let slaves = copies.saturating_sub(1);
+        if store.all_ack_in_sync_state_set {
+            return CopiesWanted::Slaves(Copies::EverySynced(slaves));
+        }
+        match slaves {
+            0 => CopiesWanted::Nothing,
+            // RocketMQ 4 does not wait for missing slaves. RocketMQ 5 does if a number is
+            // configured. After a change of roles the old master is about to connect as a slave, so
+            // wait for it.
+            _ if self.clock.now() < self.slave_state.grace() => {
+                CopiesWanted::Slaves(Copies::AtLeast(slaves))
+            }
+            _ if !given && in_sync < slaves => CopiesWanted::NotAvailable,
+            _ => CopiesWanted::Slaves(Copies::AtLeast(slaves)),
+        }
+    }
+
+    /// The conditions of a master whose role is in its configuration, for the records before `end`.
+    #[inline]
+    pub(crate) fn of_fixed_master(&self, end: PhysicalOffset, late: UnsafeAnswer) -> Safety {
+        let settings = self.settings.load();
+        let (keys, copies) = (&settings.store, self.wanted(&settings, end));
+        let disk = match keys.flush_disk_type {
+            FlushDiskType::SyncFlush => DiskWait::Separate(self.limit(keys.sync_flush_timeout)),
+            FlushDiskType::AsyncFlush => DiskWait::No,
+        };
+        let limit =
+            matches!(copies, CopiesWanted::Slaves(_)).then(|| self.limit(keys.slave_timeout));
+        Safety { disk, epoch: None, copies, limit, late }
+    }
+
+    /// The conditions of a master with a sync-state set, for records that were appended in `epoch`.
+    pub(crate) fn of_sync_state_set(&self, epoch: Epoch, late: UnsafeAnswer) -> Safety {
+        let settings = self.settings.load();
+        let disk = match settings.store.flush_disk_type {
+            FlushDiskType::SyncFlush => DiskWait::First,
+            FlushDiskType::AsyncFlush => DiskWait::No,
+        };
+        let copies = match slaves_wanted(&settings, late) {
+            0 => CopiesWanted::Nothing,
+            slaves => CopiesWanted::Slaves(Copies::AtLeast(slaves)),
+        };
+        let limit = Some(self.limit(settings.store.slave_timeout));
+        Safety { disk, epoch: Some(epoch), copies, limit, late }
+    }
+
+    fn limit(&self, timeout_ms: i32) -> Sleep {
+        self.clock.sleep_until(self.clock.now().plus(timeout_ms.into()))
+    }
+
+    /// Returns `answer` when the log before `end` is safe, at once or by a future. The answer is
+    /// changed if that fails or takes too long.
+    pub(crate) fn when_safe(
+        &self,
+        mut answer: Command,
+        end: PhysicalOffset,
+        Safety { disk, epoch, copies, limit, late }: Safety,
+    ) -> Result<Command, BoxFuture<Command>> {
+        let store = self.store;
+        let (separate_flush, first_flush) = match disk {
+            DiskWait::No => (None, None),
+            DiskWait::Separate(limit) => (Some((store.flushed(end), limit)), None),
+            DiskWait::First => (None, Some(store.clone())),
+        };
+        let confirmed = epoch.map(|epoch| store.confirmed_when(end, epoch));
+        let copied = match copies {
+            CopiesWanted::Slaves(copies) => Some(self.replicas.wait(end.0, copies)),
+            CopiesWanted::Nothing | CopiesWanted::NotAvailable => None,
+        };
+        if let (None, None, None, None) = (&separate_flush, &first_flush, &confirmed, &copied) {
+            late.tell(&mut answer, copies, true, Ok(()));
+            return Ok(answer);
+        }
+        let tenure = epoch.is_none().then(|| self.role.tenure());
+        Err(Box::pin(async move {
+            let flushed = async {
+                let Some((flushed, limit)) = separate_flush else { return Ok(()) };
+                within(Some(limit), flushed).await.ok_or(None)?.map_err(Some)
+            };
+            let steps = pin!(async {
+                if let Some(store) = &first_flush {
+                    let flushed = store.flushed(end).await;
+                    flushed.map_err(|cause| RequestError::Other(cause.to_string()))?;
+                }
+                if let Some(confirmed) = confirmed {
+                    confirmed.await.map_err(|cause| {
+                        tracing::debug!(%cause, "the records of an answer are not confirmed");
+                        RequestError::NotAgreed
+                    })?;
+                }
+                if let Some(copied) = copied {
+                    copied.await;
+                }
+                Ok::<_, RequestError>(())
+            });
+            let (flushed, steps) = join(flushed, within(limit, steps)).await;
+            let (copied, flushed) = match steps {
+                Some(Err(error)) => return error.answer(),
+                // A new master may not have the message.
+                Some(Ok(())) => (!tenure.is_some_and(|tenure| tenure.is_over()), flushed),
+                None if first_flush.as_ref().is_some_and(|store| store.copyable() < end) => {
+                    (true, Err(None))
+                }
+                None => (false, flushed),
+            };
+            late.tell(&mut answer, copies, copied, flushed);
+            answer
+        }))
+    }
+}
+
+/// The result of `work`; `None` if `limit` ends first.
+async fn within<T>(limit: Option<Sleep>, work: impl Future<Output = T> + Unpin) -> Option<T> {
+    let Some(limit) = limit else { return Some(work.await) };
+    match select(work, limit).await {
+        Either::Left((result, _)) => Some(result),
+        Either::Right(_) => None,
+    }
+}
+
+/// How an answer says that its records are stored, but not as safe as the configuration demands.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum UnsafeAnswer {
+    /// By the status of a send. Clients know that the message is stored.
+    Status,
+    /// By an error, so that the client tries again. It knows only success and failure.
+    Error,
+    /// By [`RequestError::NotAgreed`], because the next leader may not have the records.
+    NotAgreed,
+}
+
+impl UnsafeAnswer {
+    /// Changes `answer` if the records are not safe. Java: if both the disk and the slaves are
+    /// late, the code is about the slaves.
+    fn tell(
+        self,
+        answer: &mut Command,
+        wanted: CopiesWanted,
+        copied: bool,
+        flushed: Result<(), Option<FlushError>>,
+    ) {
+        let no_slave = wanted == CopiesWanted::NotAvailable;
+        let code = match self {
+            Self::Status if no_slave => ResponseCode::SlaveNotAvailable,
+            Self::NotAgreed if !copied => {
+                *answer = RequestError::NotAgreed.answer();
+                return;
+            }
+            _ if !copied => ResponseCode::FlushSlaveTimeout,
+            _ if flushed.is_err() => ResponseCode::FlushDiskTimeout,
+            // A master without slaves answers as usual. Otherwise its consumers would stop, because
+            // they could not even acknowledge messages.
+            _ => return,
+        };
+        answer.code = code as i32;
+        if let Err(Some(cause)) = flushed {
+            // The disk failed, so waiting longer would not help.
+            answer.remark = Some(cause.to_string().into());
+        } else if matches!(self, Self::Error) {
+            answer.remark = Some(LATE.into());
+        }
+        if matches!(self, Self::Error) {
+            // Popped messages must not reach the client before their check point is safe.
+            answer.body = Bytes::new();
+        }
+    }
+}
+
+/// The remark if the answer is an error for this reason.
+const LATE: &str = "the record is stored, but not safe yet: the disk or a slave did not confirm it in time; try again";
+
+/// The number of slaves that must have a record, whether they are in the sync-state set or not.
+fn slaves_wanted(settings: &Settings, late: UnsafeAnswer) -> usize {
+    let keys = &settings.store;
+    // Java ignores `inSyncReplicas` if the file has `allAckInSyncStateSet=true`.
+    let is_ignored = || keys.all_ack_in_sync_state_set && settings.is_given("allAckInSyncStateSet");
+    let copies = if keys.in_sync_replicas <= 1 || is_ignored() { 1 } else { keys.in_sync_replicas };
+    // The set may shrink while a send waits. Consumers go on with a set of any size.
+    let least = if matches!(late, UnsafeAnswer::Status) { keys.min_in_sync_replicas } else { 1 };
+    usize::try_from(copies.max(least) - 1).unwrap_or(0)
+}

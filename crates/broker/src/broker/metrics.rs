@@ -1,0 +1,371 @@
+//! The numbers for metrics. They are collected on request.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use skua_protocol::body::ConsumeType;
+use skua_protocol::names::{self, RETRY_PREFIX, SystemTopics};
+use skua_protocol::record::Record;
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, QueueId, QueueOffset};
+use skua_store::Store;
+
+use super::Broker;
+use crate::client::{Consumers, Member, Producers};
+use crate::pop::PopState;
+use crate::role::RoleState;
+use crate::stats::{DELAY_SECONDS, Distribution, MESSAGE_BYTES, TRANSACTION_SECONDS};
+use crate::tables::Tables;
+
+/// Most lags whose age is looked up, the largest first. Each look-up reads the log.
+const AGES_MAX: usize = 100;
+
+/// The state of a broker in numbers.
+#[derive(Clone, Debug, Default)]
+pub struct Figures {
+    pub topics: usize,
+    pub groups: usize,
+    /// `brokerPermission`: 2 for writing, 4 for reading.
+    pub permission: i32,
+    pub connections: BTreeMap<ClientKind, usize>,
+    pub parked_pulls: usize,
+    pub parked_pulls_max: usize,
+    pub lags: Vec<Lag>,
+    /// For each topic that got messages since the start.
+    pub sent: Vec<Sent>,
+    /// For each topic and group that read messages since the start.
+    pub handed_out: Vec<HandedOut>,
+    pub sends_failed: u64,
+    /// The time in which 99 of 100 sends were served.
+    pub send_latency_ms: f64,
+    pub transactions: Vec<TopicTransactions>,
+    /// By topic: seconds from the send of each timer message to its delivery time.
+    pub delays: Vec<(String, Distribution)>,
+    /// By the id of the revive queue.
+    pub revivals: Vec<ReviveQueue>,
+    /// The age of the oldest message of the log, in milliseconds.
+    pub reserved_ms: Option<i64>,
+}
+
+/// Clients whose connections are counted together.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClientKind {
+    /// The group and its mode: `pull`, `push` or `pop`. `None` for producers.
+    pub consumes: Option<(Arc<str>, &'static str)>,
+    pub language: &'static str,
+    pub version: i32,
+}
+
+/// The transactions of a topic: those that are open, and those that ended since the start.
+#[derive(Clone, Debug)]
+pub struct TopicTransactions {
+    pub topic: String,
+    pub open: u64,
+    /// Seconds from send to commit.
+    pub commits: Distribution,
+    pub rollbacks: u64,
+}
+
+/// A queue with the check points of pops.
+#[derive(Clone, Debug)]
+pub struct ReviveQueue {
+    pub pending: usize,
+    pub unread: u64,
+    /// Milliseconds since the first pending check point became due.
+    pub late_ms: i64,
+}
+
+/// The messages that a topic got since the start.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sent {
+    pub topic: String,
+    /// The name in RocketMQ's metrics: `normal`, `fifo`, `delay`, …
+    pub message_type: String,
+    pub is_system: bool,
+    pub messages: u64,
+    pub bytes: u64,
+    pub sizes: Distribution,
+    pub from_timer: u64,
+}
+
+/// The messages of a topic that a group got since the start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HandedOut {
+    pub topic: String,
+    pub group: String,
+    pub is_retry: bool,
+    pub is_system: bool,
+    pub messages: u64,
+    pub bytes: u64,
+    pub dead_letters: u64,
+    /// Popped messages that went to the retry topic.
+    pub revived: u64,
+    /// Check points and acknowledgements, in this order, that were written to the revive topic.
+    pub pop_entries_written: [u64; 2],
+    pub pop_entries_read: [u64; 2],
+}
+
+/// How far a group is behind in a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lag {
+    pub group: String,
+    pub topic: String,
+    /// The topic is a retry topic.
+    pub is_retry: bool,
+    pub messages: u64,
+    /// Milliseconds since the oldest unconsumed message was stored; `None` if there is none, or if
+    /// the age was not looked up.
+    pub age_ms: Option<i64>,
+    /// The id of the queue that is furthest behind, and the group's next offset in it.
+    oldest: Option<(u32, u64)>,
+    /// The part of `messages` that no consumer has got yet.
+    pub ready: u64,
+    /// Like `age_ms` and `oldest`, for the messages that are ready.
+    pub ready_age_ms: Option<i64>,
+    oldest_ready: Option<(u32, u64)>,
+}
+
+impl Broker {
+    /// The numbers of now. Reads the disk.
+    pub fn figures(&self, now: Millis) -> Figures {
+        let mut lags: Vec<_> = (self.tables.offsets.committed_pairs().iter())
+            .filter(|(_, group)| !names::is_system_group(group))
+            .filter_map(|(topic, group)| lag(&self.tables, &self.store, &self.pop, topic, group))
+            .collect();
+        lags.sort_by(|a, b| {
+            b.messages
+                .cmp(&a.messages)
+                .then_with(|| (&a.group, &a.topic).cmp(&(&b.group, &b.topic)))
+        });
+        for lag in lags.iter_mut().take(AGES_MAX) {
+            [lag.age_ms, lag.ready_age_ms] = [lag.oldest, lag.oldest_ready].map(|position| {
+                let (queue, offset) = position?;
+                let stored =
+                    self.store.store_time(&lag.topic, QueueId(queue), QueueOffset(offset))?;
+                Some(now.since(stored).max(0))
+            });
+        }
+        let (sent, handed_out) = traffic(&self.tables, &self.system_topics);
+        Figures {
+            topics: self.tables.topics.all().len(),
+            groups: self.tables.groups.snapshot().subscription_group_table.len(),
+            permission: self.settings().broker.broker_permission,
+            connections: connections(&self.producers, &self.consumers),
+            parked_pulls: self.waiting.pulls.parked(),
+            parked_pulls_max: self.waiting.pulls.parked_max(),
+            lags,
+            sent,
+            handed_out,
+            sends_failed: self.counters.put_failed.load(Ordering::Relaxed),
+            send_latency_ms: self.counters.put_latency.within(0.99),
+            transactions: transaction_metrics(
+                &self.tables,
+                self.transactions.open_by_topic(&self.transaction_context()),
+            ),
+            delays: (self.tables.topics.all().iter())
+                .map(|of| (of.config.topic_name.clone(), of.stats.delays.read(&DELAY_SECONDS)))
+                .filter(|(_, delays)| delays.count() > 0)
+                .collect(),
+            revivals: revive_metrics(&self.pop, &self.store, &self.role, now),
+            reserved_ms: first_store_time(&self.store).map(|first| now.since(first).max(0)),
+        }
+    }
+}
+
+fn connections(producers: &Producers, consumers: &Consumers) -> BTreeMap<ClientKind, usize> {
+    let mut counts = BTreeMap::new();
+    let mut count = |consumes, member: &Member| {
+        let (language, version) = (member.language.name(), member.version);
+        *counts.entry(ClientKind { consumes, language, version }).or_default() += 1;
+    };
+    for (_, group) in producers.all() {
+        group.members().iter().for_each(|member| count(None, member));
+    }
+    for group in consumers.all() {
+        let mode = match group.consume_type {
+            ConsumeType::Actively => "pull",
+            ConsumeType::Passively => "push",
+            ConsumeType::Pop => "pop",
+        };
+        group.members.iter().for_each(|member| count(Some((group.name.clone(), mode)), member));
+    }
+    counts
+}
+
+fn first_store_time(store: &Store) -> Option<Millis> {
+    let first = store.record_at(store.min_physical_offset(), None).ok()??.for_broker();
+    Some(Record::parse(&first).ok()?.store_timestamp())
+}
+
+fn transaction_metrics(tables: &Tables, mut open: BTreeMap<String, u64>) -> Vec<TopicTransactions> {
+    let mut all = Vec::new();
+    for topic in tables.topics.all() {
+        let open = open.remove(&topic.config.topic_name).unwrap_or(0);
+        let commits = topic.stats.commits.read(&TRANSACTION_SECONDS);
+        let rollbacks = topic.stats.rollbacks.load(Ordering::Relaxed);
+        if open + commits.count() + rollbacks > 0 {
+            let topic = topic.config.topic_name.clone();
+            all.push(TopicTransactions { topic, open, commits, rollbacks });
+        }
+    }
+    for (topic, open) in open {
+        let commits = Distribution { ranges: Vec::new(), sum: 0.0 };
+        all.push(TopicTransactions { topic, open, commits, rollbacks: 0 });
+    }
+    all
+}
+
+/// Only a master reads the revive queues.
+fn revive_metrics(
+    pop: &PopState,
+    store: &Store,
+    role: &RoleState,
+    now: Millis,
+) -> Vec<ReviveQueue> {
+    let queues = (0..).zip(pop.revivals.iter()).filter(|_| role.is_master());
+    let metrics = queues.map(|(id, revival)| {
+        let end = store.max_offset(&pop.revive_topic, QueueId(id));
+        let revival = lock(revival);
+        ReviveQueue {
+            pending: revival.pending(),
+            unread: end.map_or(0, |end| end.0).saturating_sub(revival.next().max(0) as u64),
+            late_ms: revival.next_deadline().map_or(0, |due| now.since(due).max(0)),
+        }
+    });
+    metrics.collect()
+}
+
+/// The messages that each topic got, and the messages that groups got from it.
+fn traffic(tables: &Tables, system_topics: &SystemTopics) -> (Vec<Sent>, Vec<HandedOut>) {
+    let (mut sent, mut handed_out) = (Vec::new(), Vec::new());
+    let read = |pair: &[AtomicU64; 2]| pair.each_ref().map(|of| of.load(Ordering::Relaxed));
+    for topic in tables.topics.all() {
+        let name = &topic.config.topic_name;
+        let of = &topic.stats;
+        if of.put_nums.is_used() {
+            let message_type = topic.config.attributes.get("message.type");
+            sent.push(Sent {
+                topic: name.clone(),
+                message_type: message_type.map_or("normal".into(), |of| of.to_lowercase()),
+                is_system: system_topics.contains(name),
+                messages: of.put_nums.value(),
+                bytes: of.put_size.value(),
+                sizes: of.sizes.read(&MESSAGE_BYTES),
+                from_timer: of.timer_deliveries.load(Ordering::Relaxed),
+            });
+        }
+        for (group, of) in of.groups() {
+            handed_out.push(HandedOut {
+                topic: name.clone(),
+                is_retry: name.starts_with(RETRY_PREFIX),
+                is_system: names::is_system_group(&group) || system_topics.contains(name),
+                messages: of.get_nums.value(),
+                bytes: of.get_size.value(),
+                dead_letters: of.dead_letters.load(Ordering::Relaxed),
+                revived: of.revived.load(Ordering::Relaxed),
+                pop_entries_written: read(&of.pop_entries_written),
+                pop_entries_read: read(&of.pop_entries_read),
+                group: group.into(),
+            });
+        }
+    }
+    (sent, handed_out)
+}
+
+/// `None` if the topic does not exist.
+fn lag(tables: &Tables, store: &Store, pop: &PopState, topic: &str, group: &str) -> Option<Lag> {
+    tables.topics.get(topic)?;
+    let is_retry = topic.starts_with(RETRY_PREFIX);
+    let mut lag = Lag {
+        group: group.to_owned(),
+        topic: topic.to_owned(),
+        is_retry,
+        messages: 0,
+        age_ms: None,
+        oldest: None,
+        ready: 0,
+        ready_age_ms: None,
+        oldest_ready: None,
+    };
+    let (mut furthest, mut most_ready) = (0, 0);
+    for (queue, committed) in tables.offsets.committed_queues(group, topic) {
+        let pulled = tables.offsets.pulled(group, topic, queue).unwrap_or(0);
+        if pop.pending() > 0 {
+            // A pop moves the offset at once, before the messages are acknowledged.
+            lag.messages += pop.in_flight(topic, group, queue) as u64;
+        }
+        let Ok(queue) = u32::try_from(queue) else { continue };
+        let max = store.max_offset(topic, QueueId(queue)).map_or(0, |max| max.0);
+        let min = store.min_offset(topic, QueueId(queue)).map_or(0, |min| min.0);
+        let wanted = u64::try_from(committed).unwrap_or(0).max(min);
+        let behind = max.saturating_sub(wanted);
+        lag.messages += behind;
+        let next = wanted.max(u64::try_from(pulled).unwrap_or(0));
+        let ready = max.saturating_sub(next);
+        lag.ready += ready;
+        if ready > most_ready {
+            most_ready = ready;
+            lag.oldest_ready = Some((queue, next));
+        }
+        if behind > furthest {
+            furthest = behind;
+            lag.oldest = Some((queue, wanted));
+        }
+    }
+    Some(lag)
+}
+
+#[cfg(test)]
+mod tests {
+    use skua_protocol::body::TopicConfig;
+
+    use super::*;
+    use crate::test_broker::TestBroker;
+
+    #[test]
+    fn lags_count_what_is_stored_and_not_committed_by_group_and_topic() {
+        let mut test = TestBroker::new();
+        test.create_topic(TopicConfig::new("T", 4, 6));
+        for queue in [0, 0, 0, 2] {
+            test.send("T", queue, "", "x");
+        }
+        let commit = |queue_id, commit_offset| {
+            test.broker.tables.offsets.commit("g", "T", queue_id, commit_offset, test.now);
+        };
+        commit(0, 1);
+        commit(2, 1);
+        commit(3, 0);
+        test.broker.tables.offsets.commit("g", "Gone", 0, 1, test.now);
+        test.broker.tables.offsets.commit("CID_RMQ_SYS_TRANS", "T", 0, 1, test.now);
+        let pulled = crate::consumer_offsets::Pulled { queue: 0, next: 2, by: None };
+        test.broker.tables.offsets.note_pull("g", "T", pulled);
+        test.pass(5000);
+        let figures = test.broker.figures(test.now);
+        let lag = Lag {
+            group: "g".into(),
+            topic: "T".into(),
+            is_retry: false,
+            messages: 2,
+            age_ms: Some(5000),
+            oldest: Some((0, 1)),
+            ready: 1,
+            ready_age_ms: Some(5000),
+            oldest_ready: Some((0, 2)),
+        };
+        assert_eq!(figures.lags, [lag]);
+        let sent = Sent {
+            topic: "T".into(),
+            message_type: "normal".into(),
+            is_system: false,
+            messages: 4,
+            ..figures.sent[0].clone()
+        };
+        assert_eq!(figures.sent, [sent]);
+        assert!(figures.sent[0].bytes > 0);
+        assert_eq!(figures.handed_out, []);
+        assert_eq!(figures.sent[0].sizes.ranges[0], (1024.0, 4));
+        assert_eq!(figures.reserved_ms, Some(5000));
+        assert_eq!(figures.permission, 6);
+    }
+}

@@ -1,0 +1,234 @@
+//! Gives each owner the parts of the broker that it uses. An owner only borrows them, so it is made
+//! again for each call. No owner knows [`Broker`].
+
+use super::Broker;
+use super::acting::ActingSlave;
+use super::agreement::Agreement;
+use super::clients::Clients;
+use super::delay::Delays;
+use super::deletion::Deleter;
+use super::durability::Durability;
+use super::lite_topics::LiteTopics;
+use super::lost_offsets::LostOffsets;
+use super::queues::TopicQueues;
+use super::revive::Pops;
+use super::scheduler::Scheduler;
+use super::slave::Slave;
+use super::statistics::Statistics;
+use super::table_copy::TableCopier;
+use super::transactions::TransactionContext;
+
+impl Broker {
+    #[inline]
+    pub(crate) fn stats(&self) -> Statistics<'_> {
+        Statistics {
+            counters: &self.counters,
+            tables: &self.tables,
+            system_topics: &self.system_topics,
+            settings: &self.settings,
+            clock: &self.clock,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn scheduler(&self) -> Scheduler<'_> {
+        Scheduler {
+            tables: &self.tables,
+            store: &self.store,
+            settings: &self.settings,
+            clock: &self.clock,
+            outside: &*self.outside,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn clients(&self) -> Clients<'_> {
+        Clients {
+            consumers: &self.consumers,
+            pulled_subscriptions: &self.pulled_subscriptions,
+            filters: &self.filters,
+            tables: &self.tables,
+            settings: &self.settings,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn queues(&self) -> TopicQueues<'_> {
+        TopicQueues {
+            store: &self.store,
+            tables: &self.tables,
+            deleted_topics: &self.deleted_topics,
+            role: &self.role,
+            settings: &self.settings,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn slave(&self) -> Slave<'_> {
+        Slave {
+            slave_state: &self.slave_state,
+            store: &self.store,
+            tables: &self.tables,
+            deleted_topics: &self.deleted_topics,
+            role: &self.role,
+            clock: &self.clock,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn durability(&self) -> Durability<'_> {
+        Durability {
+            store: &self.store,
+            replicas: &self.replicas,
+            slave_state: &self.slave_state,
+            role: &self.role,
+            settings: &self.settings,
+            clock: &self.clock,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn table_copier(&self) -> TableCopier<'_> {
+        TableCopier {
+            store: &self.store,
+            tables: &self.tables,
+            deleted_topics: &self.deleted_topics,
+            system_topics: &self.system_topics,
+            revive_topic: &self.pop.revive_topic,
+            role: &self.role,
+            settings: &self.settings,
+            agreement: self.agreement(),
+            queues: self.queues(),
+            scheduler: self.scheduler(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn agreement(&self) -> Agreement<'_> {
+        Agreement {
+            tables: &self.tables,
+            store: &self.store,
+            deleted_topics: &self.deleted_topics,
+            slave_state: &self.slave_state,
+            identity: &self.identity,
+            role: &self.role,
+            clock: &self.clock,
+            queues: self.queues(),
+            scheduler: self.scheduler(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn pops(&self) -> Pops<'_> {
+        Pops {
+            pop: &self.pop,
+            store: &self.store,
+            tables: &self.tables,
+            waiting: &self.waiting,
+            escaped: &self.escaped,
+            identity: &self.identity,
+            role: &self.role,
+            settings: &self.settings,
+            clock: &self.clock,
+            deletion_turn: &self.deletions.turn,
+            agreement: self.agreement(),
+            scheduler: self.scheduler(),
+            stats: self.stats(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn delays(&self) -> Delays<'_> {
+        Delays { delay: &self.delay, store: &self.store, round_robin: &self.round_robin }
+    }
+
+    #[inline]
+    pub(crate) fn transaction_context(&self) -> TransactionContext<'_> {
+        TransactionContext {
+            store: &self.store,
+            tables: &self.tables,
+            escaped: &self.escaped,
+            producers: &self.producers,
+            authorizer: &self.authorizer,
+            identity: &self.identity,
+            role: &self.role,
+            settings: &self.settings,
+            clock: &self.clock,
+            delay: &self.delay,
+            delays: self.delays(),
+            agreement: self.agreement(),
+            scheduler: self.scheduler(),
+            stats: self.stats(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn lite_topics(&self) -> LiteTopics<'_> {
+        LiteTopics {
+            lite: &self.lite,
+            store: &self.store,
+            tables: &self.tables,
+            waiting: &self.waiting,
+            role: &self.role,
+            settings: &self.settings,
+            clock: &self.clock,
+            scheduler: self.scheduler(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn deleter(&self) -> Deleter<'_> {
+        Deleter {
+            deletions: &self.deletions,
+            store: &self.store,
+            tables: &self.tables,
+            deleted_topics: &self.deleted_topics,
+            static_topics: &self.static_topics,
+            filters: &self.filters,
+            limits: &self.limits,
+            pop: &self.pop,
+            identity: &self.identity,
+            role: &self.role,
+            settings: &self.settings,
+            agreement: self.agreement(),
+            lite_topics: self.lite_topics(),
+            pops: self.pops(),
+            queues: self.queues(),
+            scheduler: self.scheduler(),
+            stats: self.stats(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn lost_offsets(&self) -> LostOffsets<'_> {
+        LostOffsets {
+            store: &self.store,
+            tables: &self.tables,
+            consumers: &self.consumers,
+            role: &self.role,
+            settings: &self.settings,
+            clock: &self.clock,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn acting_slave(&self) -> ActingSlave<'_> {
+        ActingSlave {
+            acting: &self.acting,
+            slave_state: &self.slave_state,
+            escaped: &self.escaped,
+            store: &self.store,
+            tables: &self.tables,
+            static_topics: &self.static_topics,
+            delay: &self.delay,
+            pop: &self.pop,
+            identity: &self.identity,
+            role: &self.role,
+            settings: &self.settings,
+            outside: &*self.outside,
+            slave: self.slave(),
+            pops: self.pops(),
+            transactions: self.transaction_context(),
+        }
+    }
+}

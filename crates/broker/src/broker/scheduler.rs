@@ -1,0 +1,81 @@
+//! Plans the work that follows a change of the tables: saving, logging and registering.
+
+use skua_protocol::Millis;
+use skua_protocol::service::BoxFuture;
+use skua_store::Store;
+
+use crate::clock::Clock;
+use crate::outside::Outside;
+use crate::role::RoleState;
+use crate::settings::LiveSettings;
+use crate::tables::Tables;
+
+/// How long changes are collected if no answer waits for them.
+pub const GATHER_MS: i64 = 50;
+
+/// Sets the times at which changed tables are saved, logged and registered.
+#[derive(Clone, Copy)]
+pub(crate) struct Scheduler<'a> {
+    pub(super) tables: &'a Tables,
+    pub(super) store: &'a Store,
+    pub(super) settings: &'a LiveSettings,
+    pub(super) clock: &'a Clock,
+    pub(super) outside: &'a dyn Outside,
+}
+
+impl Scheduler<'_> {
+    pub(crate) fn wake_for_clients(&self, now: Millis) {
+        self.clock.wake_at(now.plus(crate::client::SCAN_EVERY_MS));
+    }
+
+    /// Offsets have changed. They are written within `flushConsumerOffsetInterval`.
+    #[inline]
+    pub(crate) fn wake_to_save_offsets(&self, now: Millis) {
+        self.wake_to_log_tables(now);
+        if self.clock.save_offsets.at().is_none() {
+            self.clock.wake_at(self.save_offsets_after(now));
+        }
+    }
+
+    /// Writes the offsets after `flushConsumerOffsetInterval`. Returns the time.
+    pub(crate) fn save_offsets_after(&self, now: Millis) -> Millis {
+        let interval = i64::from(self.settings.load().broker.flush_consumer_offset_interval);
+        let at = now.plus(interval);
+        self.clock.save_offsets.set(at);
+        at
+    }
+
+    /// Writes table changes to the log soon, even if no answer waits for them.
+    #[inline]
+    pub(crate) fn wake_to_log_tables(&self, now: Millis) {
+        if self.store.is_raft() && self.clock.log_tables.at().is_none() {
+            let at = now.plus(GATHER_MS);
+            self.clock.log_tables.set(at);
+            self.clock.wake_at(at);
+        }
+    }
+
+    /// Registers the changed topics soon. The future ends when that is done; callers need not wait
+    /// for it.
+    pub(crate) fn register_topics(&self) -> BoxFuture<()> {
+        self.wake_to_log_tables(self.clock.now());
+        self.outside.register()
+    }
+
+    /// Registers all topics again, because something about the whole broker has changed.
+    pub(crate) fn register_all(&self) -> BoxFuture<()> {
+        self.tables.topics.mark_all_unregistered();
+        self.outside.register()
+    }
+
+    /// Writes the offsets if that is due. Returns when to call this again.
+    pub(super) fn save_offsets_due(&self, role: &RoleState, now: Millis) -> Option<Millis> {
+        let interval_ms = i64::from(self.settings.load().broker.flush_consumer_offset_interval);
+        self.clock.save_offsets.run_due(interval_ms, now, || {
+            if let Err(error) = self.tables.save_consumed(self.store, role, now) {
+                tracing::error!(%error, "consumer offsets not saved");
+                self.wake_to_save_offsets(now);
+            }
+        })
+    }
+}

@@ -1,0 +1,124 @@
+//! A slave's link to its master, and what the slave may serve meanwhile.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use skua_config::Settings;
+use skua_protocol::Millis;
+use skua_protocol::sync::lock;
+use skua_store::Store;
+
+use crate::clock::Clock;
+use crate::deleted_topics::DeletedTopics;
+use crate::outside::Outside;
+use crate::role::{Role, RoleState};
+use crate::tables::Tables;
+
+/// The state of a slave's link to its master.
+#[derive(Default)]
+pub(crate) struct SlaveState {
+    sees_master: AtomicBool,
+    /// The copied topics may be newer than the queues here, and it is unknown which were deleted.
+    queues_are_old: AtomicBool,
+    /// Until this time a new master waits for slaves, although none is connected.
+    grace_until: AtomicI64,
+    view: Mutex<SlaveView>,
+    /// `brokerNotActiveTimeoutMillis` at the start; `None` if slaves do not act for their master.
+    pub acting_timeout_ms: Option<i64>,
+    /// The name servers know no broker of this name with a lower id.
+    pub is_lowest: AtomicBool,
+}
+
+impl SlaveState {
+    pub fn new(settings: &Settings) -> Self {
+        let keys = &settings.broker;
+        let acting_timeout_ms =
+            keys.enable_slave_acting_master.then_some(keys.broker_not_active_timeout_millis);
+        Self { acting_timeout_ms, ..Self::default() }
+    }
+
+    pub fn set_old_queues(&self, are_old: bool) {
+        self.queues_are_old.store(are_old, Ordering::Relaxed);
+    }
+
+    pub fn view(&self) -> SlaveView {
+        lock(&self.view).clone()
+    }
+
+    pub fn set_grace(&self, until: Millis) {
+        self.grace_until.store(until.0, Ordering::Relaxed);
+    }
+
+    pub fn grace(&self) -> Millis {
+        Millis(self.grace_until.load(Ordering::Relaxed))
+    }
+}
+
+/// A slave's link to its master, for operators.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SlaveView {
+    /// The master's replication address, once it is known.
+    pub master_ha: Option<String>,
+    pub connected: bool,
+    pub heard: Millis,
+    pub told: Millis,
+    pub bytes_per_second: u64,
+    /// Why there is no connection, or why the last connection ended.
+    pub trouble: Option<String>,
+    /// The logs differ. An operator must repair that.
+    pub diverged: bool,
+}
+
+/// Knows whether this broker sees its master, and whether its queues are current.
+pub(crate) struct Slave<'a> {
+    pub(super) slave_state: &'a SlaveState,
+    pub(super) store: &'a Store,
+    pub(super) tables: &'a Tables,
+    pub(super) deleted_topics: &'a DeletedTopics,
+    pub(super) role: &'a RoleState,
+    pub(super) clock: &'a Clock,
+}
+
+impl Slave<'_> {
+    /// Whether this slave is connected to its master.
+    pub(crate) fn sees_master(&self) -> bool {
+        self.slave_state.sees_master.load(Ordering::Relaxed) && !self.has_silent_master()
+    }
+
+    /// Whether the queues of this slave may still have the messages of a deleted topic with this
+    /// name, because its log does not reach the deletion yet. Consumers must not see them.
+    #[inline]
+    pub(crate) fn has_old_queues(&self, topic: &str) -> bool {
+        if self.role.is_master() {
+            return false;
+        }
+        // A dead master will not name its deletions any more, and consumers need this slave then.
+        let will_know = self.sees_master() || self.store.is_raft();
+        will_know && self.slave_state.queues_are_old.load(Ordering::Relaxed)
+            || self.tables.lacks_records()
+            || self.deleted_topics.is_pending(topic, self.store.min_physical_offset())
+    }
+
+    /// Whether this is a slave without a live master. A broker whose role is changing does not
+    /// count, because its registration could arrive late and report an old role.
+    pub(crate) fn lacks_master(&self) -> bool {
+        matches!(self.role.get(), Role::Slave(_)) && !self.sees_master()
+    }
+
+    /// Notes a change of the link to the master.
+    pub(crate) fn set_view(&self, view: SlaveView, outside: &dyn Outside) {
+        let saw_master = self.slave_state.sees_master.swap(view.connected, Ordering::Relaxed);
+        if saw_master && !view.connected && matches!(self.role.get(), Role::Slave(_)) {
+            // Ask the name servers for the master sooner from now on.
+            drop(outside.register());
+        }
+        *lock(&self.slave_state.view) = view;
+    }
+
+    /// Whether the name servers have removed the master, and it has sent nothing for as long.
+    fn has_silent_master(&self) -> bool {
+        let is_silent = |ms| self.clock.now().since(self.slave_state.view().heard) >= ms;
+        self.slave_state.is_lowest.load(Ordering::SeqCst)
+            && self.slave_state.acting_timeout_ms.is_some_and(is_silent)
+    }
+}

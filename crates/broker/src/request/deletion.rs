@@ -1,0 +1,38 @@
+//! The answer to a request that deletes topics or groups.
+
+use std::sync::Arc;
+
+use futures_util::future::{Either, select};
+use skua_protocol::service::Outcome;
+use skua_protocol::{Command, Millis};
+
+use crate::broker::Broker;
+use crate::broker::agreement::WAIT_MS;
+use crate::broker::deletion::Deletion;
+use crate::error::RequestError;
+
+/// Deletes, and answers the request for that. May wait for the disk.
+pub(super) fn serve(
+    broker: &Arc<Broker>,
+    deletion: Deletion,
+    now: Millis,
+) -> Result<Outcome, RequestError> {
+    let Some((receipt, done)) = broker.deleter().delete(deletion, now)? else {
+        return Ok(Outcome::Reply(Command::success()));
+    };
+    let broker = broker.clone();
+    Ok(Outcome::Later(Box::pin(async move {
+        let limit = broker.clock.sleep_until(broker.clock.now().plus(WAIT_MS));
+        let done = Box::pin(async {
+            broker.store.confirmed_when(receipt.end, receipt.epoch).await.ok()?;
+            done.await;
+            // The answer also waits for the second record.
+            broker.store.note_log();
+            Some(Command::success())
+        });
+        match select(done, limit).await {
+            Either::Left((Some(answer), _)) => answer,
+            _ => RequestError::NotAgreed.answer(),
+        }
+    })))
+}

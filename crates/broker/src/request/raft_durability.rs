@@ -1,0 +1,165 @@
+//! Answers in a group that elects its master. An answer waits until the group has agreed on the
+//! records and table changes of its request. If that fails, the answer is
+//! [`RequestError::NotAgreed`].
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures_util::future::{Either, select};
+use skua_acl::forwarded;
+use skua_protocol::body::LockBatch;
+use skua_protocol::service::Outcome;
+use skua_protocol::{Command, ResponseCode, sync};
+use skua_store::Epoch;
+
+use super::call::Call;
+use super::row::{Agrees, Row};
+use super::{forward, lock, run};
+use crate::broker::Broker;
+use crate::broker::agreement::{TableAnswer, WAIT_MS};
+use crate::broker::durability::Safety;
+use crate::error::RequestError;
+use crate::tables::{SET_BACK_AT, TABLES_AT};
+
+/// The promise of an answer. The group must agree before the client gets it.
+#[derive(Debug, PartialEq)]
+enum Promised {
+    /// The records that the request appended.
+    Records,
+    /// The appended records, and the changed tables.
+    Tables,
+    /// The table entries in the answer. No newer leader may have changed them.
+    TableEntries,
+    /// The client holds queues. No newer leader may have given them to another client. Has the
+    /// request's body, if it can be read.
+    QueueLocks(Option<LockBatch>),
+}
+
+impl Promised {
+    fn of(broker: &Broker, agrees: Agrees, request: &Command) -> Self {
+        match agrees {
+            Agrees::Nothing | Agrees::Log | Agrees::Progress => Self::Records,
+            Agrees::LogOr(is_of_tables) if !is_of_tables(broker, request) => Self::Records,
+            Agrees::LogOr(_) | Agrees::Tables | Agrees::CopiedTable => Self::Tables,
+            Agrees::TableEntries => Self::TableEntries,
+            Agrees::QueueLocks => Self::QueueLocks(lock::asks(request)),
+        }
+    }
+}
+
+pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
+    let broker = call.broker;
+    if request.is_one_way() {
+        return run(call, row, request);
+    }
+    // Read the epoch before anything is stored. Records that are stored later belong to this epoch,
+    // or the request fails.
+    let epoch = broker.store.epoch();
+    let is_copied = matches!(row.agrees, Agrees::CopiedTable);
+    if epoch.is_none() && !is_copied && !matches!(row.agrees, Agrees::Progress) {
+        // This broker does not lead any more. It might lead again before the handler ends, and then
+        // the answer would not wait for the group.
+        return if broker.forwards_to_master() {
+            forward::serve(call, request)
+        } else {
+            Outcome::Reply(RequestError::NoMaster.answer())
+        };
+    }
+    // Read the record count before the tables, so that the copy is never older than the count says.
+    let copied_at = if is_copied { broker.agreement().tables_written() } else { None };
+    let promised = Promised::of(broker, row.agrees, &request);
+    let tells_follower = promised == Promised::TableEntries && forwarded::is_forwarded(&request);
+    let mut outcome = run(call, row, request);
+    if tells_follower {
+        let broker = broker.clone();
+        outcome = outcome.map(move |mut answer| {
+            let at = sync::lock(&broker.tables.log).set_back_at();
+            answer.fields.push(SET_BACK_AT, at.to_string());
+            answer
+        });
+    }
+    if let (Some(at), Outcome::Reply(answer)) = (copied_at, &mut outcome) {
+        answer.fields.push(TABLES_AT, at.to_string());
+    }
+    match epoch {
+        Some(epoch) => when_agreed(broker, epoch, promised, outcome),
+        None => outcome,
+    }
+}
+
+fn when_agreed(
+    broker: &Arc<Broker>,
+    epoch: Epoch,
+    promised: Promised,
+    outcome: Outcome,
+) -> Outcome {
+    match outcome {
+        Outcome::Reply(answer) if !is_promise(&promised, &answer) => Outcome::Reply(answer),
+        Outcome::Reply(answer) => {
+            // Read the end of the log before the epoch. If the epoch is unchanged, the end belongs
+            // to it.
+            let end = broker.store.appended();
+            let is_log = promised == Promised::Records && !broker.tables.has_config_changes();
+            if is_log && broker.store.epoch() == Some(epoch) && broker.store.confirmed() >= end {
+                return Outcome::Reply(answer);
+            }
+            let broker = broker.clone();
+            Outcome::Later(Box::pin(async move { agreed(&broker, epoch, promised, answer).await }))
+        }
+        Outcome::Later(later) => {
+            let broker = broker.clone();
+            Outcome::Later(Box::pin(async move {
+                let answer = later.await;
+                if is_promise(&promised, &answer) {
+                    agreed(&broker, epoch, promised, answer).await
+                } else {
+                    answer
+                }
+            }))
+        }
+        Outcome::Blocking(work) => {
+            let broker = broker.clone();
+            Outcome::Blocking(Box::new(move || when_agreed(&broker, epoch, promised, work())))
+        }
+    }
+}
+
+/// Errors promise nothing, with one exception: "no offset" sends a consumer back to its start.
+fn is_promise(promised: &Promised, answer: &Command) -> bool {
+    *promised == Promised::TableEntries || answer.code == ResponseCode::Success as i32
+}
+
+/// Gets the promised tables into the log, and then waits until the log is safe. Both steps share one
+/// time limit.
+async fn agreed(broker: &Broker, epoch: Epoch, promised: Promised, answer: Command) -> Command {
+    let mut limit = broker.clock.sleep_until(broker.clock.now().plus(WAIT_MS));
+    if promised != Promised::Records || broker.tables.has_config_changes() {
+        let tells = match &promised {
+            Promised::Records | Promised::Tables => TableAnswer::Changes,
+            Promised::QueueLocks(Some(LockBatch { consumer_group, client_id, .. })) => {
+                TableAnswer::QueueLocks { group: consumer_group, client: client_id }
+            }
+            Promised::TableEntries | Promised::QueueLocks(None) => TableAnswer::Entries,
+        };
+        let agreement = broker.agreement();
+        match select(pin!(agreement.tables_agreed(epoch, tells)), &mut limit).await {
+            Either::Left((Ok(()), _)) => {}
+            Either::Left((Err(cause), _)) => {
+                tracing::debug!(%cause, "the group has not agreed on an answer");
+                return RequestError::NotAgreed.answer();
+            }
+            Either::Right(_) => return RequestError::NotAgreed.answer(),
+        }
+    }
+    if matches!(promised, Promised::TableEntries | Promised::QueueLocks(_)) {
+        return answer;
+    }
+    let end = broker.store.appended();
+    if broker.store.epoch() != Some(epoch) {
+        return RequestError::NotAgreed.answer();
+    }
+    match broker.durability().when_safe(answer, end, Safety::of_group(epoch, limit)) {
+        Ok(answer) => answer,
+        Err(later) => later.await,
+    }
+}

@@ -1,0 +1,176 @@
+//! The tasks of `enableSlaveActingMaster`: heartbeats to name servers, rounds among the brokers of
+//! one name, and the work of a slave whose master is dead.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use skua_broker::{Broker, Members, Role};
+use skua_protocol::request::{BrokerHeartbeat, ExchangeBrokerHaInfo};
+use tokio::sync::{oneshot, watch};
+
+use crate::healing::saved_members;
+use crate::name_servers::NameServers;
+use crate::neighbours::members_at;
+use crate::runtime::{Client, Runtime, Task};
+
+/// The pause when no message is due, and between the rounds of a starting master.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Longest wait for a list of members.
+const CALL_MS: u64 = 1_000;
+
+pub struct Acting {
+    talk: Task,
+    work: Task,
+    stop: oneshot::Sender<()>,
+}
+
+impl Acting {
+    /// Returns `None` if the mode is off. Otherwise replaces `serves` with a signal that also waits
+    /// until a master has the progress of its slaves.
+    pub fn start(
+        runtime: &Runtime,
+        broker: &Arc<Broker>,
+        namesrvs: &NameServers,
+        client: &Client,
+        serves: &mut watch::Receiver<bool>,
+    ) -> Option<Self> {
+        if !broker.current_settings().broker.enable_slave_acting_master {
+            return None;
+        }
+        let online = watch::Sender::new(false);
+        let has_log = std::mem::replace(serves, online.subscribe());
+        let calls = Calls {
+            runtime: runtime.clone(),
+            broker: broker.clone(),
+            namesrvs: namesrvs.clone(),
+            client: client.clone(),
+        };
+        let talk = runtime.spawn(async move {
+            tokio::join!(calls.heartbeats(), calls.rounds(has_log, online));
+        });
+        let (stop, stopped) = oneshot::channel();
+        Some(Self {
+            talk,
+            work: runtime.spawn(work(runtime.clone(), broker.clone(), stopped)),
+            stop,
+        })
+    }
+
+    /// Waits for the messages that are on their way, so that nobody sends them again.
+    pub async fn stop(self) {
+        let _ = self.stop.send(());
+        self.work.join().await;
+        drop(self.talk);
+    }
+}
+
+async fn work(runtime: Runtime, broker: Arc<Broker>, mut stopped: oneshot::Receiver<()>) {
+    let (mut sent, mut was_well) = (Vec::new(), true);
+    while stopped.try_recv() == Err(oneshot::error::TryRecvError::Empty) {
+        let acting = broker.clone();
+        let Ok(due) = runtime.spawn_blocking(move |runtime| acting.act(sent, runtime.now())).await
+        else {
+            return;
+        };
+        if let (true, Err(error)) = (std::mem::replace(&mut was_well, due.is_ok()), &due) {
+            tracing::error!(%error, "this broker cannot act for its master");
+        }
+        sent = broker.escape(due.unwrap_or_default()).await;
+        if sent.is_empty() {
+            runtime.sleep(PAUSE).await;
+        }
+    }
+    if let Ok(Err(error)) = runtime.spawn_blocking(move |_| broker.save_escaped()).await {
+        tracing::error!(%error, "messages that a slave has delivered may be delivered again");
+    }
+}
+
+struct Calls {
+    runtime: Runtime,
+    broker: Arc<Broker>,
+    namesrvs: NameServers,
+    client: Client,
+}
+
+impl Calls {
+    async fn heartbeats(&self) {
+        let runtime = &self.runtime;
+        let own = self.broker.unregistration();
+        let beat = BrokerHeartbeat {
+            cluster_name: own.cluster_name,
+            broker_name: own.broker_name,
+            broker_addr: own.broker_addr,
+            ..BrokerHeartbeat::default()
+        };
+        let settings = self.broker.current_settings();
+        let limit_ms = settings.broker.send_heartbeat_timeout_millis.unsigned_abs().into();
+        loop {
+            let addrs = self.namesrvs.now();
+            let beats = addrs.iter().map(|addr| self.client.request(addr, &beat, limit_ms));
+            tokio::join!(
+                join_all(beats),
+                runtime.sleep(millis(settings.broker.broker_heartbeat_interval))
+            );
+        }
+    }
+
+    async fn rounds(&self, has_log: watch::Receiver<bool>, online: watch::Sender<bool>) {
+        let runtime = &self.runtime;
+        let settings = self.broker.current_settings();
+        let keys = &settings.broker;
+        let saved = saved_members(runtime, &settings);
+        let mut members = Members::new(self.broker.clone(), saved.lines());
+        let mut has_log_since = None;
+        loop {
+            let (began, is_online) = (runtime.now(), *online.borrow());
+            let listed = self.members(is_online).await;
+            let has_progress = members.round(listed.as_ref(), began).await;
+            if !is_online && *has_log.borrow() {
+                let waited = began.since(*has_log_since.get_or_insert(began));
+                let waits = self.broker.role() == Role::Master
+                    && !keys.skip_pre_online
+                    && waited < keys.broker_not_active_timeout_millis;
+                match waits && !has_progress {
+                    true => self.invite(&listed.unwrap_or_default()).await,
+                    false => drop(online.send_replace(true)),
+                }
+            }
+            runtime
+                .sleep(if is_online { millis(keys.sync_broker_member_group_period) } else { PAUSE })
+                .await;
+        }
+    }
+
+    /// The brokers of this name that any name server knows; `None` if no name server answers.
+    async fn members(&self, is_online: bool) -> Option<BTreeMap<i64, String>> {
+        let own = self.broker.unregistration();
+        let addrs = self.namesrvs.now();
+        let calls = addrs.iter().map(|addr| {
+            members_at(&self.client, addr, &own.cluster_name, &own.broker_name, CALL_MS)
+        });
+        let mut all: Option<BTreeMap<_, _>> = None;
+        for listed in join_all(calls).await.into_iter().flatten() {
+            if is_online && !listed.contains_key(&own.broker_id) {
+                self.broker.register_again();
+            }
+            all.get_or_insert_default().extend(listed);
+        }
+        all
+    }
+
+    /// Tells the slaves where this master is. They then follow it and send their consumer offsets.
+    async fn invite(&self, listed: &BTreeMap<i64, String>) {
+        let here = ExchangeBrokerHaInfo {
+            master_ha_address: Some(self.broker.ha_address().into()),
+            master_address: self.broker.master_address().map(Into::into),
+            master_flush_offset: Some(0),
+        };
+        join_all(listed.values().map(|addr| self.client.request(addr, &here, CALL_MS))).await;
+    }
+}
+
+fn millis(value: i32) -> Duration {
+    Duration::from_millis(value.unsigned_abs().into())
+}

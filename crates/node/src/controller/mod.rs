@@ -1,0 +1,82 @@
+//! A controller: its store, and its part in the group of controllers. The rules are in
+//! `skua_controller`.
+
+mod counters;
+mod service;
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use skua_config::Settings;
+use skua_controller::Log;
+use skua_store::{Store, check_start};
+
+use crate::elector::raft::{self, Raft, peers};
+use crate::peer_auth::PeerAuth;
+use crate::runtime::{Accepted, Runtime, Task, Thread};
+pub use counters::{Calls, Counters};
+pub use service::ControllerService;
+
+/// A running controller, without its port.
+pub struct ControllerNode {
+    service: Arc<ControllerService>,
+    raft: Raft,
+    task: Task,
+    threads: Vec<Thread>,
+}
+
+impl ControllerNode {
+    /// Opens the log and joins the other controllers. The caller serves the controller's one port: it
+    /// gives requests to [`service`](Self::service), and connections that begin with `SKUA` to
+    /// [`acceptor`](Self::acceptor).
+    pub async fn start(
+        runtime: &Runtime,
+        settings: Settings,
+        auth: &PeerAuth,
+    ) -> anyhow::Result<Self> {
+        let group = peers::for_machine(peers::controller_options(&settings)?, runtime.system())?;
+        let mut options = Log::store_options(&group.root);
+        runtime.system().size_store(&mut options);
+        let cannot_open = || {
+            format!(
+                "cannot open {} (controllerStorePath); the other controllers can fill an empty folder",
+                group.root.display()
+            )
+        };
+        check_start(&options, &**runtime.disk()).with_context(cannot_open)?;
+        raft::prepare_store(runtime, &group, &mut options)?;
+        let open = |runtime: &Runtime| Store::open(options, runtime.disk().clone(), runtime.now());
+        let store = Arc::new(runtime.spawn_blocking(open).await?.with_context(cannot_open)?);
+        Log::delete_old_files(&store);
+        let raft = Raft::of_controller(runtime, group, &store, &settings, auth).await?;
+        let threads = runtime.spawn_workers(&store)?;
+        let service = ControllerService::new(runtime, settings, store, raft.control());
+        let task = runtime.spawn(service.clone().run());
+        Ok(Self { service, raft, task, threads })
+    }
+
+    pub fn service(&self) -> &Arc<ControllerService> {
+        &self.service
+    }
+
+    /// Takes the connections of other controllers.
+    pub fn acceptor(&self) -> impl Fn(Accepted) + Send + Sync + use<> {
+        self.raft.acceptor()
+    }
+
+    /// Hands the leadership over, awaits `close_port`, and closes the store.
+    pub async fn stop(self, close_port: impl Future<Output = ()>) -> anyhow::Result<()> {
+        self.task.abort();
+        self.task.join().await;
+        // This comes before the connections end, because their end would count as the death of masters.
+        self.service.follow();
+        self.raft.leave().await;
+        close_port.await;
+        self.raft.stop().await;
+        let closed = self.service.store.close();
+        for thread in self.threads {
+            thread.join().await;
+        }
+        closed.context("the controller's store was not closed cleanly")
+    }
+}

@@ -1,0 +1,169 @@
+//! Finds the controllers and their leader, and sends them requests and heartbeats.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::Context;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use skua_config::{Settings, addresses};
+use skua_protocol::ResponseCode;
+use skua_protocol::request::{BrokerHeartbeat, ControllerGetMetadataInfo, Request};
+use skua_protocol::sync::lock;
+use skua_remoting::CallError;
+
+use crate::runtime::{Client, Runtime, Task};
+
+/// The time limit for the answer of a controller or of another replica.
+pub(super) const CALL_MS: u64 = 2_000;
+/// How often the controllers' names are looked up.
+const LOOKUP: Duration = Duration::from_secs(3);
+
+pub(super) struct Controllers {
+    runtime: Runtime,
+    client: Client,
+    addrs: Mutex<BTreeSet<String>>,
+    leader: Mutex<Option<String>>,
+}
+
+impl Controllers {
+    pub fn new(runtime: Runtime, settings: &Settings, client: Client) -> Arc<Self> {
+        let addrs = addresses::split(&settings.broker.controller_addr).map(str::to_owned).collect();
+        Arc::new(Self { runtime, client, addrs: Mutex::new(addrs), leader: Mutex::default() })
+    }
+
+    fn addrs(&self) -> BTreeSet<String> {
+        lock(&self.addrs).clone()
+    }
+
+    /// Takes every address of the configured names for a controller, for as long as this runs.
+    pub async fn follow_dns(self: Arc<Self>) {
+        let runtime = &self.runtime;
+        let names = std::mem::take(&mut *lock(&self.addrs));
+        loop {
+            let mut found = BTreeSet::new();
+            for name in &names {
+                found.extend(
+                    runtime
+                        .network()
+                        .lookup(name)
+                        .await
+                        .into_iter()
+                        .flatten()
+                        .map(|at| at.to_string()),
+                );
+            }
+            if !found.is_empty() {
+                *lock(&self.addrs) = found;
+            }
+            runtime.sleep(LOOKUP).await;
+        }
+    }
+
+    /// The address of the leader. It is looked for again after a call has failed.
+    pub async fn leader(&self) -> anyhow::Result<String> {
+        if let Some(leader) = &*lock(&self.leader) {
+            return Ok(leader.clone());
+        }
+        let ask = |addr: String| async {
+            (self.client.request(&addr, &ControllerGetMetadataInfo {}, CALL_MS).await, addr)
+        };
+        let mut asking: FuturesUnordered<_> = self.addrs().into_iter().map(ask).collect();
+        let (mut leader, mut cause) = (None, "none is the leader".to_owned());
+        while let Some((answer, addr)) = asking.next().await {
+            match answer {
+                Ok(answer) if answer.is_leader == Some(true) => {
+                    leader = Some(addr);
+                    break;
+                }
+                Ok(answer) => {
+                    leader = answer.controller_leader_address.map(String::from).or(leader)
+                }
+                Err(error) => cause = error.to_string(),
+            }
+        }
+        lock(&self.leader).clone_from(&leader);
+        leader
+            .with_context(|| format!("no leader among the controllers {:?}: {cause}", self.addrs()))
+    }
+
+    /// Sends a request to the leader, exactly once.
+    pub async fn call<H: Request>(
+        &self,
+        header: &H,
+        body: Vec<u8>,
+    ) -> anyhow::Result<(H::Response, Bytes)> {
+        let leader = self.leader().await?;
+        let answer = self.client.request_with_body(&leader, header, body, CALL_MS).await;
+        answer.map_err(anyhow::Error::from).inspect_err(|error| {
+            if refusal(error).is_none_or(|code| code == ResponseCode::ControllerNotLeader) {
+                *lock(&self.leader) = None;
+            }
+        })
+    }
+}
+
+/// The response code, if the error is an answer.
+pub(super) fn refusal(error: &anyhow::Error) -> Option<ResponseCode> {
+    match error.downcast_ref()? {
+        CallError::Refused { code, .. } => ResponseCode::from_i32(*code),
+        _ => None,
+    }
+}
+
+/// True if a failed request 1001 surely changes nothing. A controller that loses its leadership
+/// refuses requests that may be in its log already.
+pub(super) fn has_no_effect(error: &anyhow::Error) -> bool {
+    use {CallError as E, ResponseCode as C};
+    let is_unsent = |error: &E| {
+        matches!(error, E::Lookup { .. } | E::Connect { .. } | E::ConnectTimeout { .. })
+    };
+    let checks = [
+        C::ControllerFencedMasterEpoch,
+        C::ControllerFencedSyncStateSetEpoch,
+        C::ControllerInvalidMaster,
+        C::ControllerInvalidReplicas,
+        C::ControllerBrokerNotAlive,
+        C::ControllerAlterSyncStateSetFailed,
+    ];
+    error.downcast_ref().is_none_or(is_unsent)
+        || refusal(error).is_some_and(|code| checks.contains(&code))
+}
+
+/// Sends heartbeats to all controllers. When this is dropped, its connections end, and the
+/// controllers take the broker for dead at once.
+pub(super) struct Heartbeats {
+    _task: Task,
+}
+
+impl Heartbeats {
+    /// Returns when the leader has answered a heartbeat, so that it can elect this broker. `client`
+    /// must have no other user.
+    pub async fn start(
+        controllers: Arc<Controllers>,
+        client: Client,
+        interval: Duration,
+        heartbeat: impl Fn() -> BrokerHeartbeat + Send + Sync + 'static,
+    ) -> anyhow::Result<Self> {
+        client.request(&controllers.leader().await?, &heartbeat(), CALL_MS).await?;
+        let spawner = controllers.runtime.clone();
+        let task = spawner.spawn(async move {
+            let (runtime, mut calls) = (&controllers.runtime, Vec::new());
+            loop {
+                calls.retain_mut(Task::is_running);
+                let mut addrs = controllers.addrs();
+                addrs.extend(lock(&controllers.leader).clone());
+                for addr in addrs {
+                    let (client, heartbeat) = (client.clone(), heartbeat());
+                    calls.push(runtime.spawn(async move {
+                        let _ = client.request(&addr, &heartbeat, CALL_MS).await;
+                    }));
+                }
+                runtime.sleep(interval).await;
+            }
+        });
+        Ok(Self { _task: task })
+    }
+}

@@ -1,0 +1,205 @@
+//! The start of a master's epoch, and the tasks that run during it.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use futures_util::future::join_all;
+use skua_broker::{IS_LEARNER, LACKS_SPACE, Succession};
+use skua_ha::{EpochStart, Epochs, SyncRules, SyncSet};
+use skua_protocol::body::{EpochCache, ReplicaIdentity};
+use skua_protocol::request::{ExchangeBrokerHaInfo, GetBrokerEpochCache};
+use skua_protocol::{Command, json};
+
+use super::controllers::CALL_MS;
+use super::requests::View;
+use super::{Parts, Shared};
+use crate::role::Promotion;
+use crate::runtime::{Instant, Task};
+
+/// How often the lease and the lag of slaves are checked.
+const TICK: Duration = Duration::from_millis(50);
+/// How often replicas outside the sync-state set are told where the master is.
+const INVITE: Duration = Duration::from_secs(1);
+/// How long sends wait for slaves after an election, although `minInSyncReplicas` is not reached.
+const SLAVES_COME_MS: i64 = 2_000;
+/// How long a broker waits for silent replicas if it has no sign of a loss.
+const SHORT_WAIT_MS: u64 = 5_000;
+
+/// Finds the replica with the most records, if it has more than this broker. The controller does not
+/// know that a member has lost its disk or the end of its log, and may elect it. Fails while a
+/// replica that is worth waiting for does not answer.
+pub(super) async fn longer_log(
+    shared: &Shared,
+    (epoch, elected_at): (i32, Instant),
+    may_have_lost_power: bool,
+) -> anyhow::Result<Option<i64>> {
+    let runtime = &shared.parts.runtime;
+    let Parts { broker, store, log, .. } = &shared.parts;
+    if log.is_complete() {
+        return Ok(None);
+    }
+    let end = store.appended().0;
+    let most_ms = broker.current_settings().broker.max_wait_for_replicas_ms.unsigned_abs();
+    let wait_ms = match epoch {
+        ..=1 => 0,
+        _ if may_have_lost_power || end == 0 => most_ms,
+        _ => most_ms.min(SHORT_WAIT_MS),
+    };
+    let mut others = shared.others(epoch).await?;
+    // A replica that has lost its store has an old id, too. Only its newest id counts.
+    others.sort_by_key(|other| (other.broker_address.clone(), Reverse(other.broker_id)));
+    others.dedup_by(|one, other| one.broker_address == other.broker_address);
+    let logs = join_all(others.iter().map(|other| log_of(shared, other))).await;
+    let own = log.epochs().rank(end);
+    let has_more = |other: &&OtherLog| {
+        other.rank > own && other.rank.1 > end && (!other.is_learner || end == 0)
+    };
+    let best = logs.iter().flatten().filter(has_more).max_by_key(|other| other.rank);
+    let best = best.map(|other| other.id);
+    match logs.into_iter().find_map(Result::err) {
+        Some(error) if runtime.elapsed(elected_at) < Duration::from_millis(wait_ms) => {
+            Err(error.context(format!(
+                "this broker is elected, but waits up to {wait_ms} ms (maxWaitForReplicasMillis) for a \
+                 replica that may have more records")))
+        }
+        _ => Ok(best),
+    }
+}
+
+/// The members of the sync-state set that keep up with this master and have space on their disks.
+pub(super) async fn members_with_space(
+    shared: &Shared,
+    epoch: i32,
+) -> anyhow::Result<Vec<ReplicaIdentity>> {
+    let runtime = &shared.parts.runtime;
+    let Parts { store, log, .. } = &shared.parts;
+    let end = store.appended().0;
+    let mut others = shared.others(epoch).await?;
+    // A silent replica must not delay the renewal of the lease.
+    let logs = join_all(
+        others.iter().map(|other| runtime.timeout(shared.period(), log_of(shared, other))),
+    )
+    .await;
+    let has_space =
+        |id: &i64| logs.iter().flatten().flatten().any(|log| log.id == *id && !log.lacks_space);
+    let ids: Vec<_> = log
+        .with_set(|set, _| set.members_with(end).filter(has_space).collect())
+        .unwrap_or_default();
+    others.retain(|other| ids.contains(&other.broker_id));
+    Ok(others)
+}
+
+struct OtherLog {
+    id: i64,
+    rank: (Option<i32>, u64),
+    is_learner: bool,
+    lacks_space: bool,
+}
+
+async fn log_of(shared: &Shared, other: &ReplicaIdentity) -> anyhow::Result<OtherLog> {
+    let (addr, ask) = (&other.broker_address, Command::request(&GetBrokerEpochCache {}));
+    let answer = shared.client.call(addr, ask, CALL_MS).await?;
+    ensure!(other.alive == Some(true), "the controller does not hear {addr}");
+    ensure!(answer.code == 0, "{addr} answers request 1007 with {}", answer.code);
+    let cache: EpochCache = json::from_slice(&answer.body)?;
+    let entries = cache.epoch_list.iter();
+    let epochs: Epochs = entries
+        .map(|entry| EpochStart { epoch: entry.epoch, start: entry.start_offset as u64 })
+        .collect();
+    let rank = epochs.rank(cache.max_offset.max(0) as u64);
+    let [is_learner, lacks_space] =
+        [IS_LEARNER, LACKS_SPACE].map(|field| answer.fields.get(field).is_some());
+    Ok(OtherLog { id: other.broker_id, rank, is_learner, lacks_space })
+}
+
+/// Makes the broker the master of the epoch in `view`. Returns the tasks of that epoch.
+pub(super) async fn begin(shared: &Arc<Shared>, id: i64, view: View) -> anyhow::Result<Vec<Task>> {
+    let runtime = &shared.parts.runtime;
+    let _changing =
+        shared.parts.log.changing.try_lock().ok().context("the log is being changed")?;
+    let (leading, epoch) = (shared.clone(), view.epoch);
+    let is_first = epoch == 1 && !shared.parts.store.recovered().was_killed;
+    let promotion = Promotion {
+        epoch: epoch.into(),
+        succession: if is_first { Succession::Clean } else { Succession::MayLackRecords },
+        slaves_come_ms: Some(SLAVES_COME_MS),
+        adopts_topics: true,
+    };
+    let led = shared.parts.role.promote(promotion, move || begin_epoch(&leading, id, view)).await;
+    drop(led.inspect_err(|_| shared.parts.log.stop_leading())?);
+    Ok(vec![runtime.spawn(invite(shared.clone(), epoch)), runtime.spawn(watch(shared.clone()))])
+}
+
+/// Needs a flushed log, because the epoch file must not name an offset that a power cut can remove.
+fn begin_epoch(shared: &Shared, id: i64, view: View) -> anyhow::Result<()> {
+    let Parts { store, log, .. } = &shared.parts;
+    let (mut epochs, end) = (log.epochs(), store.appended().0);
+    epochs.expire(store.min_physical_offset().0);
+    epochs.begin(view.epoch, end);
+    log.save(epochs).context("the epoch file")?;
+    log.lead(view.epoch, SyncSet::new(rules(shared), id, view.set, end, log.now()));
+    publish_state(shared);
+    Ok(())
+}
+
+/// Checks the lag of slaves, and logs the end of the lease.
+async fn watch(shared: Arc<Shared>) {
+    let mut had_lease = true;
+    loop {
+        shared.parts.runtime.sleep(TICK).await;
+        publish_state(&shared);
+        if std::mem::replace(&mut had_lease, shared.parts.log.has_lease()) && !had_lease {
+            tracing::error!(
+                "sends and all other changes are refused, because no controller answers"
+            );
+        }
+    }
+}
+
+fn rules(shared: &Shared) -> SyncRules {
+    let settings = shared.parts.broker.current_settings();
+    let keys = &settings.broker;
+    // The controller counts from the last heartbeat, which may be one period older than the lease.
+    let lease_ms = keys.controller_timeout_ms - shared.period().as_millis() as i64;
+    SyncRules {
+        all_ack: settings.store.all_ack_in_sync_state_set,
+        lag_max_ms: settings.store.ha_max_time_slave_not_catchup,
+        lease_ms: if keys.enable_master_lease { lease_ms } else { i64::MAX },
+    }
+}
+
+/// Applies changed keys, and tells the broker the size of the sync-state set.
+pub(super) fn publish_state(shared: &Shared) {
+    shared.parts.log.with_set(|set, _| {
+        set.rules = rules(shared);
+        shared.parts.broker.set_sync_state(set.members().len());
+    });
+}
+
+/// Sends the replication address to living replicas outside the sync-state set. Java's slaves would
+/// otherwise wait for their next registration at a name server.
+async fn invite(shared: Arc<Shared>, epoch: i32) {
+    let runtime = &shared.parts.runtime;
+    let Parts { broker, log, .. } = &shared.parts;
+    let invitation = ExchangeBrokerHaInfo {
+        master_ha_address: Some(broker.ha_address().into()),
+        master_address: Some(shared.identity.address.as_str().into()),
+        ..ExchangeBrokerHaInfo::default()
+    };
+    loop {
+        if let Ok(mut others) = shared.others(epoch).await {
+            others.retain(|other| other.alive == Some(true));
+            log.with_set(|set, _| {
+                if others.is_empty() {
+                    set.expect_nobody();
+                }
+                others.retain(|other| !set.members().contains(&other.broker_id));
+            });
+            let addrs = others.iter().map(|other| &other.broker_address);
+            join_all(addrs.map(|addr| shared.client.request(addr, &invitation, CALL_MS))).await;
+        }
+        runtime.sleep(INVITE).await;
+    }
+}

@@ -1,0 +1,141 @@
+//! Runs a broker whose role a controller decides (`enableControllerMode`; Java: `ReplicasManager`).
+//!
+//! One task asks the controller who the master is, and gives the broker its role (`roles.rs`). The
+//! controller's own notice, request 1008, only makes the task ask at once. So a forged or late notice
+//! changes nothing. The rules of the sync-state set are in [`skua_ha::SyncSet`].
+
+mod controllers;
+mod identity;
+mod master;
+mod power_loss;
+mod requests;
+mod roles;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use skua_broker::Broker;
+use skua_config::Settings;
+use skua_store::{Store, StoreOptions};
+use tokio::sync::{Mutex, watch};
+
+use crate::replication::EpochLog;
+use crate::role::RoleChanger;
+use crate::runtime::{Client, Runtime, Task};
+use controllers::Controllers;
+use identity::Identity;
+use power_loss::PowerLoss;
+use roles::Roles;
+
+/// The shortest pause between two questions to the controller.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+/// The pause after a failure.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// The parts of the process that the role depends on.
+pub struct Parts {
+    pub broker: Arc<Broker>,
+    pub store: Arc<Store>,
+    pub log: Arc<EpochLog>,
+    pub role: Arc<RoleChanger>,
+    pub settings: Arc<Settings>,
+    pub runtime: Runtime,
+    /// Set to true when the broker has its first role. Name servers do not know it before.
+    pub serves: Arc<watch::Sender<bool>>,
+}
+
+/// The state that all tasks of this module share.
+struct Shared {
+    parts: Parts,
+    identity: Identity,
+    controllers: Arc<Controllers>,
+    client: Client,
+}
+
+/// The tasks of a broker in controller mode. They end when this is dropped.
+pub struct Member {
+    shared: Arc<Shared>,
+    roles: Arc<Mutex<Roles>>,
+    _tasks: Vec<Task>,
+}
+
+impl Member {
+    /// Sets the options for a store whose readers see only confirmed records.
+    pub fn prepare(runtime: &Runtime, options: &mut StoreOptions, settings: &Settings) {
+        // Readers have seen the whole log if allAckInSyncStateSet is off or no epoch file exists.
+        let has_tail = settings.store.all_ack_in_sync_state_set
+            && runtime.disk().exists(&EpochLog::path(settings));
+        options.confirmed = Some(if has_tail { 0 } else { u64::MAX });
+        options.is_controlled = true;
+    }
+
+    pub fn start(parts: Parts, address: String) -> anyhow::Result<Self> {
+        let runtime = parts.runtime.clone();
+        let identity = Identity::open(runtime.clone(), &parts.settings, address)?;
+        let power_loss =
+            PowerLoss::at_start(&runtime, &parts.settings, parts.store.recovered().was_killed)?;
+        let client = runtime.client();
+        let controllers = Controllers::new(runtime.clone(), &parts.settings, client.clone());
+        let mut tasks = Vec::new();
+        if parts.settings.broker.fetch_controller_addr_by_dns_lookup {
+            tasks.push(runtime.spawn(controllers.clone().follow_dns()));
+        }
+        let shared = Arc::new(Shared { parts, identity, controllers, client });
+        let roles = Arc::new(Mutex::new(Roles::new(shared.clone(), power_loss)));
+        tasks.push(runtime.spawn(run(shared.clone(), roles.clone())));
+        Ok(Self { shared, roles, _tasks: tasks })
+    }
+
+    /// Hands the role of master to another member of the sync-state set if possible. Then forwards
+    /// requests that clients still send here, until they use the new route.
+    pub async fn leave(&self) {
+        if let Err(error) = self.roles.lock().await.hand_over().await {
+            let error = crate::text::with_causes(&error);
+            tracing::warn!(error, "the role of master was not handed over");
+            return;
+        }
+        let broker = &self.shared.parts.broker;
+        let follows = || !broker.is_master() && broker.master_address().is_some();
+        self.shared.parts.role.forward_late_requests(follows).await;
+    }
+}
+
+async fn run(shared: Arc<Shared>, roles: Arc<Mutex<Roles>>) {
+    let runtime = &shared.parts.runtime;
+    let mut said = String::new();
+    let mut unsettled_pause = PAUSE_MIN;
+    loop {
+        let stepped = roles.lock().await.step().await;
+        let pause = match stepped {
+            Ok(true) => {
+                said.clear();
+                unsettled_pause = PAUSE_MIN;
+                shared.period()
+            }
+            Ok(false) => {
+                unsettled_pause = (unsettled_pause + PAUSE_MIN).min(shared.period());
+                unsettled_pause
+            }
+            Err(error) => {
+                let error = crate::text::with_causes(&error);
+                if error != said {
+                    tracing::warn!(error, "the broker cannot follow its controller for now");
+                    said = error;
+                }
+                runtime.sleep(RETRY).await;
+                continue;
+            }
+        };
+        runtime.sleep(PAUSE_MIN).await;
+        let _ = runtime.timeout(pause, shared.parts.log.ask_controller.notified()).await;
+    }
+}
+
+impl Shared {
+    /// The time between two heartbeats, and between two questions that renew the lease.
+    fn period(&self) -> Duration {
+        let keys = &self.parts.settings.broker;
+        let ms = i64::from(keys.broker_heartbeat_interval).min(keys.controller_timeout_ms / 4);
+        Duration::from_millis(ms.unsigned_abs()).max(PAUSE_MIN)
+    }
+}

@@ -1,0 +1,118 @@
+//! The requests of a registered broker to its controller.
+
+use anyhow::Context;
+use skua_protocol::body::{BrokerReplicasInfo, ReplicaIdentity, SyncStateSet};
+use skua_protocol::request::{
+    BrokerHeartbeat, ControllerAlterSyncStateSet, ControllerElectMaster, ControllerGetReplicaInfo,
+    ControllerGetSyncStateData,
+};
+use skua_protocol::{Millis, ResponseCode, json};
+
+use super::Shared;
+use super::controllers::refusal;
+
+/// The state of this broker name at the controller.
+pub(super) struct View {
+    pub epoch: i32,
+    /// The master's broker id, and its address for requests.
+    pub master: Option<(i64, String)>,
+    pub set: SyncStateSet,
+    pub asked_at: Millis,
+}
+
+/// The kinds of request 1002.
+#[derive(Clone, Copy)]
+pub(super) enum Election {
+    /// The broker with this id sees no master.
+    AskedBy(i64),
+    /// This member must become master.
+    Of(i64),
+    /// The epoch of a dead master ends, even if no broker can follow it.
+    EndEpoch,
+}
+
+impl Shared {
+    pub(super) fn heartbeat(&self, id: i64) -> BrokerHeartbeat {
+        let (store, keys) = (&self.parts.store, &self.parts.settings.broker);
+        BrokerHeartbeat {
+            cluster_name: self.identity.cluster.as_str().into(),
+            broker_addr: self.identity.address.as_str().into(),
+            broker_name: self.identity.name.as_str().into(),
+            broker_id: Some(id),
+            epoch: Some(self.parts.log.epochs().last().unwrap_or(-1)),
+            max_offset: Some(store.appended().0 as i64),
+            confirm_offset: Some(store.confirmed().0 as i64),
+            heartbeat_timeout_millis: Some(keys.controller_timeout_ms),
+            election_priority: Some(keys.broker_election_priority),
+        }
+    }
+
+    pub(super) async fn view(&self) -> anyhow::Result<View> {
+        let asked_at = self.parts.log.now();
+        let ask =
+            ControllerGetReplicaInfo { broker_name: Some(self.identity.name.as_str().into()) };
+        let (answer, body) = self.controllers.call(&ask, Vec::new()).await?;
+        Ok(View {
+            epoch: answer.master_epoch.context("the controller names no master epoch")?,
+            master: answer.master_broker_id.zip(answer.master_address.map(String::from)),
+            set: json::from_slice(&body)?,
+            asked_at,
+        })
+    }
+
+    /// Asks for an election. Returns true if there is a new master.
+    pub(super) async fn elect(&self, election: Election) -> anyhow::Result<bool> {
+        let runtime = &self.parts.runtime;
+        use ResponseCode as C;
+        let ask = ControllerElectMaster {
+            cluster_name: self.identity.cluster.as_str().into(),
+            broker_name: self.identity.name.as_str().into(),
+            broker_id: match election {
+                Election::AskedBy(id) | Election::Of(id) => id,
+                Election::EndEpoch => -1,
+            },
+            designate_elect: matches!(election, Election::Of(_)),
+            invoke_time: Some(runtime.now().0),
+        };
+        let Err(error) = self.controllers.call(&ask, Vec::new()).await else { return Ok(true) };
+        match refusal(&error) {
+            Some(
+                C::ControllerMasterStillExist
+                | C::ControllerMasterNotAvailable
+                | C::ControllerElectMasterFailed,
+            ) => Ok(false),
+            _ => Err(error),
+        }
+    }
+
+    /// Proposes a sync-state set as master `id` of `epoch`. Returns the set with its new epoch.
+    pub(super) async fn alter(
+        &self,
+        id: i64,
+        epoch: i32,
+        set: SyncStateSet,
+    ) -> anyhow::Result<SyncStateSet> {
+        let runtime = &self.parts.runtime;
+        let ask = ControllerAlterSyncStateSet {
+            broker_name: Some(self.identity.name.as_str().into()),
+            master_broker_id: Some(id),
+            master_epoch: Some(epoch),
+            invoke_time: Some(runtime.now().0),
+        };
+        self.controllers.call(&ask, json::to_vec(&set)).await?;
+        tracing::info!(members = ?set.sync_state_set, "the sync-state set has changed");
+        Ok(SyncStateSet { sync_state_set_epoch: set.sync_state_set_epoch.saturating_add(1), ..set })
+    }
+
+    /// The other replicas of this broker name. Fails if `epoch` has ended.
+    pub(super) async fn others(&self, epoch: i32) -> anyhow::Result<Vec<ReplicaIdentity>> {
+        let name = &self.identity.name;
+        let ask = ControllerGetSyncStateData {};
+        let ((), body) = self.controllers.call(&ask, json::to_vec(&[name])).await?;
+        let info = json::from_slice::<BrokerReplicasInfo>(&body)?.replicas_info_table.remove(name);
+        let info = info.filter(|info| info.master_epoch == Some(epoch));
+        let info = info.with_context(|| format!("master epoch {epoch} has ended"))?;
+        let all = info.in_sync_replicas.into_iter().chain(info.not_in_sync_replicas);
+        Ok(all.filter(|other| other.broker_address != self.identity.address).collect())
+    }
+}

@@ -1,0 +1,305 @@
+//! Gives the broker the role that the controller names.
+//!
+//! A broker leads each epoch at most once. After a restart it may have lost records that its slaves
+//! have, and new records of the same epoch would then differ from theirs unnoticed. So a broker sends
+//! no heartbeats until the controller has ended its old epoch.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{anyhow, bail, ensure};
+use skua_broker::{IS_SKUA, Role};
+use skua_protocol::body::ReplicaIdentity;
+use skua_protocol::request::{ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, TakeOver};
+use skua_protocol::{Command, ResponseCode};
+
+use super::controllers::{CALL_MS, Heartbeats, has_no_effect, refusal};
+use super::power_loss::PowerLoss;
+use super::requests::{Election, View};
+use super::{PAUSE_MIN, Parts, Shared, master};
+use crate::known_master::MasterAddresses;
+use crate::role::{ClosedLog, HandoverError};
+use crate::runtime::{Instant, Task};
+
+/// The time limit for each step of a change of roles. Clients give up after 3 s.
+const STEP: Duration = Duration::from_secs(1);
+/// How long a master that stops waits until its successor serves.
+const SUCCESSOR: Duration = Duration::from_secs(5);
+
+pub(super) struct Roles {
+    shared: Arc<Shared>,
+    /// The broker id, once the broker is registered.
+    id: Option<i64>,
+    /// The newest master epoch, and when this broker learned of it.
+    epoch: (i32, Instant),
+    heartbeats: Option<Heartbeats>,
+    /// The tasks of a master. Empty in all other roles.
+    master_tasks: Vec<Task>,
+    power_loss: PowerLoss,
+    /// True once this broker has handed its role over, because it stops.
+    is_leaving: bool,
+}
+
+impl Roles {
+    pub fn new(shared: Arc<Shared>, power_loss: PowerLoss) -> Self {
+        let epoch = (-1, shared.parts.runtime.instant());
+        Self {
+            shared,
+            id: None,
+            epoch,
+            heartbeats: None,
+            master_tasks: Vec::new(),
+            power_loss,
+            is_leaving: false,
+        }
+    }
+
+    /// Asks the controller once, and does what follows from the answer. Returns false if the next
+    /// step should come soon.
+    pub async fn step(&mut self) -> anyhow::Result<bool> {
+        let runtime = &self.shared.parts.runtime.clone();
+        let shared = self.shared.clone();
+        let id = match self.id {
+            Some(id) => id,
+            None => *self.id.insert(shared.identity.register(&shared.controllers).await?),
+        };
+        if shared.parts.log.is_complete() {
+            self.power_loss.rule_out()?;
+        }
+        let proposed = self.propose(id).await;
+        let view = shared.view().await;
+        let is_forgotten = match &view {
+            Ok(view) => view.epoch == 0 && self.epoch.0 > 0,
+            Err(error) => refusal(error) == Some(ResponseCode::ControllerBrokerMetadataNotExist),
+        };
+        if is_forgotten {
+            self.resign(id).await;
+            *self = Self::new(shared, self.power_loss.clone());
+            bail!("the controller has lost its data, so this broker registers again");
+        }
+        let view = view?;
+        let (named, known) = (view.epoch, self.epoch.0);
+        ensure!(named >= known, "the controller names master epoch {named} after {known}");
+        if named > known {
+            let master = view.master.as_ref().map_or("none", |(_, addr)| addr);
+            tracing::info!(id, epoch = named, master, "the controller names a new epoch");
+            self.end_role(id).await;
+            self.epoch = (named, runtime.instant());
+        }
+        let is_elected = view.master.as_ref().is_some_and(|(master, _)| *master == id);
+        if let Some((_, address)) = view.master.as_ref().filter(|_| is_elected)
+            && *address != shared.identity.address
+        {
+            self.resign(id).await;
+            bail!("{address} has broker id {id}, too; remove brokerIdentity from a copied store");
+        }
+        if shared.parts.store.failure().is_some() && self.heartbeats.is_some() {
+            self.resign(id).await;
+        }
+        if is_elected && self.heartbeats.is_none() {
+            return shared.elect(Election::EndEpoch).await.map(|_| false);
+        }
+        if is_elected {
+            let is_settled = self.lead(id, view).await?;
+            return proposed.map(|()| is_settled);
+        }
+        if self.heartbeats.is_none() && shared.parts.store.failure().is_none() {
+            let client = runtime.client();
+            let (controllers, period) = (shared.controllers.clone(), shared.period());
+            let heartbeat = move || shared.heartbeat(id);
+            self.heartbeats =
+                Some(Heartbeats::start(controllers, client, period, heartbeat).await?);
+        }
+        self.follow(id, view).await
+    }
+
+    /// Asks for another sync-state set, if this master wants one.
+    async fn propose(&self, id: i64) -> anyhow::Result<()> {
+        let log = &self.shared.parts.log;
+        let Some((Some(wanted), asked_at)) = log.with_set(|set, now| (set.propose(now), now))
+        else {
+            return Ok(());
+        };
+        let answer = self.shared.alter(id, self.epoch.0, wanted).await;
+        log.with_set(|set, now| match &answer {
+            Ok(agreed) => set.heard(agreed.clone(), asked_at),
+            Err(error) if has_no_effect(error) => set.refused(now),
+            Err(_) => set.unanswered(),
+        });
+        answer.map(drop)
+    }
+
+    /// Makes the broker neither master nor slave. Afterwards nothing is appended or confirmed.
+    async fn end_role(&mut self, id: i64) {
+        self.shared.parts.log.stop_leading();
+        self.master_tasks.clear();
+        self.shared.parts.role.demote(id).await;
+    }
+
+    /// Makes the controller end this broker's epoch.
+    async fn resign(&mut self, id: i64) {
+        self.end_role(id).await;
+        self.heartbeats = None;
+    }
+
+    async fn lead(&mut self, id: i64, view: View) -> anyhow::Result<bool> {
+        let shared = self.shared.clone();
+        let needs_election = shared.parts.log.with_set(|set, now| {
+            set.heard(view.set.clone(), view.asked_at);
+            set.needs_election(now)
+        });
+        if let Some(needs_election) = needs_election {
+            master::publish_state(&shared);
+            if needs_election {
+                tracing::warn!(
+                    "this master resigns, because a lost slave may be in the sync-state set"
+                );
+                self.resign(id).await;
+            }
+            return Ok(!needs_election && !self.hand_over_if_full(id).await?);
+        }
+        if let Some(last) = shared.parts.log.epochs().last().filter(|last| *last >= view.epoch) {
+            // Each resignation raises the controller's epoch.
+            self.resign(id).await;
+            bail!("the log has epoch {last} already, so this broker asks for a later one");
+        }
+        let is_in_doubt = self.power_loss.is_possible;
+        if let Some(better) = master::longer_log(&shared, self.epoch, is_in_doubt).await? {
+            tracing::warn!(
+                better,
+                "this broker leaves the role of master to one with more records"
+            );
+            let mut set = view.set;
+            set.sync_state_set.insert(better);
+            let altered = shared.alter(id, view.epoch, set).await;
+            if !altered.as_ref().is_err_and(has_no_effect) {
+                self.resign(id).await;
+            }
+            return altered.map(|_| false);
+        }
+        self.master_tasks = master::begin(&shared, id, view).await?;
+        self.serve();
+        Ok(true)
+    }
+
+    async fn follow(&self, id: i64, view: View) -> anyhow::Result<bool> {
+        let runtime = &self.shared.parts.runtime.clone();
+        let Parts { broker, log, role, settings, .. } = &self.shared.parts;
+        // The controller gives the first epoch to any broker that asks.
+        let may_lead = !settings.store.async_learner;
+        if view.master.is_none() && may_lead && self.shared.elect(Election::AskedBy(id)).await? {
+            return Ok(false);
+        }
+        if broker.role() != Role::Slave(id) {
+            role.follow(id).await;
+            self.serve();
+        }
+        let Some((_, address)) = view.master else { return Ok(false) };
+        if !broker.lacks_master() {
+            return Ok(true);
+        }
+        let ask = Command::request(&ExchangeBrokerHaInfo::default());
+        let answer = tokio::select! {
+            biased;
+            answer = self.shared.client.call(&address, ask, CALL_MS) => answer,
+            // A frozen master must not delay the news of its successor.
+            () = async { runtime.sleep(STEP / 4).await; log.ask_controller.notified().await } => return Ok(false),
+        };
+        let Ok(answer) = answer else { return Ok(false) };
+        let remark = answer.remark.as_deref().unwrap_or("");
+        ensure!(answer.code == 0, "the master {address} refuses request 906: {remark}");
+        // The address is missing until the other broker has become master.
+        if let Some(ha) = answer.header::<ExchangeBrokerHaInfoResponse>()?.master_ha_address {
+            let is_java = answer.fields.get(IS_SKUA).is_none();
+            log.follow(view.epoch, is_java);
+            // A Java master waits for ever for a slave that stops while it joins the set.
+            let ha = (!(is_java && self.is_leaving)).then(|| ha.into());
+            role.set_master(MasterAddresses { ha, address: Some(address) });
+        }
+        Ok(false)
+    }
+
+    fn serve(&self) {
+        self.shared.parts.broker.show_role_in_settings();
+        self.shared.parts.serves.send_replace(true);
+    }
+
+    /// Makes another member of the sync-state set the master, while new requests wait. Does nothing
+    /// at a slave, or at a master that is alone.
+    pub async fn hand_over(&mut self) -> anyhow::Result<()> {
+        let runtime = &self.shared.parts.runtime.clone();
+        let shared = self.shared.clone();
+        let Parts { broker, log, .. } = &shared.parts;
+        let has_slaves = log.with_set(|set, _| set.members().len() > 1) == Some(true);
+        let Some(id) = self.id.filter(|_| has_slaves) else { return Ok(()) };
+        self.elect_successor(&shared.others(self.epoch.0).await?).await?;
+        self.is_leaving = true;
+        broker.note_tables_current(runtime.now());
+        shared.parts.role.expect_late_requests();
+        self.end_role(id).await;
+        let began = runtime.instant();
+        while broker.master_address().is_none() && runtime.elapsed(began) < SUCCESSOR {
+            self.step().await?;
+            runtime.sleep(PAUSE_MIN).await;
+        }
+        Ok(())
+    }
+
+    /// Ends the role of a master whose disk is full, if another member has space. Returns true then.
+    async fn hand_over_if_full(&mut self, id: i64) -> anyhow::Result<bool> {
+        if !self.shared.parts.store.lacks_space() {
+            return Ok(false);
+        }
+        let others = master::members_with_space(&self.shared, self.epoch.0).await?;
+        if others.is_empty() {
+            return Ok(false);
+        }
+        tracing::warn!("this master hands its role over, because its disk is full");
+        let elected = self.elect_successor(&others).await;
+        match elected {
+            Ok(()) => self.end_role(id).await,
+            // The log is closed, and the election may still take effect.
+            Err(_) => self.resign(id).await,
+        }
+        elected.map(|()| true)
+    }
+
+    async fn elect_successor(&self, others: &[ReplicaIdentity]) -> anyhow::Result<()> {
+        let elected = self.shared.parts.role.hand_over(|log| self.appoint(others, log)).await;
+        elected.map_err(|error| anyhow!("{error}"))
+    }
+
+    /// Has the controller elect a member of the sync-state set that has the closed log.
+    async fn appoint(
+        &self,
+        others: &[ReplicaIdentity],
+        closed: ClosedLog,
+    ) -> Result<(), HandoverError> {
+        let shared = &self.shared;
+        let Parts { role, log, .. } = &shared.parts;
+        let ready = || {
+            let ids: Vec<i64> = log.with_set(|set, _| set.members_with(closed.end.0).collect())?;
+            others.iter().find(|other| other.alive == Some(true) && ids.contains(&other.broker_id))
+        };
+        role.wait_until(STEP, || ready().is_some()).await;
+        let nobody = "no member of the sync-state set has the whole log";
+        let successor = ready().ok_or(HandoverError::NothingDone(nobody.to_owned()))?;
+        // A Skua broker copies the tables once more. A Java broker does not know the request.
+        let copy = TakeOver {
+            master_address: shared.identity.address.as_str().into(),
+            offset: closed.end.0 as i64,
+            broker_role: "SYNC_MASTER".into(),
+        };
+        let _ =
+            shared.client.request(&successor.broker_address, &copy, STEP.as_millis() as u64).await;
+        let id = successor.broker_id;
+        match shared.elect(Election::Of(id)).await {
+            Ok(true) => Ok(()),
+            // One cause of a refusal is that another broker is the master already.
+            Ok(false) => {
+                Err(HandoverError::Unknown(format!("the controller does not elect broker {id}")))
+            }
+            Err(error) => Err(HandoverError::Unknown(crate::text::with_causes(&error))),
+        }
+    }
+}

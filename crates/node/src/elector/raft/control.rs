@@ -1,0 +1,316 @@
+//! The requests of operators to a group: its status, another leader, and other members.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use skua_protocol::body::{RaftMember, RaftStatus};
+use skua_protocol::request::RaftControl;
+use skua_raft::{Change, Peer, PeerId, PeerStatus, Role, Status};
+use skua_store::Epoch;
+
+use super::member::Handle;
+use super::peers;
+use crate::role::{HandoverError, RoleChanger};
+use crate::runtime::Runtime;
+
+const LOOK: Duration = Duration::from_millis(5);
+/// The time limit for a successor.
+const TRANSFER: Duration = Duration::from_secs(5);
+/// How often a leader checks whether a preferred member can lead.
+const PREFERRED_CHECK: Duration = Duration::from_secs(3);
+/// How often a leader checks whether another member should lead, because this one has no disk
+/// space.
+const SPACE_CHECK: Duration = Duration::from_millis(250);
+/// A successor must have been heard within this many milliseconds, and must lag by fewer bytes than
+/// this.
+const HEARD_MS: u64 = 3000;
+const NEAR: u64 = 1 << 20;
+/// The time limit for a new member to catch up. It gets its vote afterwards.
+const CATCH_UP: Duration = Duration::from_secs(600);
+
+pub struct Control {
+    runtime: Runtime,
+    /// `None` in a controller.
+    role: Option<Weak<RoleChanger>>,
+    handle: Handle,
+    preferred: Vec<PeerId>,
+    busy: tokio::sync::Mutex<()>,
+}
+
+fn name(id: PeerId) -> String {
+    id.to_string()
+}
+
+impl Control {
+    pub fn new(
+        runtime: Runtime,
+        role: Option<&Arc<RoleChanger>>,
+        handle: Handle,
+        preferred: Vec<PeerId>,
+    ) -> Self {
+        Self {
+            runtime,
+            role: role.map(Arc::downgrade),
+            handle,
+            preferred,
+            busy: tokio::sync::Mutex::default(),
+        }
+    }
+
+    pub fn status(&self) -> Status {
+        self.handle.status()
+    }
+
+    /// Runs `append` unless the store's `epoch` has ended. May wait for the disk.
+    pub fn append_in<T>(&self, epoch: Epoch, append: impl FnOnce() -> T) -> Option<T> {
+        self.handle.append_in(epoch, append)
+    }
+
+    pub async fn handle(&self, asked: RaftControl) -> Result<Vec<u8>, String> {
+        let id = || match asked.id {
+            Some(id) if (0..1000).contains(&id) => Ok(PeerId(id as u64 + 1)),
+            _ => Err("the member must be one of n0 to n999".to_owned()),
+        };
+        match &*asked.action {
+            "status" => {}
+            "transfer" => self.transfer(id()?).await?,
+            "add" => {
+                let address = asked.address.as_deref().unwrap_or_default();
+                if !skua_config::addresses::is_valid(address) {
+                    return Err(format!("`{address}` is not host:port"));
+                }
+                self.add(Peer { id: id()?, address: address.to_owned() }).await?;
+            }
+            "remove" => {
+                let _busy = self.busy.lock().await;
+                self.handle.change(Change::Remove(id()?)).await?;
+                self.wait_member(id()?, |member| member.is_none()).await?;
+            }
+            other => return Err(format!("`{other}` is not one of status, transfer, add, remove")),
+        }
+        serde_json::to_vec(&show(&self.status())).map_err(|error| error.to_string())
+    }
+
+    /// Hands the leadership to another member. Requests wait until then.
+    async fn transfer(&self, to: PeerId) -> Result<(), String> {
+        let _busy = self.busy.lock().await;
+        let role = self.role.as_ref().map(|own| own.upgrade().ok_or("the broker is stopping"));
+        let role = role.transpose()?;
+        let status = self.status();
+        if !role.as_ref().map_or(status.leader == Some(status.id), |own| own.broker.is_master()) {
+            let leader = status.leader.map_or("nobody".to_owned(), name);
+            return Err(format!("this member does not lead; {leader} does"));
+        }
+        if to == status.id {
+            return Ok(());
+        }
+        if !status.peers.iter().any(|peer| peer.id == to && peer.votes) {
+            return Err(format!("{} is not a voting member", name(to)));
+        }
+        let transfer = async {
+            self.handle.transfer(to).await?;
+            self.wait_transferred(to).await
+        };
+        let Some(role) = role else { return transfer.await };
+        let appoint = async {
+            transfer.await.map_err(|cause| match self.status().role {
+                Role::Leader { .. } => HandoverError::NothingDone(cause),
+                _ => HandoverError::Unknown(cause),
+            })
+        };
+        role.hand_over(|_| appoint).await.map_err(|error| error.to_string())
+    }
+
+    async fn wait_transferred(&self, to: PeerId) -> Result<(), String> {
+        let runtime = &self.runtime;
+        let began = runtime.instant();
+        loop {
+            let status = self.status();
+            match status.role {
+                Role::Leader { .. } if status.transferring.is_none() => {
+                    return Err(format!("{} did not take the leadership over", name(to)));
+                }
+                Role::Follower { leader: Some(leader) } if leader == to => return Ok(()),
+                _ if runtime.elapsed(began) > TRANSFER => {
+                    return Err(format!("{} has not become the leader in time", name(to)));
+                }
+                _ => runtime.sleep(LOOK).await,
+            }
+        }
+    }
+
+    async fn add(&self, peer: Peer) -> Result<(), String> {
+        let runtime = &self.runtime;
+        let _busy = self.busy.lock().await;
+        let id = peer.id;
+        let learns = self.status().peers.iter().any(|known| known.id == id && !known.votes);
+        if !learns {
+            self.handle.change(Change::AddLearner(peer)).await?;
+        }
+        // A member that votes before it has caught up would weaken the group.
+        let began = runtime.instant();
+        loop {
+            match self.handle.change(Change::Promote(id)).await {
+                Ok(()) => break,
+                Err(cause) if runtime.elapsed(began) > CATCH_UP => return Err(cause),
+                Err(_) => runtime.sleep(Duration::from_millis(100)).await,
+            }
+        }
+        self.wait_member(id, |member| member == Some(true)).await
+    }
+
+    /// Waits until `wanted` returns true. It gets true for a voter, false for a learner, and `None`
+    /// if there is no such member.
+    async fn wait_member(
+        &self,
+        id: PeerId,
+        wanted: impl Fn(Option<bool>) -> bool,
+    ) -> Result<(), String> {
+        let runtime = &self.runtime;
+        let began = runtime.instant();
+        loop {
+            let status = self.status();
+            let member = status.peers.iter().find(|peer| peer.id == id).map(|peer| peer.votes);
+            if wanted(member) {
+                return Ok(());
+            }
+            if runtime.elapsed(began) > TRANSFER {
+                return Err(
+                    "the change was proposed, but a majority has not confirmed it yet".to_owned()
+                );
+            }
+            runtime.sleep(LOOK).await;
+        }
+    }
+
+    /// The member that could take the leadership over now.
+    fn successor(status: &Status) -> Option<PeerId> {
+        let others = status.peers.iter().filter(|peer| peer.id != status.id && can_lead(peer));
+        // A member without disk space is still better than none.
+        others.min_by_key(|peer| (peer.lacks_space, peer.lag)).map(|peer| peer.id)
+    }
+
+    /// Hands the leadership over while this member leads and has no disk space.
+    pub async fn hand_over_without_space(self: Arc<Self>) {
+        let runtime = &self.runtime;
+        loop {
+            runtime.sleep(SPACE_CHECK).await;
+            if let Some(to) = self.status().successor {
+                match self.transfer(to).await {
+                    Ok(()) => {
+                        tracing::warn!(
+                            to = name(to),
+                            "this member has no disk space, so another one leads now"
+                        );
+                    }
+                    Err(cause) => {
+                        tracing::warn!(
+                            to = name(to),
+                            cause,
+                            "this member has no disk space, but no other member could take the leadership"
+                        );
+                        runtime.sleep(TRANSFER).await;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Hands the leadership to another member, if this member leads. A broker then forwards the
+    /// requests of clients that do not know the new leader yet, until no more come.
+    pub async fn leave(&self) {
+        let (status, role) = (self.status(), self.role.as_ref().and_then(Weak::upgrade));
+        if let (Role::Leader { .. }, Some(to)) = (status.role, Self::successor(&status)) {
+            match self.transfer(to).await {
+                Ok(()) => role.iter().for_each(|role| role.expect_late_requests()),
+                Err(cause) => tracing::warn!(cause, "the leadership could not be handed over"),
+            }
+        }
+        if let Some(role) = role {
+            let follows = || matches!(self.status().role, Role::Follower { leader: Some(_) });
+            role.forward_late_requests(follows).await;
+        }
+    }
+
+    /// Hands the leadership to a preferred member whenever it can lead.
+    pub async fn move_to_preferred(self: Arc<Self>) {
+        let runtime = &self.runtime;
+        if self.preferred.is_empty() {
+            return;
+        }
+        loop {
+            runtime.sleep(PREFERRED_CHECK).await;
+            let status = self.status();
+            if !matches!(status.role, Role::Leader { .. }) {
+                continue;
+            }
+            let better = self.preferred.iter().take_while(|id| **id != status.id);
+            let can = |id: &&PeerId| {
+                let is_it = |peer: &PeerStatus| peer.id == **id && can_lead(peer);
+                status.peers.iter().any(|peer| is_it(peer) && !peer.lacks_space)
+            };
+            if let Some(to) = better.copied().collect::<Vec<_>>().iter().find(can)
+                && let Err(cause) = self.transfer(*to).await
+            {
+                tracing::info!(
+                    to = name(*to),
+                    cause,
+                    "the preferred member could not take the leadership"
+                );
+            }
+        }
+    }
+}
+
+/// True if the member could lead now: it votes, was heard lately and hardly lags.
+fn can_lead(peer: &PeerStatus) -> bool {
+    peer.votes
+        && peer.heard_ms.is_some_and(|ms| ms < HEARD_MS)
+        && peer.lag.is_some_and(|lag| lag < NEAR)
+}
+
+pub(super) fn origin_text(status: &Status) -> String {
+    format!("{:016x}", status.origin)
+}
+
+fn show(status: &Status) -> RaftStatus {
+    let voters = status.peers.iter().filter(|peer| peer.votes).count();
+    let members = status.peers.iter().map(|peer| RaftMember {
+        id: name(peer.id),
+        address: peer.address.clone(),
+        votes: peer.votes,
+        is_leader: status.leader == Some(peer.id),
+        heard_millis: peer.heard_ms,
+        lag_bytes: peer.lag,
+        is_copied_to: peer.copies,
+        lacks_space: peer.lacks_space,
+        trouble: status
+            .troubles
+            .iter()
+            .find(|(id, _)| *id == peer.id)
+            .map(|(_, trouble)| trouble.clone()),
+    });
+    RaftStatus {
+        group: status.group.clone(),
+        origin: Some(origin_text(status)),
+        id: name(status.id),
+        role: match status.role {
+            Role::Leader { .. } => "leader",
+            Role::Follower { .. } => "follower",
+            Role::Candidate => "candidate",
+        }
+        .to_owned(),
+        term: status.term,
+        leader: status.leader.map(name),
+        first_entry: status.first,
+        last_entry: status.last,
+        committed_entry: status.committed,
+        confirmed_offset: status.confirmed.0,
+        begun: status.begun,
+        suspect: status.suspect,
+        waits_for_space: status.stalled,
+        removed_says: status.removed_by.map(name),
+        warning: peers::too_few(voters).map(str::to_owned),
+        members: members.collect(),
+    }
+}

@@ -1,0 +1,174 @@
+//! The handshake of two members, if one has access control or an account.
+//!
+//! ```text
+//! the member that connects: | 8 "SKUAAUTH" | 32 nonce |
+//! the member that listens:  | 32 nonce |
+//! the member that connects: | 32 proof |
+//! the member that listens:  | 32 proof |
+//! the member that connects: its greeting
+//! ```
+//! The proofs show that both have the account in `innerClientAuthenticationCredentials`. They cover both
+//! nonces and the member that listens, so that nobody can use a proof at another member.
+//! Only a right proof is answered with a proof, because a stranger could try secrets against it.
+//! Without an account everybody may connect, and these bytes are optional.
+
+use std::io;
+
+use skua_acl::Credentials;
+use skua_raft::PeerId;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use crate::peer_auth::PeerAuth;
+
+const MAGIC: &[u8; 8] = b"SKUAAUTH";
+/// The proof of a member that has no account, or that got a wrong proof.
+const NOTHING: [u8; 32] = [0; 32];
+
+/// The member that listens.
+#[derive(Clone, Copy, Debug)]
+pub struct Listening {
+    pub group: u64,
+    pub id: PeerId,
+}
+
+/// The data that both proofs of a handshake cover.
+struct Handshake {
+    listening: Listening,
+    /// The nonces of the member that connects and of the one that listens.
+    nonces: [[u8; 32]; 2],
+}
+
+impl Handshake {
+    fn proof(&self, account: &Credentials, purpose: &str) -> [u8; 32] {
+        let Listening { group, id } = self.listening;
+        let [connects, listens] = &self.nonces;
+        account.prove(purpose, &[&group.to_be_bytes(), &id.0.to_be_bytes(), connects, listens])
+    }
+
+    fn of_connecting(&self, account: &Credentials) -> [u8; 32] {
+        self.proof(account, "member connects")
+    }
+
+    fn of_listening(&self, account: &Credentials) -> [u8; 32] {
+        self.proof(account, "member listens")
+    }
+}
+
+/// The time that this takes does not depend on the proof.
+fn is_same(right: &[u8; 32], shown: &[u8; 32]) -> bool {
+    right.iter().zip(shown).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
+}
+
+/// Connects to the member `to`, if this broker has an account: proves it, and with access control asks
+/// for the same proof. `own` is a nonce.
+pub async fn show(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    to: Listening,
+    brokers: &PeerAuth,
+    own: [u8; 32],
+) -> io::Result<()> {
+    let Some(account) = &brokers.account else { return Ok(()) };
+    stream.write_all(MAGIC).await?;
+    stream.write_all(&own).await?;
+    stream.flush().await?;
+    let (mut theirs, mut proof) = ([0; 32], [0; 32]);
+    stream.read_exact(&mut theirs).await?;
+    let handshake = Handshake { listening: to, nonces: [own, theirs] };
+    stream.write_all(&handshake.of_connecting(account)).await?;
+    stream.flush().await?;
+    stream.read_exact(&mut proof).await?;
+    if brokers.guarded && !is_same(&handshake.of_listening(account), &proof) {
+        return Err(stranger());
+    }
+    Ok(())
+}
+
+/// Checks the account of the member that connects, if necessary. Returns the first 8 bytes of its
+/// greeting.
+pub async fn first_word(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    own: Listening,
+    brokers: &PeerAuth,
+    nonce: [u8; 32],
+) -> io::Result<[u8; 8]> {
+    let mut word = [0; 8];
+    stream.read_exact(&mut word).await?;
+    let must_prove = brokers.guarded && brokers.account.is_some();
+    if word != *MAGIC {
+        return if must_prove { Err(stranger()) } else { Ok(word) };
+    }
+    let mut theirs = [0; 32];
+    stream.read_exact(&mut theirs).await?;
+    let handshake = Handshake { listening: own, nonces: [theirs, nonce] };
+    stream.write_all(&nonce).await?;
+    stream.flush().await?;
+    let mut shown = [0; 32];
+    stream.read_exact(&mut shown).await?;
+    let account = brokers.account.as_ref();
+    let account = account.filter(|account| is_same(&handshake.of_connecting(account), &shown));
+    stream.write_all(&account.map_or(NOTHING, |account| handshake.of_listening(account))).await?;
+    stream.flush().await?;
+    if must_prove && account.is_none() {
+        return Err(stranger());
+    }
+    stream.read_exact(&mut word).await?;
+    Ok(word)
+}
+
+fn stranger() -> io::Error {
+    io::Error::other(
+        "the other side does not have this member's innerClientAuthenticationCredentials; with \
+         access control, all members need the same",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn brokers(secret: Option<&str>, guarded: bool) -> PeerAuth {
+        let account = secret.map(|secret| Credentials::new("inner", secret));
+        PeerAuth { account, guarded }
+    }
+
+    const FIRST: Listening = Listening { group: 7, id: PeerId(1) };
+
+    async fn speaks(from: PeerAuth, to: PeerAuth) -> bool {
+        let (mut near, mut far) = tokio::io::duplex(1024);
+        let speaking = async move {
+            show(&mut near, FIRST, &from, [1; 32]).await?;
+            near.write_all(b"SKUAPEER").await
+        };
+        let hearing = async move { first_word(&mut far, FIRST, &to, [2; 32]).await };
+        let (spoken, heard) = tokio::join!(speaking, hearing);
+        spoken.is_ok() && heard.is_ok_and(|word| word == *b"SKUAPEER")
+    }
+
+    #[tokio::test]
+    async fn with_access_control_only_who_has_the_account_speaks() {
+        let guarded = || brokers(Some("one"), true);
+        assert!(speaks(guarded(), guarded()).await);
+        assert!(!speaks(brokers(None, false), guarded()).await);
+        assert!(!speaks(brokers(Some("two"), true), guarded()).await);
+        assert!(!speaks(guarded(), brokers(None, false)).await, "a stranger listens");
+        // The members get the account first, and then access control, one after the other.
+        assert!(speaks(guarded(), brokers(Some("one"), false)).await);
+        assert!(speaks(brokers(Some("one"), false), guarded()).await);
+        assert!(speaks(brokers(Some("one"), false), brokers(None, false)).await);
+        assert!(speaks(brokers(None, true), brokers(None, true)).await);
+    }
+
+    #[tokio::test]
+    async fn a_stranger_between_two_members_cannot_pass_their_proofs_on() {
+        // The first member connects to the address of the second, where a stranger listens and passes
+        // every byte on to the third.
+        let guarded = || brokers(Some("one"), true);
+        let (mut near, mut far) = tokio::io::duplex(1024);
+        let member = |id| Listening { group: 7, id: PeerId(id) };
+        let (from, to) = (guarded(), guarded());
+        let connecting = async move { show(&mut near, member(2), &from, [1; 32]).await };
+        let listening = async move { first_word(&mut far, member(3), &to, [2; 32]).await };
+        let (connected, heard) = tokio::join!(connecting, listening);
+        assert!(connected.is_err() && heard.is_err());
+    }
+}

@@ -1,0 +1,385 @@
+//! Runs a member of the group: calls `skua_raft` and carries out the effects.
+//!
+//! The thread that has an event also processes it, for example the connection that has appended a
+//! message, or the task that has read a frame. So a message does not move between threads within
+//! one process. The member's own thread does the ticks and everything that may wait for the disk.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::task::AtomicWaker;
+use skua_protocol::sync::lock;
+use skua_raft::{
+    Change, ChangeError, ColdReader, Effect, Group, GroupError, LogRead, PeerId, Role, Status,
+    is_append_or_heartbeat,
+};
+use skua_store::{Epoch, Step, Store};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{oneshot, watch};
+
+use super::combiner::Combiner;
+use super::net::{Inbox, PeerEvent, PeerNetwork};
+use crate::runtime::{Instant, Runtime, Thread};
+
+/// The most frames that wait. Further frames are dropped.
+const FRAMES_MAX: usize = 8192;
+/// The number of ticks between two updates of the status.
+const STATUS_TICKS: u64 = 4;
+
+/// Few events wait at a time, because the group limits its syncs and reads, and operators take turns.
+enum Event {
+    Synced(u64),
+    Read(u64),
+    Transfer(PeerId, oneshot::Sender<Result<(), ChangeError>>),
+    Change(Change, oneshot::Sender<Result<(), ChangeError>>),
+    Stop,
+}
+
+/// The parts that only one thread may use at a time.
+struct Core {
+    group: Group,
+    syncs: UnboundedSender<u64>,
+    reads: UnboundedSender<(u64, LogRead)>,
+    roles: watch::Sender<Role>,
+    is_closed: bool,
+}
+
+struct Inner {
+    runtime: Runtime,
+    core: Combiner<Core>,
+    store: Arc<Store>,
+    net: Arc<PeerNetwork>,
+    events: UnboundedSender<Event>,
+    /// Wakes the member's thread when a connection has more work than it should do for others.
+    help: AtomicWaker,
+    frames: Mutex<VecDeque<PeerEvent>>,
+    has_grown: AtomicBool,
+    is_dispatch_due: AtomicBool,
+    /// The term after the last turn.
+    term: AtomicU64,
+    status: Mutex<Status>,
+}
+
+/// A handle through which other tasks use the member.
+#[derive(Clone)]
+pub struct Handle(Arc<Inner>);
+
+impl Handle {
+    /// Tells the group after each round of appends. The store must not keep the member alive.
+    pub fn on_round(&self) -> skua_store::OnRound {
+        let member = Arc::downgrade(&self.0);
+        Box::new(move || {
+            if let Some(member) = member.upgrade() {
+                Self(member).grew();
+            }
+        })
+    }
+
+    /// Tells the group that the log has grown. Does not wait.
+    fn grew(&self) {
+        self.0.has_grown.store(true, Ordering::SeqCst);
+        self.work();
+        // A group with one member commits at once. In a larger group a later frame brings the
+        // commit.
+        self.dispatch();
+    }
+
+    /// Runs `append` unless the store's `epoch` has ended. The leadership cannot change meanwhile. May
+    /// wait for the disk.
+    pub fn append_in<T>(&self, epoch: Epoch, append: impl FnOnce() -> T) -> Option<T> {
+        let (mut append, mut result) = (Some(append), None);
+        self.0.core.work_waiting(|core| {
+            if let Some(append) = append.take().filter(|_| self.0.store.epoch() == Some(epoch)) {
+                result = Some(append());
+            }
+            self.0.turn(core);
+        });
+        self.grew();
+        result
+    }
+
+    fn work(&self) {
+        if !self.0.core.work(|core| self.0.turn(core)) {
+            self.0.help.wake();
+        }
+    }
+
+    /// The member's status, which may be some milliseconds old.
+    pub fn status(&self) -> Status {
+        lock(&self.0.status).clone()
+    }
+
+    pub async fn transfer(&self, to: PeerId) -> Result<(), String> {
+        self.ask(|done| Event::Transfer(to, done)).await
+    }
+
+    pub async fn change(&self, change: Change) -> Result<(), String> {
+        self.ask(|done| Event::Change(change, done)).await
+    }
+
+    async fn ask(
+        &self,
+        event: impl FnOnce(oneshot::Sender<Result<(), ChangeError>>) -> Event,
+    ) -> Result<(), String> {
+        let (done, answer) = oneshot::channel();
+        self.0.events.send(event(done)).map_err(|_| "the group's thread has ended")?;
+        let answer = answer.await.map_err(|_| "the group's thread has ended")?;
+        answer.map_err(|error| error.to_string())
+    }
+
+    pub fn stop(&self) {
+        let _ = self.0.events.send(Event::Stop);
+    }
+}
+
+impl Inbox for Handle {
+    fn hear(&self, heard: PeerEvent) {
+        let is_quick = match &heard {
+            PeerEvent::Frame(incoming) => {
+                is_append_or_heartbeat(&incoming.frame, self.0.term.load(Ordering::Relaxed))
+            }
+            PeerEvent::Disconnected(_) => true,
+        };
+        {
+            let mut frames = lock(&self.0.frames);
+            if frames.len() >= FRAMES_MAX {
+                return;
+            }
+            frames.push_back(heard);
+        }
+        if is_quick {
+            self.work();
+        } else {
+            self.0.runtime.block_in_place(|| self.0.core.work_waiting(|core| self.0.turn(core)));
+        }
+    }
+
+    fn dispatch(&self) {
+        if self.is_dispatch_due() && self.0.is_dispatch_due.swap(false, Ordering::SeqCst) {
+            self.0.store.dispatch_here();
+        }
+    }
+
+    fn is_dispatch_due(&self) -> bool {
+        self.0.is_dispatch_due.load(Ordering::SeqCst)
+    }
+}
+
+/// The member's own thread, before it runs.
+pub struct Member {
+    handle: Handle,
+    events: UnboundedReceiver<Event>,
+    tick: Duration,
+    next_tick: Instant,
+    ticks: u64,
+}
+
+impl Member {
+    pub fn new(
+        runtime: &Runtime,
+        group: Group,
+        store: Arc<Store>,
+        net: Arc<PeerNetwork>,
+        roles: watch::Sender<Role>,
+        tick: Duration,
+    ) -> std::io::Result<Self> {
+        let (sender, events) = unbounded_channel();
+        let (syncs, numbers) = unbounded_channel();
+        let syncing = sync_all(runtime.clone(), store.clone(), numbers, sender.clone());
+        runtime.spawn_thread("raft-sync", syncing)?;
+        let (reads, wanted) = unbounded_channel();
+        runtime.spawn_thread("raft-read", read_all(group.reader(), wanted, sender.clone()))?;
+        let status = Mutex::new(net.connect_members(group.status()));
+        let inner = Inner {
+            runtime: runtime.clone(),
+            store,
+            net,
+            events: sender,
+            help: AtomicWaker::new(),
+            frames: Mutex::default(),
+            has_grown: AtomicBool::default(),
+            is_dispatch_due: AtomicBool::default(),
+            term: AtomicU64::new(group.term()),
+            status,
+            core: Combiner::new(Core { group, syncs, reads, roles, is_closed: false }),
+        };
+        let (handle, next_tick) = (Handle(Arc::new(inner)), runtime.instant() + tick);
+        Ok(Self { handle, events, tick, next_tick, ticks: 0 })
+    }
+
+    pub fn handle(&self) -> Handle {
+        self.handle.clone()
+    }
+
+    /// Runs the thread until the member is stopped.
+    pub fn start(mut self) -> std::io::Result<Thread> {
+        let runtime = self.handle.0.runtime.clone();
+        runtime.spawn_thread("raft", Box::new(move |context| self.step(context)))
+    }
+
+    fn step(&mut self, context: &mut Context<'_>) -> Option<Duration> {
+        let inner = &self.handle.0;
+        inner.help.register(context.waker());
+        let (mut given, mut is_stopped) = (Vec::new(), false);
+        while !is_stopped && let Poll::Ready(Some(event)) = self.events.poll_recv(context) {
+            is_stopped = matches!(event, Event::Stop);
+            given.push(event);
+        }
+        let now = inner.runtime.instant();
+        let mut is_tick = now >= self.next_tick;
+        if is_tick {
+            // After a pause of the process, missed ticks are not made up for.
+            self.next_tick = now + self.tick;
+            self.ticks += 1;
+        }
+        inner.core.work_waiting(|core| {
+            for event in given.drain(..) {
+                inner.or_exit(core, |core| inner.handle(core, event));
+            }
+            inner.turn(core);
+            if std::mem::take(&mut is_tick) {
+                inner.or_exit(core, |core| core.group.tick());
+                inner.apply(core);
+                if self.ticks % STATUS_TICKS == 1 {
+                    inner.look(core);
+                }
+            }
+        });
+        self.handle.dispatch();
+        if !is_stopped {
+            return Some(self.next_tick.0.saturating_sub(inner.runtime.instant().0));
+        }
+        inner.core.work_waiting(|core| {
+            if !std::mem::replace(&mut core.is_closed, true)
+                && let Err(error) = core.group.close()
+            {
+                tracing::error!(%error, "the group's files were not closed in order");
+            }
+        });
+        None
+    }
+}
+
+impl Inner {
+    /// An error of `work` ends the process, because the member might otherwise forget votes or
+    /// acknowledged entries.
+    fn or_exit(&self, core: &mut Core, work: impl FnOnce(&mut Core) -> Result<(), GroupError>) {
+        if !core.is_closed
+            && let Err(cause) = work(core)
+        {
+            core.is_closed = true;
+            exit(&self.runtime, &cause);
+        }
+    }
+
+    /// Processes everything that waits.
+    fn turn(&self, core: &mut Core) {
+        if core.is_closed {
+            return;
+        }
+        let frames = std::mem::take(&mut *lock(&self.frames));
+        let has_grown = self.has_grown.swap(false, Ordering::SeqCst);
+        let take = |core: &mut Core| {
+            for heard in frames {
+                match heard {
+                    PeerEvent::Frame(incoming) => {
+                        let sender =
+                            core.group.receive(incoming.connection.from, &incoming.frame)?;
+                        self.net.note_sender(&incoming.connection, sender);
+                    }
+                    PeerEvent::Disconnected(from) => core.group.peer_disconnected(from),
+                }
+            }
+            if has_grown { core.group.log_grew() } else { Ok(()) }
+        };
+        self.or_exit(core, take);
+        self.apply(core);
+    }
+
+    fn handle(&self, core: &mut Core, event: Event) -> Result<(), GroupError> {
+        match event {
+            Event::Synced(number) => core.group.synced(number)?,
+            Event::Read(number) => core.group.read_done(number)?,
+            Event::Transfer(to, done) => {
+                let given = core.group.transfer(to);
+                // The caller looks at the status next, so it must be up to date.
+                self.look(core);
+                let _ = done.send(given);
+            }
+            Event::Change(change, done) => {
+                let _ = done.send(core.group.propose_change(&change));
+            }
+            Event::Stop => {}
+        }
+        Ok(())
+    }
+
+    fn apply(&self, core: &mut Core) {
+        if core.is_closed {
+            return;
+        }
+        for effect in core.group.effects() {
+            match effect {
+                Effect::Send { to, frame } => self.net.send(to, frame),
+                Effect::Sync { number } => {
+                    let _ = core.syncs.send(number);
+                }
+                Effect::Read { number, read } => {
+                    let _ = core.reads.send((number, read));
+                }
+                Effect::Role(role) => {
+                    self.look(core);
+                    core.roles.send_replace(role);
+                }
+                Effect::Committed(_) => self.is_dispatch_due.store(true, Ordering::SeqCst),
+            }
+        }
+        self.term.store(core.group.term(), Ordering::Relaxed);
+    }
+
+    fn look(&self, core: &Core) {
+        let status = self.net.connect_members(core.group.status());
+        *lock(&self.status) = status;
+    }
+}
+
+/// The pause of a thread that only waits to be woken.
+const IDLE: Duration = Duration::from_secs(3600);
+
+fn sync_all(
+    runtime: Runtime,
+    store: Arc<Store>,
+    mut numbers: UnboundedReceiver<u64>,
+    events: UnboundedSender<Event>,
+) -> Step {
+    Box::new(move |context| {
+        let Poll::Ready(number) = numbers.poll_recv(context) else { return Some(IDLE) };
+        let number = std::iter::from_fn(|| numbers.try_recv().ok()).last().or(number)?;
+        if let Err(error) = store.flush_now() {
+            exit(&runtime, &GroupError::Disk(error));
+            return None;
+        }
+        events.send(Event::Synced(number)).ok().map(|()| Duration::ZERO)
+    })
+}
+
+fn read_all(
+    reader: ColdReader,
+    mut wanted: UnboundedReceiver<(u64, LogRead)>,
+    events: UnboundedSender<Event>,
+) -> Step {
+    Box::new(move |context| {
+        let Poll::Ready(next) = wanted.poll_recv(context) else { return Some(IDLE) };
+        let (number, read) = next?;
+        reader.read(read);
+        events.send(Event::Read(number)).ok().map(|()| Duration::ZERO)
+    })
+}
+
+fn exit(runtime: &Runtime, cause: &GroupError) {
+    tracing::error!(%cause, "this member cannot continue, so the process ends");
+    runtime.system().exit();
+}

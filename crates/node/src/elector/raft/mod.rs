@@ -1,0 +1,187 @@
+//! Runs a broker or a controller as a member of a Raft group (RocketMQ's DLedger keys). This module
+//! has the connections, the threads, and the changes of a broker's role. The rules are in `skua_raft`.
+
+mod combiner;
+mod control;
+mod diverged;
+mod entry;
+mod member;
+mod net;
+mod peer_queue;
+pub mod peers;
+mod roles;
+mod same_group;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use skua_config::Settings;
+use skua_raft::{Group, GroupOptions, Role};
+use skua_remoting::ServerCheck;
+use skua_store::{Store, StoreOptions};
+use tokio::sync::{Notify, watch};
+
+use crate::peer_auth::PeerAuth;
+use crate::role::RoleChanger;
+use crate::runtime::{Accepted, Runtime, Task, Thread};
+pub use control::Control;
+pub use diverged::{MustRestart, replace_if_broken};
+use member::{Handle, Member};
+use net::PeerNetwork;
+use same_group::SameGroup;
+
+/// Sets the options that a member's store needs.
+pub fn prepare_store(
+    runtime: &Runtime,
+    group: &GroupOptions,
+    options: &mut StoreOptions,
+) -> anyhow::Result<()> {
+    let hint = skua_raft::log_hint(runtime.disk().clone(), group).context("the group's files")?;
+    options.confirmed = Some(hint.confirmed);
+    options.may_lack_confirmed = hint.confirmed == 0;
+    options.void_from = hint.void_from;
+    Ok(())
+}
+
+/// Opens the group's files and connects to the members. `address` is the address for clients.
+async fn open_member(
+    runtime: &Runtime,
+    options: GroupOptions,
+    store: &Arc<Store>,
+    settings: &Settings,
+    address: String,
+    auth: &PeerAuth,
+) -> anyhow::Result<(Member, Arc<PeerNetwork>, watch::Receiver<Role>)> {
+    let configured = options.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
+    let net = PeerNetwork::new(
+        runtime.clone(),
+        options.id,
+        address,
+        configured,
+        auth.clone(),
+        options.group_hash(),
+    );
+    let tick = Duration::from_millis(options.tick_ms);
+    let disk = runtime.disk().clone();
+    let opened = store.clone();
+    let group =
+        runtime.spawn_blocking(move |runtime| Group::open(options, disk, opened, runtime.now()));
+    let group = group.await?.context("the group's files")?;
+    let roles = watch::Sender::new(Role::Candidate);
+    let changes = roles.subscribe();
+    let member = Member::new(runtime, group, store.clone(), net.clone(), roles, tick)?;
+    peers::warn_of_members(settings, &member.handle().status());
+    store.on_round(member.handle().on_round());
+    Ok((member, net, changes))
+}
+
+pub struct Raft {
+    runtime: Runtime,
+    net: Arc<PeerNetwork>,
+    handle: Handle,
+    control: Arc<Control>,
+    restart: Arc<Notify>,
+    tasks: Vec<Task>,
+    thread: Thread,
+}
+
+impl Raft {
+    /// Starts taking part in the group. The store was opened for the group, and its threads do not
+    /// run yet.
+    pub async fn start(
+        runtime: &Runtime,
+        options: GroupOptions,
+        role: &Arc<RoleChanger>,
+        store: &Arc<Store>,
+        settings: &Settings,
+        auth: &PeerAuth,
+    ) -> anyhow::Result<Self> {
+        let preferred = peers::preferred(settings)?;
+        let (host, port) = (&settings.server.bind_address, peers::own_port(&options)?);
+        let listener = runtime.network().listen(host, port).context("dLegerPeers")?;
+        let address = role.broker.registration().header.broker_addr.to_string();
+        let (id, syncs) = (options.id, options.sync);
+        let (member, net, changes) =
+            open_member(runtime, options, store, settings, address, auth).await?;
+        let handle = member.handle();
+        role.broker.forward_to_master();
+        let mut tasks = vec![runtime.spawn(net.clone().listen(listener, handle.clone()))];
+        tasks.extend(roles::follow_group(runtime, id, role, &net, changes));
+        let control =
+            Arc::new(Control::new(runtime.clone(), Some(role), handle.clone(), preferred));
+        tasks.push(runtime.spawn(control.clone().move_to_preferred()));
+        tasks.push(runtime.spawn(control.clone().hand_over_without_space()));
+        let restart = Arc::<Notify>::default();
+        let replacing = diverged::replace_store(
+            runtime.clone(),
+            handle.clone(),
+            store.clone(),
+            settings,
+            syncs,
+            restart.clone(),
+        );
+        tasks.push(runtime.spawn(replacing));
+        let (runtime, thread) = (runtime.clone(), member.start()?);
+        Ok(Self { runtime, net, handle, control, restart, tasks, thread })
+    }
+
+    /// Starts a controller's part in its group. The controller's port must pass the connections of
+    /// members to [`acceptor`](Self::acceptor).
+    pub async fn of_controller(
+        runtime: &Runtime,
+        options: GroupOptions,
+        store: &Arc<Store>,
+        settings: &Settings,
+        auth: &PeerAuth,
+    ) -> anyhow::Result<Self> {
+        let (member, net, _) =
+            open_member(runtime, options, store, settings, String::new(), auth).await?;
+        let handle = member.handle();
+        let control = Arc::new(Control::new(runtime.clone(), None, handle.clone(), Vec::new()));
+        let tasks = vec![runtime.spawn(control.clone().hand_over_without_space())];
+        let (runtime, thread) = (runtime.clone(), member.start()?);
+        Ok(Self { runtime, net, handle, control, restart: Arc::default(), tasks, thread })
+    }
+
+    /// Takes the connections of members that came in at a port of another protocol.
+    pub fn acceptor(&self) -> impl Fn(Accepted) + Send + Sync + use<> {
+        let (runtime, net, member) = (self.runtime.clone(), self.net.clone(), self.handle.clone());
+        move |accepted| {
+            if let Some(serving) = net.clone().serve(accepted, member.clone()) {
+                runtime.detach(serving);
+            }
+        }
+    }
+
+    /// Returns when the process must restart, because the store must be replaced.
+    pub async fn wants_restart(&self) {
+        self.restart.notified().await;
+    }
+
+    /// The check for connections to the leader's port for clients. `None` with access control but
+    /// without an account for brokers, because the leader would refuse the question.
+    pub fn leader_check(&self, auth: &PeerAuth) -> Option<Arc<dyn ServerCheck>> {
+        let may_ask = !auth.guarded || auth.account.is_some();
+        let (member, runtime) = (self.handle.clone(), self.runtime.clone());
+        let check = SameGroup { member, account: auth.account.clone(), runtime };
+        may_ask.then(|| Arc::new(check) as _)
+    }
+
+    pub fn control(&self) -> Arc<Control> {
+        self.control.clone()
+    }
+
+    /// Hands the leadership to another member if possible. Then forwards requests that clients
+    /// still send here, until they use the new route.
+    pub async fn leave(&self) {
+        self.control.leave().await;
+    }
+
+    /// Stops in order. Must be called before the store is closed.
+    pub async fn stop(self) {
+        drop(self.tasks);
+        self.handle.stop();
+        self.thread.join().await;
+    }
+}

@@ -1,0 +1,475 @@
+//! The connections between the members: a listener, and one outgoing connection to each member,
+//! which is restored when it ends.
+//!
+//! ```text
+//! first, once, after the check in `entry.rs`:
+//!               | 8 "SKUAPEER" | 8 member | 2 length | address for clients |
+//!               | 2 length | address for members |
+//! then frames:  of the group (`skua_raft::frame_len`), or
+//!               | 4 "SKNW" | 5 x 8 versions of the leader's tables |
+//! ```
+//! Frames go in one direction only. A frame that cannot be sent now is dropped, because the group
+//! repeats it.
+//!
+//! A member is known by its id and by the group's origin, so its address may change. The
+//! configuration and the group's log can then have different addresses for it ([`choose_address`]).
+//!
+//! A broker that is not a known member may still be one: a member that was away, or is new, learns
+//! the members from the log, which it gets from a member that it does not know yet. Such a broker
+//! is answered at the address that it names, while it stays connected.
+//!
+//! Another installation can have the same names. So nothing that a connection says is used before
+//! the group has accepted a frame of it ([`PeerNetwork::note_sender`]).
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use skua_ha::Versions;
+use skua_protocol::sync::lock;
+use skua_raft::{FRAME_HEAD, PeerId, Sender, Status, frame_len};
+use skua_remoting::canonical;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
+use tokio::sync::watch;
+
+use super::entry::{self, Listening};
+use super::peer_queue::{PeerQueue, send_all};
+use crate::peer_auth::PeerAuth;
+use crate::peer_connections::{PeerConnections, PeerPermit};
+use crate::runtime::{Accepted, Listener, Runtime, Task};
+
+const MAGIC: &[u8; 8] = b"SKUAPEER";
+const NEWS: &[u8; 4] = b"SKNW";
+const NEWS_LEN: usize = 4 + 5 * 8;
+const ADDRESS_MAX: usize = 255;
+/// The most bytes of a frame. The entries of one message have 4 MiB, or a single longer record.
+const FRAME_LEN_MAX: usize = 64 << 20;
+/// The most received bytes that wait for the group.
+const IN_MAX: usize = 128 << 20;
+/// The most brokers that may be connected here.
+const GUESTS_MAX: usize = 32;
+const GREETING: Duration = Duration::from_secs(5);
+
+/// The member, as its connections see it.
+pub trait Inbox: Clone + Send + Sync + 'static {
+    /// Processes an event from a peer. If that commits entries, they must be dispatched soon
+    /// ([`dispatch`](Self::dispatch)), but after the answers that wait for them.
+    fn hear(&self, heard: PeerEvent);
+    fn is_dispatch_due(&self) -> bool;
+    /// Dispatches the entries that were committed since the last call.
+    fn dispatch(&self);
+}
+
+/// An event on a peer's connection.
+pub enum PeerEvent {
+    Frame(Incoming),
+    /// The peer's connection has ended, and there is no newer one.
+    Disconnected(PeerId),
+}
+
+/// A received frame.
+pub struct Incoming {
+    pub connection: Arc<Connection>,
+    pub frame: Vec<u8>,
+    budget: Arc<AtomicUsize>,
+}
+
+impl Drop for Incoming {
+    fn drop(&mut self) {
+        self.budget.fetch_sub(self.frame.len(), Ordering::Relaxed);
+    }
+}
+
+struct Outgoing {
+    address: String,
+    queue: Arc<PeerQueue>,
+    _task: Task,
+}
+
+/// A connection from another broker, and what that broker has said about itself.
+pub struct Connection {
+    pub from: PeerId,
+    address: String,
+    client_address: String,
+    /// The group has followed a leader on this connection.
+    has_led: AtomicBool,
+    has_ended: AtomicBool,
+}
+
+pub struct PeerNetwork {
+    id: PeerId,
+    client_address: String,
+    /// The addresses in this member's configuration, including its own.
+    configured: BTreeMap<PeerId, String>,
+    auth: PeerAuth,
+    runtime: Runtime,
+    peers: Mutex<BTreeMap<PeerId, Outgoing>>,
+    /// The members, as the group said last, and the addresses that are used for them.
+    members: Mutex<BTreeMap<PeerId, String>>,
+    /// The brokers that are connected here. They may be unknown as members.
+    guests: Mutex<BTreeMap<PeerId, Arc<Connection>>>,
+    /// The addresses for clients that leaders have named.
+    clients: Mutex<BTreeMap<PeerId, String>>,
+    /// Changes when a leader has named its address for clients, or sends the versions of its tables.
+    pub news: watch::Sender<Option<(PeerId, Versions)>>,
+    held: Arc<AtomicUsize>,
+    places: Arc<PeerConnections>,
+    /// The hash of the group's name.
+    group: u64,
+}
+
+impl PeerNetwork {
+    pub fn new(
+        runtime: Runtime,
+        id: PeerId,
+        client_address: String,
+        configured: BTreeMap<PeerId, String>,
+        auth: PeerAuth,
+        group: u64,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            id,
+            client_address,
+            configured,
+            auth,
+            runtime,
+            peers: Mutex::default(),
+            members: Mutex::default(),
+            guests: Mutex::default(),
+            clients: Mutex::default(),
+            news: watch::Sender::new(None),
+            held: Arc::default(),
+            places: Arc::default(),
+            group,
+        })
+    }
+
+    pub fn client_address(&self, of: PeerId) -> Option<String> {
+        lock(&self.clients).get(&of).cloned()
+    }
+
+    fn own_address(&self) -> &str {
+        self.configured.get(&self.id).map_or("", String::as_str)
+    }
+
+    /// Connects to the members in `status`, and returns it with the addresses that are used.
+    /// Connections to other brokers end, unless those brokers are connected here.
+    pub fn connect_members(self: &Arc<Self>, mut status: Status) -> Status {
+        let guests = lock(&self.guests);
+        for peer in &mut status.peers {
+            let configured = self.configured.get(&peer.id).map(String::as_str);
+            let announced = guests.get(&peer.id).map(|guest| guest.address.as_str());
+            peer.address = choose_address(&peer.address, configured, announced).to_owned();
+        }
+        drop(guests);
+        *lock(&self.members) =
+            status.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
+        self.connect_all();
+        status
+    }
+
+    fn connect_all(self: &Arc<Self>) {
+        let mut wanted = lock(&self.members).clone();
+        for (id, guest) in &*lock(&self.guests) {
+            wanted.entry(*id).or_insert_with(|| guest.address.clone());
+        }
+        // An old list may name another member at the address that this member has now.
+        wanted.retain(|id, address| *id != self.id && address != self.own_address());
+        let mut known = lock(&self.peers);
+        known.retain(|id, peer| wanted.get(id) == Some(&peer.address));
+        for (id, address) in wanted {
+            known.entry(id).or_insert_with(|| {
+                let queue = Arc::<PeerQueue>::default();
+                let (greeting, auth) = (self.greeting(), self.auth.clone());
+                let to = self.listening(id);
+                let sending = send_all(
+                    self.runtime.clone(),
+                    to,
+                    address.clone(),
+                    auth,
+                    greeting,
+                    queue.clone(),
+                );
+                Outgoing { address, queue, _task: self.runtime.spawn(sending) }
+            });
+        }
+    }
+
+    fn listening(&self, id: PeerId) -> Listening {
+        Listening { group: self.group, id }
+    }
+
+    fn greeting(&self) -> Vec<u8> {
+        let mut bytes = MAGIC.to_vec();
+        bytes.extend(self.id.0.to_be_bytes());
+        for address in [&*self.client_address, self.own_address()] {
+            let address = &address.as_bytes()[..address.len().min(ADDRESS_MAX)];
+            bytes.extend((address.len() as u16).to_be_bytes());
+            bytes.extend(address);
+        }
+        bytes
+    }
+
+    /// Sends a frame, or drops it if it cannot be sent now.
+    pub fn send(&self, to: PeerId, frame: Vec<u8>) {
+        if let Some(peer) = lock(&self.peers).get(&to) {
+            peer.queue.send(frame);
+        }
+    }
+
+    /// Sends the versions of this leader's tables to all members.
+    pub fn tell_versions(&self, versions: &Versions) {
+        let Versions { topics, groups, offsets, delays, others } = *versions;
+        let mut frame = NEWS.to_vec();
+        for number in [topics, groups, offsets, delays, others] {
+            frame.extend(number.to_be_bytes());
+        }
+        let ids: Vec<PeerId> = lock(&self.peers).keys().copied().collect();
+        for id in ids {
+            self.send(id, frame.clone());
+        }
+    }
+
+    /// Accepts connections until the task ends. `member` gets the events.
+    pub async fn listen(self: Arc<Self>, listener: Box<dyn Listener>, member: impl Inbox) {
+        let runtime = &self.runtime;
+        let mut connections = Vec::new();
+        loop {
+            connections.retain_mut(Task::is_running);
+            match listener.accept().await {
+                Ok(accepted) => {
+                    let serving = self.clone().serve(accepted, member.clone());
+                    connections.extend(serving.map(|serving| self.runtime.spawn(serving)));
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "a member's connection was not accepted");
+                    runtime.sleep(Duration::from_millis(100)).await;
+                }
+            }
+        }
+    }
+
+    fn enter(&self, addr: SocketAddr) -> Option<PeerPermit> {
+        let addr = canonical(addr);
+        let place = self.places.enter(addr.ip(), self.is_member_at(addr.ip()));
+        if place.is_none() {
+            tracing::warn!(%addr, "a connection was refused, because members have all places");
+        }
+        place
+    }
+
+    /// The task of a new connection; `None` if the connection is refused.
+    pub fn serve<I: Inbox>(
+        self: Arc<Self>,
+        Accepted { remote, stream, .. }: Accepted,
+        member: I,
+    ) -> Option<impl Future<Output = ()> + use<I>> {
+        let (place, addr) = (self.enter(remote)?, canonical(remote));
+        Some(async move {
+            let received = async {
+                let stream = self.runtime.timeout(GREETING, stream).await??;
+                self.receive_all(stream, &member, &place).await
+            };
+            let received = async { received.await.unwrap_or_else(|error| log_end(addr, &error)) };
+            place.serve(received).await;
+        })
+    }
+
+    /// Whether a member's address names this one. Names of hosts are not looked up.
+    fn is_member_at(&self, ip: IpAddr) -> bool {
+        let members = lock(&self.members);
+        let mut addresses = members.values().filter_map(|addr| addr.parse::<SocketAddr>().ok());
+        addresses.any(|addr| canonical(addr).ip() == ip)
+    }
+
+    /// Uses what a connection has said, as far as the group trusts the sender of its last frame.
+    pub fn note_sender(self: &Arc<Self>, connection: &Arc<Connection>, sender: Sender) {
+        let from = connection.from;
+        if sender == Sender::Leader {
+            connection.has_led.store(true, Ordering::Relaxed);
+            let mut clients = lock(&self.clients);
+            if clients.get(&from) != Some(&connection.client_address) {
+                clients.insert(from, connection.client_address.clone());
+                self.news.send_modify(|_| {});
+            }
+        }
+        let mut guests = lock(&self.guests);
+        let is_new = match guests.get(&from) {
+            Some(guest) => !Arc::ptr_eq(guest, connection),
+            None => guests.len() < GUESTS_MAX,
+        };
+        if is_new && sender != Sender::Stranger && !connection.has_ended.load(Ordering::SeqCst) {
+            guests.insert(from, connection.clone());
+            drop(guests);
+            self.connect_all();
+        }
+    }
+
+    async fn receive_all(
+        self: &Arc<Self>,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        member: &impl Inbox,
+        place: &PeerPermit,
+    ) -> io::Result<()> {
+        let runtime = &self.runtime;
+        let mut stream = BufReader::with_capacity(256 << 10, stream);
+        let magic = runtime
+            .timeout(
+                GREETING,
+                entry::first_word(
+                    &mut stream,
+                    self.listening(self.id),
+                    &self.auth,
+                    runtime.system().random()?,
+                ),
+            )
+            .await??;
+        if self.auth.guarded && self.auth.account.is_some() {
+            // It has proved the brokers' account.
+            place.prove();
+        }
+        if magic != *MAGIC {
+            return Err(io::Error::other("the other side is not a member of a Skua group"));
+        }
+        let connection = Arc::new(runtime.timeout(GREETING, self.greeted(&mut stream)).await??);
+        place.prove();
+        let received = self.receive(stream, &connection, member).await;
+        connection.has_ended.store(true, Ordering::SeqCst);
+        let has_left = {
+            let mut guests = lock(&self.guests);
+            let before = guests.len();
+            guests.retain(|_, guest| !Arc::ptr_eq(guest, &connection));
+            guests.len() < before
+        };
+        if has_left {
+            member.hear(PeerEvent::Disconnected(connection.from));
+            self.connect_all();
+        }
+        received
+    }
+
+    async fn receive(
+        &self,
+        mut stream: impl AsyncRead + Unpin,
+        connection: &Arc<Connection>,
+        member: &impl Inbox,
+    ) -> io::Result<()> {
+        let runtime = &self.runtime;
+        let mut head = [0; FRAME_HEAD];
+        loop {
+            stream.read_exact(&mut head[..4]).await?;
+            if &head[..4] == NEWS {
+                let mut numbers = [0; NEWS_LEN - 4];
+                stream.read_exact(&mut numbers).await?;
+                if connection.has_led.load(Ordering::Relaxed) {
+                    self.news.send_replace(Some((connection.from, versions(&numbers))));
+                }
+                continue;
+            }
+            stream.read_exact(&mut head[4..]).await?;
+            let len = frame_len(&head).map_err(io::Error::other)?;
+            if len > FRAME_LEN_MAX {
+                return Err(io::Error::other(format!(
+                    "a frame has {len} bytes, which is too long"
+                )));
+            }
+            let mut frame = Vec::with_capacity(len.min(1 << 20));
+            frame.extend_from_slice(&head);
+            let read =
+                (&mut stream).take((len - FRAME_HEAD) as u64).read_to_end(&mut frame).await?;
+            if read < len - FRAME_HEAD {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            if self.held.fetch_add(len, Ordering::Relaxed) + len > IN_MAX {
+                // The group cannot keep up. The frame is dropped as if it were lost on the way.
+                self.held.fetch_sub(len, Ordering::Relaxed);
+                continue;
+            }
+            let (connection, budget) = (connection.clone(), self.held.clone());
+            member.hear(PeerEvent::Frame(Incoming { connection, frame, budget }));
+            if member.is_dispatch_due() {
+                // Tasks that wait for an answer run first.
+                runtime.yield_now().await;
+                member.dispatch();
+            }
+        }
+    }
+
+    async fn greeted(&self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Connection> {
+        let from = PeerId(stream.read_u64().await?);
+        let client_address = read_address(stream).await?;
+        let address = read_address(stream).await?;
+        if from == self.id || from.0 == 0 {
+            return Err(io::Error::other(format!("member {from} cannot connect to itself")));
+        }
+        let guests = lock(&self.guests);
+        if guests.len() >= GUESTS_MAX && !guests.contains_key(&from) {
+            return Err(io::Error::other("too many brokers are connected"));
+        }
+        let (has_led, has_ended) = Default::default();
+        Ok(Connection { from, address, client_address, has_led, has_ended })
+    }
+}
+
+/// The address at which a member is called. `logged` is from the group's log, `configured` from this
+/// member's configuration, and `announced` from the other member's connection.
+///
+/// The configuration wins, because no leader can change the log after all machines have moved. But a
+/// member that was removed and added again may say that the log is right. A third address is never
+/// used, because a stranger with an empty store could name it.
+fn choose_address<'a>(
+    logged: &'a str,
+    configured: Option<&'a str>,
+    announced: Option<&str>,
+) -> &'a str {
+    configured.filter(|_| announced != Some(logged)).unwrap_or(logged)
+}
+
+async fn read_address(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<String> {
+    let len = usize::from(stream.read_u16().await?);
+    if len > ADDRESS_MAX {
+        return Err(io::Error::other(format!("an address has {len} bytes, which is too long")));
+    }
+    let mut address = vec![0; len];
+    stream.read_exact(&mut address).await?;
+    String::from_utf8(address).map_err(io::Error::other)
+}
+
+fn versions(bytes: &[u8; NEWS_LEN - 4]) -> Versions {
+    let (words, _) = bytes.as_chunks::<8>();
+    let word = |nth: usize| u64::from_be_bytes(words[nth]);
+    Versions {
+        topics: word(0),
+        groups: word(1),
+        offsets: word(2),
+        delays: word(3),
+        others: word(4),
+    }
+}
+
+/// Logs the end of a connection: as a warning only if the other side breaks the members' protocol.
+fn log_end(addr: std::net::SocketAddr, error: &io::Error) {
+    match error.kind() {
+        io::ErrorKind::Other | io::ErrorKind::InvalidData => {
+            tracing::warn!(%addr, %error, "a connection to the peer port was refused");
+        }
+        _ => tracing::debug!(%addr, %error, "a member's connection ended"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_configured_address_wins_unless_the_member_announces_the_logged_one() {
+        for announced in [None, Some("file"), Some("third")] {
+            assert_eq!(choose_address("log", Some("file"), announced), "file");
+            assert_eq!(choose_address("log", None, announced), "log");
+        }
+        assert_eq!(choose_address("log", Some("file"), Some("log")), "log");
+    }
+}

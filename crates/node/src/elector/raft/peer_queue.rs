@@ -1,0 +1,174 @@
+//! The outgoing connection to one member. Any thread may send by writing to the socket directly. A
+//! task makes the connection and writes what the socket did not take at once.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use skua_protocol::sync::lock;
+use skua_remoting::DialError;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::sync::Notify;
+
+use super::entry::{self, Listening};
+use crate::peer_auth::PeerAuth;
+use crate::runtime::{Runtime, Stream};
+
+/// The most bytes that wait to be sent.
+const BYTES_MAX: usize = 64 << 20;
+// With less, a member that lags would get no heartbeats.
+const _: () = assert!(BYTES_MAX >= 2 * skua_raft::IN_FLIGHT_MAX);
+const FRAMES_MAX: usize = 4096;
+const CONNECT: Duration = Duration::from_secs(2);
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A connection whose peer takes nothing for this long is replaced.
+const STUCK: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub struct PeerQueue {
+    out: Mutex<Out>,
+    wake: Notify,
+}
+
+#[derive(Default)]
+struct Out {
+    /// The connection, if it is greeted.
+    stream: Option<Box<dyn Stream>>,
+    waiting: VecDeque<Vec<u8>>,
+    /// The bytes of all waiting frames.
+    bytes: usize,
+    /// The bytes of the first waiting frame that are already written.
+    written: usize,
+    /// The task writes, because the connection did not take everything at once.
+    is_behind: bool,
+}
+
+impl Out {
+    /// Writes the first waiting frame, or flushes if there is none. Returns true after the flush.
+    fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        let stream = Pin::new(self.stream.as_mut().ok_or(io::ErrorKind::NotConnected)?);
+        let Some(frame) = self.waiting.front() else {
+            // TLS keeps the bytes until the flush.
+            ready!(stream.poll_flush(context))?;
+            self.is_behind = false;
+            return Poll::Ready(Ok(true));
+        };
+        match ready!(stream.poll_write(context, &frame[self.written..]))? {
+            0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+            len => self.written += len,
+        }
+        if self.written == frame.len() {
+            self.bytes -= std::mem::take(&mut self.written);
+            self.waiting.pop_front();
+        }
+        Poll::Ready(Ok(false))
+    }
+
+    /// Writes as much as the connection takes. Returns true if nothing is left to write.
+    fn write_now(&mut self) -> bool {
+        loop {
+            match self.poll_write(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(Ok(false)) => {}
+                Poll::Ready(Ok(true)) => return true,
+                // The task gets the same error and connects again.
+                Poll::Ready(Err(_)) | Poll::Pending => return false,
+            }
+        }
+    }
+
+    /// The peer sends nothing on this connection, so only its end can be read.
+    fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Infallible>> {
+        let stream = Pin::new(self.stream.as_mut().ok_or(io::ErrorKind::NotConnected)?);
+        ready!(stream.poll_read(context, &mut ReadBuf::new(&mut [0])))?;
+        Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()))
+    }
+}
+
+impl PeerQueue {
+    fn out(&self) -> MutexGuard<'_, Out> {
+        lock(&self.out)
+    }
+
+    /// Sends a frame, or drops it if too many bytes wait.
+    pub fn send(&self, frame: Vec<u8>) {
+        let mut out = self.out();
+        if out.bytes + frame.len() > BYTES_MAX || out.waiting.len() >= FRAMES_MAX {
+            return;
+        }
+        out.bytes += frame.len();
+        out.waiting.push_back(frame);
+        if !out.is_behind && !out.write_now() {
+            out.is_behind = true;
+            drop(out);
+            self.wake.notify_one();
+        }
+    }
+
+    /// Lets other threads write to the connection until it ends, and writes what they could not.
+    async fn serve(&self, runtime: &Runtime, stream: Box<dyn Stream>) -> io::Result<Infallible> {
+        self.out().stream = Some(stream);
+        let rest = async {
+            loop {
+                let written = poll_fn(|context| self.out().poll_write(context));
+                if runtime.timeout(STUCK, written).await?? {
+                    self.wake.notified().await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            ended = poll_fn(|context| self.out().poll_end(context)) => ended,
+            ended = rest => ended,
+        }
+    }
+}
+
+/// Keeps a connection to the member. Never returns.
+pub async fn send_all(
+    runtime: Runtime,
+    to: Listening,
+    address: String,
+    auth: PeerAuth,
+    greeting: Vec<u8>,
+    queue: Arc<PeerQueue>,
+) {
+    let mut pause = PAUSE_MIN;
+    let mut was_there = None;
+    loop {
+        let error = match runtime.network().connect(&address, CONNECT).await {
+            Ok((mut stream, _)) => {
+                let began = runtime.instant();
+                let sent = async {
+                    let shown = entry::show(&mut stream, to, &auth, runtime.system().random()?);
+                    runtime.timeout(CONNECT, shown).await??;
+                    if was_there.replace(true) != Some(true) {
+                        tracing::info!(member = %to.id, address, "connected to a member");
+                    }
+                    runtime.timeout(STUCK, stream.write_all(&greeting)).await??;
+                    queue.serve(&runtime, stream).await
+                };
+                let Err(ended) = sent.await;
+                // A peer that closes each connection at once is not asked again at once.
+                if runtime.elapsed(began) > PAUSE_MAX {
+                    pause = PAUSE_MIN;
+                }
+                ended
+            }
+            Err(DialError::Lookup(error) | DialError::Connect(error)) => error,
+            Err(DialError::Late) => io::ErrorKind::TimedOut.into(),
+        };
+        if was_there.replace(false) != Some(false) {
+            tracing::warn!(member = %to.id, address, %error, "no connection to a member");
+        }
+        // The waiting frames would be out of date on the next connection.
+        *queue.out() = Out::default();
+        runtime.sleep(pause).await;
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
+}

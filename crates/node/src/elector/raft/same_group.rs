@@ -1,0 +1,80 @@
+//! A follower copies tables from its leader, and forwards requests of clients to it. The leader's
+//! address can be a name that leads to a broker of another installation for a while. So the follower
+//! asks for the group's origin first, on each new connection.
+
+use std::net::SocketAddr;
+
+use skua_acl::Credentials;
+use skua_broker::GROUP_ORIGIN;
+use skua_protocol::request::GetBrokerHaStatus;
+use skua_protocol::{Command, ResponseCode};
+use skua_remoting::ServerCheck;
+
+use super::control::origin_text;
+use super::member::Handle;
+use crate::runtime::Runtime;
+
+pub(super) struct SameGroup {
+    pub member: Handle,
+    /// The account of brokers.
+    pub account: Option<Credentials>,
+    pub runtime: Runtime,
+}
+
+impl std::fmt::Debug for SameGroup {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SameGroup")
+    }
+}
+
+impl ServerCheck for SameGroup {
+    fn request(&self, to: SocketAddr) -> Command {
+        let mut request = Command::request(&GetBrokerHaStatus {});
+        request.fields.push(GROUP_ORIGIN, "true");
+        if let Some(account) = &self.account {
+            account.sign_for(&mut request, to, self.runtime.now());
+        }
+        request
+    }
+
+    fn judge(&self, answer: &Command) -> Result<(), String> {
+        judge(&origin_text(&self.member.status()), answer)
+    }
+}
+
+fn judge(own: &str, answer: &Command) -> Result<(), String> {
+    let remark = answer.remark.as_deref().unwrap_or_default();
+    // Such a broker gives no tables either, and checks each client itself. ACL 1.0 has no code for this.
+    if answer.code == ResponseCode::NoPermission as i32 || remark.contains("AclException") {
+        return Ok(());
+    }
+    if answer.code != ResponseCode::Success as i32 {
+        return Err(format!("this broker does not name its group: {remark}"));
+    }
+    // A leader of version 0.2.0 names no origin.
+    match answer.fields.get(GROUP_ORIGIN) {
+        Some(origin) if origin != own => Err(format!(
+            "this broker is in another group with the same name (origin {origin}, not {own}); \
+             check brokerIP1 of the leader, and DNS"
+        )),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_broker_of_the_same_origin_passes() {
+        let passes = |origin: &'static str| {
+            let mut answer = Command::success();
+            answer.fields.push(GROUP_ORIGIN, origin);
+            judge("0a", &answer).is_ok()
+        };
+        assert!(passes("0a") && !passes("0b") && !passes("none"));
+        assert!(judge("0a", &Command::success()).is_ok(), "a leader that is not upgraded yet");
+        assert!(judge("0a", &Command::error(ResponseCode::NoPermission, "who?")).is_ok());
+        assert!(judge("0a", &Command::error(ResponseCode::SystemBusy, "later")).is_err());
+    }
+}

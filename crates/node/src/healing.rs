@@ -1,0 +1,283 @@
+//! Connects the store with the other brokers of its name, which have copies of its log. The store
+//! decides what to fetch, and checks it. This is the same in all replicated modes.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use bytes::Bytes;
+use skua_broker::Broker;
+use skua_config::Settings;
+use skua_protocol::names::MASTER_ID;
+use skua_protocol::request::ReadLog;
+use skua_protocol::sync::lock;
+use skua_protocol::{PhysicalOffset, ResponseCode};
+use skua_remoting::CallError;
+use skua_store::{CHECKSUMS_FOLDER, Fetched, OtherCopies, Store, StoreOptions};
+
+use crate::name_servers::NameServers;
+use crate::replication::from_slaves::Slaves;
+use crate::replication::java;
+use crate::replication::survey::survey;
+use crate::runtime::{Instant, Runtime};
+
+/// The file in the store's root that lists the other brokers, because name servers forget a broker
+/// while it is away.
+const MEMBERS_FILE: &str = "members";
+/// A broker that no name server has listed for so long no longer counts as a copy.
+const FORGET_AFTER: Duration = Duration::from_secs(24 * 3600);
+const MEMBERS_MAX: usize = 32;
+/// The time limit of one answer, in milliseconds.
+const CALL_MS: u64 = 3000;
+/// The time between two rounds of the scrub, and between two calls that have failed.
+const ROUND: Duration = Duration::from_secs(1);
+/// Rounds between two updates of the members.
+const ROUNDS_PER_LOOK: u64 = 30;
+/// The pause of a reader that waits for an unreachable member, because it tries again at once.
+const PAUSE: Duration = Duration::from_millis(20);
+/// How long a start waits for other members, which may be starting, too.
+const START: Duration = Duration::from_secs(30);
+
+fn members_file(settings: &Settings) -> PathBuf {
+    Path::new(&settings.store.store_path_root_dir).join(MEMBERS_FILE)
+}
+
+/// The saved addresses of the other brokers, one in each line. A damaged line still stands for a
+/// member, so that readers wait instead of skipping.
+pub(crate) fn saved_members(runtime: &Runtime, settings: &Settings) -> String {
+    let saved = crate::refill::read_text(&**runtime.disk(), &members_file(settings));
+    saved.ok().flatten().unwrap_or_default()
+}
+
+/// The other brokers that have a copy of the log.
+pub struct Copies {
+    runtime: Runtime,
+    /// `None` for a tool, which is told the member.
+    own: Option<OwnBroker>,
+    members: Mutex<BTreeMap<String, Member>>,
+    /// When the name servers were last asked.
+    looked: Mutex<Option<Instant>>,
+}
+
+struct OwnBroker {
+    settings: Arc<Settings>,
+    namesrvs: NameServers,
+    address: String,
+}
+
+struct Member {
+    listed: Instant,
+    /// When the last call ended, if it has failed.
+    failed: Option<Instant>,
+}
+
+impl Member {
+    fn new(listed: Instant) -> Self {
+        Self { listed, failed: None }
+    }
+}
+
+impl fmt::Debug for Copies {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(lock(&self.members).keys()).finish()
+    }
+}
+
+impl Copies {
+    /// For the broker at `address`.
+    pub fn of_broker(
+        runtime: &Runtime,
+        settings: &Arc<Settings>,
+        namesrvs: &NameServers,
+        address: &str,
+    ) -> Arc<Self> {
+        let known = saved_members(runtime, settings);
+        let known = known.lines().filter(|line| !line.is_empty() && *line != address);
+        let (settings, namesrvs, address) = (settings.clone(), namesrvs.clone(), address.into());
+        let own = Some(OwnBroker { settings, namesrvs, address });
+        Arc::new(Self { own, ..Self::at(runtime, known) })
+    }
+
+    /// The brokers at these addresses.
+    pub fn at<'a>(runtime: &Runtime, addresses: impl IntoIterator<Item = &'a str>) -> Self {
+        let members =
+            addresses.into_iter().map(|addr| (addr.to_owned(), Member::new(runtime.instant())));
+        let members = Mutex::new(members.take(MEMBERS_MAX).collect());
+        Self { runtime: runtime.clone(), own: None, members, looked: Mutex::default() }
+    }
+
+    /// The ids and addresses of the other brokers, as the name servers list them now.
+    async fn listed(&self) -> anyhow::Result<Vec<(i64, String)>> {
+        let runtime = &self.runtime;
+        let own = self.own.as_ref().context("a tool asks no name server")?;
+        let (namesrvs, client) = (own.namesrvs.clone(), runtime.client());
+        let finder = Slaves::new(runtime.clone(), client, namesrvs, &own.address, &own.settings);
+        finder.other_brokers().await.context("no name server answers")
+    }
+
+    /// Updates the members and their file, at most once per round.
+    fn look(&self) {
+        let runtime = &self.runtime;
+        let mut looked = lock(&self.looked);
+        let is_due = looked.is_none_or(|at| runtime.elapsed(at) >= ROUND);
+        let Some(own) = self.own.as_ref().filter(|_| is_due) else { return };
+        let listed = runtime.block_on(self.listed());
+        *looked = Some(runtime.instant());
+        let Ok(Ok(listed)) = listed else { return };
+        let lines: String = {
+            let mut members = lock(&self.members);
+            for (_, addr) in listed {
+                let now = runtime.instant();
+                members.entry(addr).or_insert(Member::new(now)).listed = now;
+            }
+            let mut times: Vec<_> = members.values().map(|member| member.listed).collect();
+            times.sort_unstable();
+            let oldest = times.into_iter().nth_back(MEMBERS_MAX);
+            members.retain(|_, Member { listed, .. }| {
+                runtime.elapsed(*listed) < FORGET_AFTER && Some(*listed) > oldest
+            });
+            members.keys().map(|addr| format!("{addr}\n")).collect()
+        };
+        if saved_members(runtime, &own.settings) != lines
+            && let Err(cause) =
+                runtime.disk().write_whole(&members_file(&own.settings), lines.as_bytes())
+        {
+            tracing::warn!(%cause, "cannot save the list of the other brokers");
+        }
+    }
+
+    /// Returns bytes of the member's log; none if it does not have them. Blocks the calling thread,
+    /// and needs no other task, because the reader that has found damage may be blocking a worker.
+    pub fn ask(&self, member: &str, at: u64, len: usize) -> anyhow::Result<Bytes> {
+        self.runtime.block_on(self.fetch(member, at, len))?
+    }
+
+    async fn fetch(&self, member: &str, at: u64, len: usize) -> anyhow::Result<Bytes> {
+        let runtime = &self.runtime;
+        let client = runtime.client();
+        let request = ReadLog { offset: at.try_into()?, length: len.try_into()? };
+        match client.request_with_body(member, &request, "", CALL_MS).await {
+            Err(CallError::Refused { code, .. })
+                if code == ResponseCode::RequestCodeNotSupported as i32 => {}
+            answer => return Ok(answer?.1),
+        }
+        let log = survey(&client, member, CALL_MS).await?;
+        if log.has_controller || !(log.min..log.end).contains(&at) {
+            return Ok(Bytes::new());
+        }
+        Ok(java::read_log(runtime, &log.ha, at..log.end.min(at + len as u64)).await?.into())
+    }
+
+    /// Waits until another broker is the master and answers.
+    pub async fn wait_for_master(&self) -> anyhow::Result<()> {
+        let runtime = &self.runtime;
+        let began = runtime.instant();
+        loop {
+            for (id, addr) in self.listed().await.unwrap_or_default() {
+                if id == MASTER_ID && self.fetch(&addr, 0, 1).await.is_ok() {
+                    return Ok(());
+                }
+            }
+            if runtime.elapsed(began) > START {
+                bail!("no other member is the master");
+            }
+            runtime.sleep(ROUND).await;
+        }
+    }
+
+    /// Opens the store. If the start finds damage, it waits some time for the other brokers.
+    pub async fn open_store(self: &Arc<Self>, mut options: StoreOptions) -> anyhow::Result<Store> {
+        let runtime = &self.runtime;
+        options.other_copies = Some(self.clone());
+        let began = runtime.instant();
+        loop {
+            let attempt = options.clone();
+            let open = move |runtime: &Runtime| {
+                Store::open(attempt, runtime.disk().clone(), runtime.now())
+            };
+            match runtime.spawn_blocking(open).await? {
+                Err(error) if error.waits_for_copy() && runtime.elapsed(began) < START => {
+                    runtime.sleep(ROUND).await
+                }
+                Err(error) if error.waits_for_copy() => bail!(
+                    "{error}. Start the other brokers, {self:?}. If they cannot start either, see \
+                     `skua store verify --help`. If they are gone for good, delete {}",
+                    options.root.join(MEMBERS_FILE).display()
+                ),
+                opened => return Ok(opened?),
+            }
+        }
+    }
+
+    /// Runs the store's scrub from the time when its log is first replicated.
+    pub async fn scrub(self: Arc<Self>, broker: Arc<Broker>, store: Arc<Store>) {
+        let runtime = &self.runtime;
+        let settings = broker.current_settings();
+        let root = Path::new(&settings.store.store_path_root_dir);
+        let has_sums = runtime.disk().exists(&root.join(CHECKSUMS_FOLDER));
+        let slaves = || broker.slaves().0.len();
+        while !(has_sums || store.is_raft() || store.is_copy() || slaves() > 0) {
+            runtime.sleep(ROUND).await;
+        }
+        let mut said = String::new();
+        for round in 0_u64.. {
+            let is_new = round < ROUNDS_PER_LOOK || lock(&self.members).len() < slaves();
+            let bytes = broker.current_settings().store.scrub_bytes_per_second;
+            let (copies, store) = (self.clone(), store.clone());
+            let done = runtime.spawn_blocking(move |_| {
+                if is_new || round.is_multiple_of(ROUNDS_PER_LOOK) {
+                    copies.look();
+                }
+                store.scrub(u64::try_from(bytes).unwrap_or(0))
+            });
+            if let Ok(Err(cause)) = done.await
+                && std::mem::replace(&mut said, cause.to_string()) != said
+            {
+                tracing::warn!(%cause, "a part of the commit log is not checked");
+            }
+            runtime.sleep(ROUND).await;
+        }
+    }
+}
+
+impl OtherCopies for Copies {
+    fn members(&self) -> Vec<String> {
+        self.look();
+        let members = lock(&self.members);
+        let mut addresses: Vec<_> = members.keys().cloned().collect();
+        // A member that does not answer would delay every healing.
+        addresses.sort_by_key(|addr| members[addr].failed);
+        addresses
+    }
+
+    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> Fetched {
+        let runtime = &self.runtime;
+        let failed = lock(&self.members).get(member).and_then(|member| member.failed);
+        if failed.is_some_and(|at| runtime.elapsed(at) < ROUND) {
+            let _ = runtime.block_on(runtime.sleep(PAUSE));
+            return Fetched::NotNow;
+        }
+        let note = |failed: bool| {
+            if let Some(member) = lock(&self.members).get_mut(member) {
+                member.failed = failed.then(|| runtime.instant());
+            }
+        };
+        // Only one reader per round waits for a member that has failed before.
+        note(failed.is_some());
+        let answer = self.ask(member, at.0, len);
+        note(answer.is_err());
+        match answer {
+            Ok(bytes) if bytes.is_empty() => Fetched::Missing,
+            Ok(bytes) => Fetched::Bytes(bytes),
+            Err(error) => {
+                if failed.is_none() {
+                    tracing::warn!(member, %error, "a broker does not send its copy of damaged bytes");
+                }
+                Fetched::NotNow
+            }
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Everything between a broker and its machine: the start, registration, replication links,
+//! elections, changes of the role, healing, and the acting master.
+//!
+//! This crate reaches clock, tasks, network and disk only through a [`Runtime`]. The binary and the
+//! simulation each have one, and both start a broker with [`Node::start`] and a controller with
+//! [`ControllerNode::start`]. `tokio::select!` is always `biased`, because a seed must decide the
+//! order of all events.
+
+mod acting;
+mod controller;
+mod elector;
+mod healing;
+mod java_slaves;
+mod known_master;
+mod name_servers;
+mod neighbours;
+mod node;
+mod outbound;
+mod peer_auth;
+mod peer_connections;
+mod refill;
+mod registration;
+mod replication;
+mod role;
+mod routes;
+pub mod runtime;
+mod switch;
+mod text;
+
+pub use controller::{Calls, ControllerNode, ControllerService, Counters};
+pub use elector::raft::peers::{controller_options, group_options};
+pub use elector::raft::{Control, MustRestart};
+pub use healing::Copies;
+pub use java_slaves::JavaSlaves;
+pub use name_servers::NameServers;
+pub use node::{Node, NodeOptions, Serving};
+pub use peer_auth::PeerAuth;
+pub use registration::RegisteredAt;
+pub use runtime::Runtime;
+pub use text::{host_and_port, with_causes};

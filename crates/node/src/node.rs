@@ -1,0 +1,398 @@
+//! Starts and stops a broker with its store, its timed work, its elector and its registrations.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::Context;
+use skua_broker::{Broker, BrokerOptions};
+use skua_config::{BrokerRole, Settings};
+use skua_ha::Replicas;
+use skua_raft::GroupOptions;
+use skua_remoting::ServerCheck;
+use skua_store::{Step, Store, check_start, check_tables};
+use tokio::sync::{Notify, watch};
+
+use crate::acting::Acting;
+use crate::elector::controller::{self, Member};
+use crate::elector::raft::{self, Control, Raft, peers};
+use crate::healing::Copies;
+use crate::java_slaves::JavaSlaves;
+use crate::known_master::KnownMaster;
+use crate::name_servers::NameServers;
+use crate::neighbours::Neighbours;
+use crate::outbound::OutboundCalls;
+use crate::peer_auth::PeerAuth;
+use crate::refill;
+use crate::registration::{self, RegisteredAt, Registrar};
+use crate::replication::from_slaves::Slaves;
+use crate::replication::{EpochLog, MasterStart, Replication};
+use crate::role::RoleChanger;
+use crate::routes::Routes;
+use crate::runtime::{Runtime, Task, Thread};
+use crate::switch::Switch;
+use crate::text::host_and_port;
+
+/// Longest sleep of timed work, so that a clock that goes back delays it by no more than this.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
+
+/// The smallest jump of the wall clock that the log names.
+const JUMP_MIN_MS: i64 = 1000;
+
+pub struct NodeOptions {
+    pub settings: Settings,
+    /// The address in message ids.
+    pub store_host: SocketAddr,
+    /// The address that name servers give to clients, as `host:port`.
+    pub address: String,
+}
+
+/// What the ports for clients need.
+pub struct Serving<'a> {
+    pub settings: &'a Arc<Settings>,
+    pub broker: &'a Arc<Broker>,
+    pub java_slaves: &'a Arc<JavaSlaves>,
+    /// In a Raft group, each connection to the leader must pass this check.
+    pub leader_check: Option<Arc<dyn ServerCheck>>,
+}
+
+/// A running broker, without its ports for clients.
+pub struct Node {
+    broker: Arc<Broker>,
+    store: Arc<Store>,
+    outbound: Arc<OutboundCalls>,
+    registrar: Registrar,
+    acting: Option<Acting>,
+    replication: Option<Replication>,
+    raft: Option<Raft>,
+    member: Option<Member>,
+    /// The scrub of the log, and the time limits of requests.
+    tasks: Vec<Task>,
+    ends_timed_work: Arc<AtomicBool>,
+    threads: Vec<Thread>,
+}
+
+impl Node {
+    /// Opens the store, which may include recovery, calls `open_ports`, and starts to register.
+    ///
+    /// If the error is [`MustRestart`](raft::MustRestart), the caller starts the process again.
+    pub async fn start<Ports>(
+        runtime: &Runtime,
+        NodeOptions { mut settings, store_host, address }: NodeOptions,
+        open_ports: impl AsyncFnOnce(Serving<'_>) -> anyhow::Result<Ports>,
+    ) -> anyhow::Result<(Self, Ports)> {
+        let auth = PeerAuth::of(&settings)?;
+        let group = peers::group_options(&settings)?;
+        let group = group.map(|group| peers::for_machine(group, runtime.system())).transpose()?;
+        if let Some(group) = &group {
+            // Java: the broker id of a follower is its member number plus one.
+            settings.broker.broker_id = i64::try_from(group.id.0).unwrap_or(1);
+        }
+        let settings = Arc::new(settings);
+        let is_slave = settings.store.broker_role == BrokerRole::Slave && group.is_none();
+        let (store, name_servers, copies) =
+            open_store(runtime, &settings, group.as_ref(), &address).await?;
+
+        let client = runtime.client();
+        let slaves =
+            Slaves::new(runtime.clone(), client.clone(), name_servers.clone(), &address, &settings);
+        let lacks = if is_slave || group.is_some() {
+            None
+        } else {
+            slaves.look(&store, settings.store.store_path_root_dir.as_ref()).await
+        };
+        if lacks.is_some() {
+            store.become_copy();
+            store.set_timer_delivers(false);
+        }
+        let epoch_log =
+            store.is_controlled().then(|| EpochLog::open(runtime, store.clone(), &settings));
+        let epoch_log = epoch_log.transpose()?;
+        let master = Arc::new(KnownMaster::new(&settings));
+        let cluster = settings.broker.broker_cluster_name.clone();
+        let outbound = Arc::new(OutboundCalls {
+            runtime: runtime.clone(),
+            registrations: Arc::default(),
+            due: Default::default(),
+            routes: Routes::new(runtime.clone(), client.clone(), name_servers.clone()),
+            neighbours: Neighbours::new(
+                runtime.clone(),
+                client.clone(),
+                name_servers.clone(),
+                cluster,
+            ),
+            client: client.clone(),
+            master: master.clone(),
+            switch: Default::default(),
+            group: Default::default(),
+            to_leader: Default::default(),
+            epoch_log: epoch_log.clone(),
+        });
+        let replicas =
+            Replicas::new(u64::try_from(settings.store.ha_max_gap_not_in_sync).unwrap_or(0));
+        let options = BrokerOptions {
+            settings: settings.clone(),
+            store: store.clone(),
+            outside: outbound.clone(),
+            replicas: replicas.clone(),
+            address: store_host,
+            broker_addr: address.clone(),
+            ha_address: host_and_port(&settings.broker.broker_ip2, settings.store.ha_listen_port),
+            process_id: runtime.system().process_id() as u16,
+            salt: runtime.now().0 as u32,
+        };
+        let broker = Broker::new(options, runtime.now())?;
+        if lacks.is_some() || epoch_log.is_some() {
+            // Requests wait for a short time, until the broker has its role.
+            broker.forward_to_master();
+        }
+        broker.follow_store();
+        let role = RoleChanger::new(runtime.clone(), broker.clone(), store.clone(), master.clone());
+
+        let raft = match group {
+            Some(group) => {
+                match Raft::start(runtime, group, &role, &store, &settings, &auth).await {
+                    Ok(raft) => Some(raft),
+                    Err(error) => {
+                        return Err(
+                            raft::replace_if_broken(runtime, error, &settings, &copies).await
+                        );
+                    }
+                }
+            }
+            None => None,
+        };
+        let leader_check = raft.as_ref().and_then(|raft| raft.leader_check(&auth));
+        if let Some(raft) = &raft {
+            let _ = outbound.group.set(raft.control());
+            let _ = outbound.to_leader.set(runtime.checking_client(leader_check.clone()));
+        }
+        let (due_runs, ends_timed_work) = (Arc::<Notify>::default(), Arc::<AtomicBool>::default());
+        let tasks = vec![
+            runtime.spawn(copies.scrub(broker.clone(), store.clone())),
+            runtime.spawn(keep_time_limits(runtime.clone(), broker.clone(), due_runs.clone())),
+        ];
+        let mut threads = runtime.spawn_workers(&store)?;
+        let due = timed_work(broker.clone(), outbound.clone(), due_runs, ends_timed_work.clone());
+        threads.push(runtime.spawn_thread("due", due)?);
+
+        let java_slaves = Arc::<JavaSlaves>::default();
+        let serving = Serving {
+            settings: &settings,
+            broker: &broker,
+            java_slaves: &java_slaves,
+            leader_check,
+        };
+        let ports = open_ports(serving).await?;
+
+        let serves = Arc::new(watch::Sender::new(raft.is_some()));
+        let mut replication = None;
+        if raft.is_none() {
+            let (serves, epoch_log) = (serves.clone(), epoch_log.clone());
+            let started = Replication::start(
+                runtime,
+                role.clone(),
+                store.clone(),
+                settings.clone(),
+                replicas.clone(),
+                MasterStart { auth, slaves, lacks, serves, java_slaves, epoch_log },
+            )?;
+            let _ = outbound.switch.set(Arc::new(Switch::new(
+                runtime.clone(),
+                &role,
+                store.clone(),
+                replicas,
+                client.clone(),
+            )));
+            replication = Some(started);
+        }
+        let parts = epoch_log.map(|log| controller::Parts {
+            runtime: runtime.clone(),
+            broker: broker.clone(),
+            store: store.clone(),
+            log,
+            role,
+            settings: settings.clone(),
+            serves: serves.clone(),
+        });
+        let member = parts.map(|parts| Member::start(parts, address)).transpose()?;
+        let mut online = serves.subscribe();
+        let acting = Acting::start(runtime, &broker, &name_servers, &client, &mut online);
+        let parts = registration::Parts {
+            runtime: runtime.clone(),
+            broker: broker.clone(),
+            client,
+            requests: outbound.registrations.clone(),
+            master,
+        };
+        let registrar = Registrar::start(parts, name_servers, online);
+        let node = Self {
+            broker,
+            store,
+            outbound,
+            registrar,
+            acting,
+            replication,
+            raft,
+            member,
+            tasks,
+            ends_timed_work,
+            threads,
+        };
+        Ok((node, ports))
+    }
+
+    pub fn broker(&self) -> &Arc<Broker> {
+        &self.broker
+    }
+
+    pub fn store(&self) -> &Arc<Store> {
+        &self.store
+    }
+
+    pub fn registered_at(&self) -> Arc<RegisteredAt> {
+        self.registrar.reached()
+    }
+
+    /// The Raft group, if the broker is a member of one.
+    pub fn group(&self) -> Option<Arc<Control>> {
+        self.raft.as_ref().map(Raft::control)
+    }
+
+    /// Returns when the process must restart, because the store must be replaced or truncated.
+    pub async fn wants_restart(&self) {
+        match (&self.replication, &self.raft) {
+            (Some(replication), _) => replication.wants_restart().await,
+            (None, Some(raft)) => raft.wants_restart().await,
+            (None, None) => std::future::pending().await,
+        }
+    }
+
+    /// Hands the role over if it is elected, unregisters, awaits `close_ports`, saves every table,
+    /// flushes the store and removes its abort file.
+    pub async fn stop(self, close_ports: impl Future<Output = ()>) -> anyhow::Result<()> {
+        let runtime = &self.outbound.runtime;
+        if let Some(raft) = &self.raft {
+            raft.leave().await;
+        }
+        if let Some(member) = self.member {
+            // Routes would have no master if this broker registered as a slave before its successor.
+            self.registrar.keep_role();
+            member.leave().await;
+        }
+        if let Some(acting) = self.acting {
+            acting.stop().await;
+        }
+        self.registrar.stop().await;
+        drop(self.tasks);
+        // Answer parked pulls now, because they would delay the stop.
+        self.broker.shutdown(runtime.now());
+        close_ports.await;
+        self.ends_timed_work.store(true, Ordering::SeqCst);
+        self.outbound.due.wake();
+        if let Some(replication) = self.replication {
+            replication.stop();
+        }
+        // Save again, because some requests came meanwhile.
+        self.broker.shutdown(runtime.now());
+        if let Some(raft) = self.raft {
+            raft.stop().await;
+        }
+        let closed = self.store.close();
+        for thread in self.threads {
+            thread.join().await;
+        }
+        closed.context("the store was not closed cleanly")?;
+        tracing::info!("stopped");
+        Ok(())
+    }
+}
+
+/// Does what the last run has requested, and opens the store. Damage is healed from other brokers.
+async fn open_store(
+    runtime: &Runtime,
+    settings: &Arc<Settings>,
+    group: Option<&GroupOptions>,
+    address: &str,
+) -> anyhow::Result<(Arc<Store>, NameServers, Arc<Copies>)> {
+    let (mut options, disk) = (runtime.store_options(settings)?, &**runtime.disk());
+    let is_slave = settings.store.broker_role == BrokerRole::Slave && group.is_none();
+    let root = options.root.clone();
+    let cannot_open = || format!("cannot open the store (storePathRootDir={})", root.display());
+    refill::set_aside_at_start(disk, &options, is_slave, group.is_some())?;
+    // Some of the next steps write into the store's folder before the store is opened.
+    check_start(&options, disk).with_context(cannot_open)?;
+    if !is_slave && group.is_none() && !settings.broker.enable_controller_mode {
+        check_tables(&options, disk).with_context(cannot_open)?;
+    }
+    let name_servers = NameServers::start(runtime, &settings.broker).await?;
+    let copies = Copies::of_broker(runtime, settings, &name_servers, address);
+    if let Some(group) = group
+        && let Err(error) = raft::prepare_store(runtime, group, &mut options)
+    {
+        return Err(raft::replace_if_broken(runtime, error, settings, &copies).await);
+    }
+    if settings.broker.enable_controller_mode {
+        Member::prepare(runtime, &mut options, settings);
+    }
+    let ends_at = refill::truncation_at_start(disk, &root, is_slave)?;
+    options.ends_at = ends_at;
+    let store = match copies.open_store(options).await {
+        Err(error) if group.is_some() => {
+            Err(raft::replace_if_broken(runtime, error, settings, &copies).await)
+        }
+        opened => opened,
+    };
+    let store = Arc::new(store.with_context(cannot_open)?);
+    if ends_at.is_some() {
+        refill::truncation_done(disk, &root)?;
+    }
+    Ok((store, name_servers, copies))
+}
+
+/// Runs the broker's timed work at each of its deadlines, and when the broker asks for it.
+fn timed_work(
+    broker: Arc<Broker>,
+    outbound: Arc<OutboundCalls>,
+    runs: Arc<Notify>,
+    ends: Arc<AtomicBool>,
+) -> Step {
+    let runtime = outbound.runtime.clone();
+    let mut offset_ms = clock_offset_ms(&runtime);
+    Box::new(move |context| {
+        let jump_ms =
+            clock_offset_ms(&runtime).map(|now| now - offset_ms.replace(now).unwrap_or(now));
+        if let Some(jump_ms) = jump_ms.filter(|ms| ms.abs() >= JUMP_MIN_MS) {
+            let direction = if jump_ms > 0 { "forward" } else { "back" };
+            tracing::warn!(ms = jump_ms.abs(), "the clock of this machine has jumped {direction}");
+        }
+        outbound.due.register(context.waker());
+        if ends.load(Ordering::SeqCst) {
+            return None;
+        }
+        runs.notify_one();
+        let next = broker.run_due(runtime.now());
+        Some(next.map_or(SLEEP_MAX, |at| runtime.until(at)).min(SLEEP_MAX))
+    })
+}
+
+/// The wall clock minus the monotonic clock, which changes only if the wall clock jumps. `None` if the
+/// thread was paused between its looks at the two.
+fn clock_offset_ms(runtime: &Runtime) -> Option<i64> {
+    let (before, now) = (runtime.instant(), runtime.now());
+    (runtime.elapsed(before) < Duration::from_millis(10))
+        .then(|| now.0 - before.0.as_millis() as i64)
+}
+
+/// Answers requests at their time limit, even while the thread `due` waits for a stalled disk.
+async fn keep_time_limits(runtime: Runtime, broker: Arc<Broker>, due_runs: Arc<Notify>) {
+    const PAUSE: Duration = Duration::from_millis(100);
+    loop {
+        due_runs.notified().await;
+        runtime.sleep(PAUSE).await;
+        while broker.end_waits_while_busy(runtime.now()) {
+            runtime.sleep(PAUSE).await;
+        }
+    }
+}

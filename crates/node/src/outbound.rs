@@ -1,0 +1,154 @@
+//! Implements what the broker needs from its process ([`Outside`]).
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use futures_util::task::AtomicWaker;
+use skua_broker::{CallFailed, Outside};
+use skua_config::Settings;
+use skua_ha::Epochs;
+use skua_protocol::body::RouteData;
+use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
+use skua_protocol::service::BoxFuture;
+use skua_protocol::{Command, Millis};
+use skua_remoting::CallError;
+
+use crate::elector::raft::Control;
+use crate::known_master::KnownMaster;
+use crate::neighbours::Neighbours;
+use crate::registration::Requests;
+use crate::replication::EpochLog;
+use crate::routes::Routes;
+use crate::runtime::{Client, Runtime};
+use crate::switch::Switch;
+
+/// Why a role cannot be moved yet.
+const STARTING: &str = "the broker is starting, or its group decides who is master";
+const NO_GROUP: &str = "this broker is in no group that elects its master";
+
+/// The services that the process gives to the broker: calls to other servers, registrations, timed
+/// work and the configuration file.
+pub struct OutboundCalls {
+    pub runtime: Runtime,
+    pub registrations: Arc<Requests>,
+    /// Wakes the thread for the broker's timed work.
+    pub due: AtomicWaker,
+    pub routes: Arc<Routes>,
+    pub neighbours: Arc<Neighbours>,
+    pub client: Client,
+    pub master: Arc<KnownMaster>,
+    /// Set when the broker has started.
+    pub switch: OnceLock<Arc<Switch>>,
+    /// Set if a group elects its master.
+    pub group: OnceLock<Arc<Control>>,
+    /// Set in such a group. Its members call only their leader.
+    pub to_leader: OnceLock<Client>,
+    /// Set in controller mode.
+    pub epoch_log: Option<Arc<EpochLog>>,
+}
+
+impl OutboundCalls {
+    /// A change of roles must not stop halfway because the connection of its request ends.
+    fn to_its_end<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, String>> + Send + 'static,
+    ) -> BoxFuture<Result<T, String>> {
+        let done = self.runtime.run_to_end(work);
+        Box::pin(async { done.await.map_err(|error| error.to_string())? })
+    }
+}
+
+impl Outside for OutboundCalls {
+    fn now(&self) -> Millis {
+        self.runtime.now()
+    }
+
+    fn local_text(&self, at: Millis) -> String {
+        self.runtime.system().local_text(at)
+    }
+
+    fn master_is_at(&self, ha: &str, address: Option<&str>) {
+        self.ask_controller();
+        self.master.found(Some(ha), address);
+    }
+
+    fn has_lease(&self) -> bool {
+        self.epoch_log.as_ref().is_none_or(|log| log.has_lease())
+    }
+
+    fn epochs(&self) -> Option<Epochs> {
+        self.epoch_log.as_ref().map(|log| log.epochs())
+    }
+
+    fn ask_controller(&self) {
+        if let Some(log) = self.epoch_log.as_ref() {
+            log.ask_controller.notify_one();
+        }
+    }
+
+    fn register(&self) -> BoxFuture<()> {
+        self.registrations.ask(&self.runtime)
+    }
+
+    fn route(&self, topic: &str) -> BoxFuture<Option<RouteData>> {
+        let (routes, topic) = (self.routes.clone(), topic.to_owned());
+        Box::pin(async move { routes.of(&topic).await.map(|route| RouteData::clone(&route)) })
+    }
+
+    fn wake(&self, _at: Millis) {
+        self.due.wake();
+    }
+
+    fn master(&self) -> Option<String> {
+        self.master.addresses.borrow().address.clone()
+    }
+
+    fn call(
+        &self,
+        addr: &str,
+        request: Command,
+        timeout_ms: u64,
+    ) -> BoxFuture<Result<Command, CallFailed>> {
+        let client = self.to_leader.get().unwrap_or(&self.client).clone();
+        let addr = addr.to_owned();
+        Box::pin(async move {
+            client.call(&addr, request, timeout_ms).await.map_err(|error| match error {
+                CallError::Lookup { .. }
+                | CallError::Connect { .. }
+                | CallError::ConnectTimeout { .. }
+                | CallError::Full { .. }
+                | CallError::GoAway { .. } => CallFailed::NotSent(error.to_string()),
+                _ => CallFailed::NoAnswer(error.to_string()),
+            })
+        })
+    }
+
+    fn call_broker(
+        &self,
+        name: &str,
+        request: Command,
+        timeout_ms: u64,
+    ) -> BoxFuture<Result<Command, String>> {
+        let (neighbours, name) = (self.neighbours.clone(), name.to_owned());
+        Box::pin(async move { neighbours.call(&name, request, timeout_ms).await })
+    }
+
+    fn raft_control(&self, asked: RaftControl) -> BoxFuture<Result<Vec<u8>, String>> {
+        let group = self.group.get().cloned();
+        self.to_its_end(async move { group.ok_or(NO_GROUP)?.handle(asked).await })
+    }
+
+    fn hand_over(&self, asked: HandOver) -> BoxFuture<Result<HandOverResponse, String>> {
+        let switch = self.switch.get().cloned();
+        self.to_its_end(async move { switch.ok_or(STARTING)?.hand_over(asked).await })
+    }
+
+    fn take_over(&self, asked: TakeOver) -> BoxFuture<Result<TakeOverResponse, String>> {
+        let switch = self.switch.get().cloned();
+        self.to_its_end(async move { switch.ok_or(STARTING)?.take_over(asked).await })
+    }
+
+    fn save_settings(&self, settings: &Settings) -> io::Result<()> {
+        self.runtime.system().save_settings(settings)
+    }
+}

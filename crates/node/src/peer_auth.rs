@@ -1,0 +1,27 @@
+//! How brokers recognise each other.
+
+use anyhow::Context;
+use skua_acl::Credentials;
+use skua_broker::inner_credentials;
+use skua_config::Settings;
+
+/// Credentials by which brokers recognise each other at the ports for replication and for groups that elect
+/// their master.
+#[derive(Clone, Default)]
+pub struct PeerAuth {
+    /// The account of `innerClientAuthenticationCredentials`.
+    pub account: Option<Credentials>,
+    /// This broker has access control, so these ports refuse strangers, too.
+    pub guarded: bool,
+}
+
+impl PeerAuth {
+    pub fn of(settings: &Settings) -> anyhow::Result<Self> {
+        let account =
+            inner_credentials(&settings.auth).context("innerClientAuthenticationCredentials")?;
+        let auth = &settings.auth;
+        let guarded =
+            auth.authentication_enabled || auth.authorization_enabled || settings.broker.acl_enable;
+        Ok(Self { account, guarded })
+    }
+}

@@ -1,0 +1,351 @@
+//! Registers the broker at its name servers. Each name server has its own task, so that a dead one
+//! does not delay the others.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use futures_util::future::join_all;
+use skua_broker::{Broker, Registration};
+use skua_protocol::json;
+use skua_protocol::request::{QueryDataVersion, QueryDataVersionResponse, RegisterBrokerResponse};
+use skua_protocol::service::BoxFuture;
+use skua_protocol::{Command, ResponseCode};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+
+use crate::known_master::KnownMaster;
+use crate::name_servers::NameServers;
+use crate::runtime::{Client, Runtime, Task};
+
+/// The time limit for a name server's answer.
+const CALL_MS: u64 = 3_000;
+/// How long a request that changed topics waits until the name servers know the change.
+const WAIT: Duration = Duration::from_millis(CALL_MS + 500);
+/// The pause after a failed registration. It doubles each time, up to the period.
+const RETRY: Duration = Duration::from_millis(200);
+/// How often a slave without a master asks for its address.
+const LOST: Duration = Duration::from_secs(2);
+/// The most registrations that wait for a slow name server. If there are more, it gets one with
+/// everything instead.
+const QUEUED_MAX: usize = 64;
+/// The time limit for unregistering when the broker stops.
+const FAREWELL_MS: u64 = 1_000;
+
+/// The broker's requests for a registration.
+#[derive(Default)]
+pub struct Requests {
+    asked: AtomicU64,
+    /// Notified by each request.
+    changed: Notify,
+    /// The number of requests that are finished: every name server has answered or failed.
+    done: watch::Sender<u64>,
+}
+
+impl Requests {
+    /// See [`Outside::register`](skua_broker::Outside::register).
+    pub fn ask(&self, runtime: &Runtime) -> BoxFuture<()> {
+        let mine = self.asked.fetch_add(1, Ordering::SeqCst) + 1;
+        let (mut done, runtime) = (self.done.subscribe(), runtime.clone());
+        self.changed.notify_one();
+        Box::pin(async move {
+            // After the time limit, or when the broker stops, the caller goes on anyway.
+            let _ = runtime.timeout(WAIT, done.wait_for(|done| *done >= mine)).await;
+        })
+    }
+}
+
+/// The parts of the node that registrations use.
+#[derive(Clone)]
+pub struct Parts {
+    pub runtime: Runtime,
+    pub broker: Arc<Broker>,
+    pub client: Client,
+    pub requests: Arc<Requests>,
+    pub master: Arc<KnownMaster>,
+}
+
+/// One name server.
+struct NameServer {
+    addr: String,
+    /// It may have missed a change, so it gets everything next.
+    wants_all: AtomicBool,
+    /// The last registration succeeded.
+    registered: AtomicBool,
+}
+
+enum Content {
+    Changes,
+    Everything,
+    /// Everything, but only if the name server has another version.
+    EverythingIfChanged,
+}
+
+struct Job {
+    registration: Arc<Registration>,
+    content: Content,
+    /// Dropped when the job is done.
+    _done: oneshot::Sender<()>,
+}
+
+/// The name servers, with the result of the last registration at each.
+pub struct RegisteredAt {
+    servers: ArcSwap<Vec<Arc<NameServer>>>,
+    is_configured: bool,
+}
+
+impl RegisteredAt {
+    /// The number of name servers where the broker is registered, and the number of all.
+    pub fn counts(&self) -> (usize, usize) {
+        let servers = self.servers.load();
+        let registered = servers.iter().filter(|server| server.registered.load(Ordering::Relaxed));
+        (registered.count(), servers.len())
+    }
+
+    fn addrs(&self) -> Vec<String> {
+        self.servers.load().iter().map(|server| server.addr.clone()).collect()
+    }
+
+    /// Returns a text if the broker should have name servers and is registered at none.
+    pub fn why_unknown_to_clients(&self) -> Option<String> {
+        match self.counts() {
+            (0, 0) => self.is_configured.then(|| "no name server was found yet".to_owned()),
+            (0, _) => {
+                Some(format!("not registered at any name server of {}", self.addrs().join(";")))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The task of one name server. It ends when this is dropped.
+struct Link {
+    server: Arc<NameServer>,
+    jobs: mpsc::Sender<Job>,
+    _task: Task,
+}
+
+/// One [`Link`] for each name server of the current list.
+struct Links {
+    all: Vec<Link>,
+    list: NameServers,
+    reached: Arc<RegisteredAt>,
+}
+
+impl Links {
+    fn follow_list(&mut self, parts: &Parts) {
+        let addrs = self.list.now();
+        self.all.retain(|link| addrs.contains(&link.server.addr));
+        for addr in addrs {
+            if self.all.iter().any(|link| link.server.addr == addr) {
+                continue;
+            }
+            let server = Arc::new(NameServer {
+                addr,
+                wants_all: AtomicBool::new(true),
+                registered: AtomicBool::new(false),
+            });
+            let (jobs, queue) = mpsc::channel(QUEUED_MAX);
+            let telling = tell(server.clone(), queue, parts.clone());
+            self.all.push(Link { server, jobs, _task: parts.runtime.spawn(telling) });
+        }
+        let servers = self.all.iter().map(|link| link.server.clone());
+        self.reached.servers.store(Arc::new(servers.collect()));
+    }
+
+    fn any_wants_all(&self) -> bool {
+        self.all.iter().any(|link| link.server.wants_all.load(Ordering::Acquire))
+    }
+}
+
+/// The tasks that register a broker.
+pub struct Registrar {
+    reached: Arc<RegisteredAt>,
+    parts: Parts,
+    task: Task,
+}
+
+impl Registrar {
+    /// Registers the broker at its name servers: first when `serves` becomes true, then after each
+    /// change and every `registerNameServerPeriod`.
+    pub fn start(parts: Parts, list: NameServers, mut serves: watch::Receiver<bool>) -> Self {
+        let is_configured = list.is_configured();
+        let reached = Arc::new(RegisteredAt { servers: ArcSwap::default(), is_configured });
+        let mut links = Links { all: Vec::new(), list, reached: reached.clone() };
+        links.follow_list(&parts);
+        let keys = &parts.broker.current_settings().broker;
+        let period_ms = keys.register_name_server_period.clamp(10_000, 60_000).unsigned_abs();
+        let period = Duration::from_millis(period_ms.into());
+        let rounds = rounds(parts.clone(), links, period, keys.force_register);
+        let task = parts.runtime.spawn(async move {
+            if serves.wait_for(|serves| *serves).await.is_ok() {
+                rounds.await;
+            }
+        });
+        Self { reached, parts, task }
+    }
+
+    pub fn reached(&self) -> Arc<RegisteredAt> {
+        self.reached.clone()
+    }
+
+    /// Makes no more registrations, so that the name servers keep the present role.
+    pub fn keep_role(&self) {
+        self.task.abort();
+    }
+
+    /// Ends the tasks and unregisters the broker at every name server.
+    pub async fn stop(self) {
+        self.task.abort();
+        // The end of this task ends the tasks of the name servers.
+        self.task.join().await;
+        let farewell = self.parts.broker.unregistration();
+        join_all(self.reached.addrs().iter().map(|addr| async {
+            if let Err(error) = self.parts.client.request(addr, &farewell, FAREWELL_MS).await {
+                tracing::warn!(%error, "not unregistered");
+            }
+        }))
+        .await;
+    }
+}
+
+/// Makes a registration after each change and every `period`, and passes it to the tasks of all
+/// name servers.
+async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
+    let Parts { runtime, broker, requests, .. } = &parts;
+    let mut retry = RETRY;
+    let mut whole_due = runtime.instant();
+    let mut last_whole = whole_due;
+    // The number of registrations, and how many of them all name servers have finished.
+    let mut sent = 0;
+    let told = Arc::new(watch::Sender::new(0));
+    loop {
+        if broker.lacks_master() {
+            // A slave learns its master's address from the answer. A master that has lost the end
+            // of its log finds its slaves through the name servers, which may have restarted, too.
+            whole_due = whole_due.min(last_whole + LOST.min(period));
+        }
+        let due = if links.any_wants_all() {
+            whole_due.min(runtime.instant() + retry)
+        } else {
+            retry = RETRY;
+            whole_due
+        };
+        let timed = tokio::select! {
+            biased;
+            () = requests.changed.notified() => false,
+            () = runtime.sleep_until(due) => true,
+            () = links.list.changed() => {
+                links.follow_list(&parts);
+                retry = RETRY;
+                true
+            }
+        };
+        let number = requests.asked.load(Ordering::SeqCst);
+        let missed = links.any_wants_all();
+        // A registration with everything includes the pending changes, so all name servers get it.
+        let registration = if timed || missed {
+            if timed {
+                last_whole = runtime.instant();
+                whole_due = last_whole + period;
+                retry = (retry * 2).min(period);
+            }
+            Some(broker.registration())
+        } else {
+            broker.changes()
+        };
+        let Some(registration) = registration.map(Arc::new) else {
+            // An earlier registration that is still on its way may contain the change.
+            let (requests, mut told) = (requests.clone(), told.subscribe());
+            runtime.detach(async move {
+                if told.wait_for(|told| *told >= sent).await.is_ok() {
+                    raise(&requests.done, number);
+                }
+            });
+            continue;
+        };
+        sent += 1;
+        let mut waiting = Vec::new();
+        for Link { server, jobs, .. } in &links.all {
+            let (done, waits) = oneshot::channel();
+            let content = match (timed || missed, timed && !force && !missed) {
+                (true, true) => Content::EverythingIfChanged,
+                (true, false) => Content::Everything,
+                (false, _) => Content::Changes,
+            };
+            let job = Job { registration: registration.clone(), content, _done: done };
+            if jobs.try_send(job).is_err() {
+                server.wants_all.store(true, Ordering::Release);
+            }
+            waiting.push(waits);
+        }
+        let (requests, told) = (requests.clone(), told.clone());
+        runtime.detach(async move {
+            join_all(waiting).await;
+            raise(&told, sent);
+            raise(&requests.done, number);
+        });
+    }
+}
+
+/// Sets `mark` to `to`, unless it is greater already.
+fn raise(mark: &watch::Sender<u64>, to: u64) {
+    mark.send_if_modified(|mark| {
+        let is_later = to > *mark;
+        *mark = to.max(*mark);
+        is_later
+    });
+}
+
+/// Sends the registrations to one name server, one after the other.
+async fn tell(server: Arc<NameServer>, mut jobs: mpsc::Receiver<Job>, parts: Parts) {
+    let mut was_well = None;
+    while let Some(job) = jobs.recv().await {
+        let told = tell_one(&server.addr, &job, &parts).await;
+        server.wants_all.store(told.is_err(), Ordering::Release);
+        let well = told.is_ok();
+        server.registered.store(well, Ordering::Relaxed);
+        if was_well.replace(well) != Some(well) {
+            match told {
+                Ok(()) => tracing::info!(namesrv = %server.addr, "registered"),
+                Err(error) => tracing::warn!(namesrv = %server.addr, %error, "not registered"),
+            }
+        }
+    }
+}
+
+async fn tell_one(addr: &str, job: &Job, parts: &Parts) -> anyhow::Result<()> {
+    let Parts { runtime, broker, client, master, .. } = parts;
+    let Registration { header, body, version } = &*job.registration;
+    if matches!(job.content, Content::EverythingIfChanged) {
+        let query = QueryDataVersion {
+            broker_name: header.broker_name.clone(),
+            broker_addr: header.broker_addr.clone(),
+            cluster_name: header.cluster_name.clone(),
+            broker_id: header.broker_id,
+        };
+        let asked = client.request_with_body(addr, &query, json::to_vec(version), CALL_MS).await;
+        // If the query fails, the registration is sent.
+        if let Ok((QueryDataVersionResponse { changed: false }, _)) = asked {
+            return Ok(());
+        }
+    }
+    let request = Command::request(header).with_body(body.clone());
+    let answer = client.call(addr, request, CALL_MS).await?;
+    anyhow::ensure!(
+        answer.code == ResponseCode::Success as i32,
+        "it answered {}: {}",
+        answer.code,
+        answer.remark.as_deref().unwrap_or("")
+    );
+    if header.broker_id != 0
+        && let Ok(found) = answer.header::<RegisterBrokerResponse>()
+    {
+        // A name server with old data may still name this broker as the master.
+        if found.master_addr.as_ref() != Some(&header.broker_addr) {
+            master.found(found.ha_server_addr.as_deref(), found.master_addr.as_deref());
+        }
+    }
+    broker.registered(&answer.body, runtime.now());
+    Ok(())
+}

@@ -1,0 +1,268 @@
+//! The state of the log in controller mode: its epochs, and how far it is confirmed. The links to
+//! other brokers and the task that talks to the controller share this state.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use anyhow::Context;
+use skua_config::Settings;
+use skua_ha::{EpochRules, Epochs, MasterLink, SlaveLink, SyncSet};
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset};
+use skua_store::Store;
+use tokio::sync::Notify;
+
+use crate::refill::read_text;
+use crate::runtime::{Instant, Runtime};
+
+pub struct EpochLog {
+    runtime: Runtime,
+    store: Arc<Store>,
+    path: PathBuf,
+    epochs: Mutex<Epochs>,
+    /// Held while the log is cut or its epochs change. The link that began this may be gone.
+    pub changing: Arc<tokio::sync::Mutex<()>>,
+    leading: Mutex<Option<Leading>>,
+    /// The epoch of this slave's master, and whether that master is a Java broker.
+    master: Mutex<(i32, bool)>,
+    /// True once the log is known to have every confirmed record. After a start it may not.
+    is_complete: AtomicBool,
+    /// Notified when there is a reason to ask the controller at once.
+    pub ask_controller: Notify,
+    /// Notified when the confirm offset has grown, or the master's epoch has ended.
+    pub(super) advanced: Notify,
+    links: AtomicU64,
+    /// When the lease of the last epoch that this broker has led ends, by [`now`](Self::now).
+    lease_ends: AtomicI64,
+    started: Instant,
+}
+
+/// The state of a master.
+struct Leading {
+    epoch: i32,
+    set: SyncSet,
+    /// The number of the newest link, by broker id.
+    links: BTreeMap<i64, u64>,
+}
+
+impl EpochLog {
+    pub fn path(settings: &Settings) -> PathBuf {
+        let default = Path::new(&settings.store.store_path_root_dir).join("epochFileCheckpoint");
+        settings.store.store_path_epoch_file.as_ref().map_or(default, PathBuf::from)
+    }
+
+    pub fn open(
+        runtime: &Runtime,
+        store: Arc<Store>,
+        settings: &Settings,
+    ) -> anyhow::Result<Arc<Self>> {
+        let path = Self::path(settings);
+        let read = |path: &Path| Epochs::from_text(&read_text(&**runtime.disk(), path).ok()??);
+        let saved = read(&path).or_else(|| read(&backup(&path)));
+        if saved.is_none() && runtime.disk().exists(&path) {
+            tracing::warn!(file = %path.display(), "the epoch file is damaged and will be replaced");
+        }
+        let log = Self {
+            runtime: runtime.clone(),
+            store,
+            path,
+            epochs: Mutex::new(saved.unwrap_or_default()),
+            changing: Arc::default(),
+            leading: Mutex::default(),
+            master: Mutex::default(),
+            is_complete: AtomicBool::new(false),
+            ask_controller: Notify::new(),
+            advanced: Notify::new(),
+            links: AtomicU64::new(0),
+            lease_ends: AtomicI64::new(0),
+            started: runtime.instant(),
+        };
+        log.save(log.epochs()).with_context(|| log.path.display().to_string())?;
+        Ok(Arc::new(log))
+    }
+
+    /// The time for [`SyncSet`], from a clock that never goes back.
+    pub fn now(&self) -> Millis {
+        Millis(self.runtime.elapsed(self.started).as_millis() as i64)
+    }
+
+    /// The epochs that have started at the end of the log or before.
+    pub fn epochs(&self) -> Epochs {
+        let mut epochs = lock(&self.epochs).clone();
+        epochs.truncate(self.store.appended().0);
+        epochs
+    }
+
+    /// Writes the epoch file if its content changes.
+    pub fn save(&self, epochs: Epochs) -> io::Result<()> {
+        let runtime = &self.runtime;
+        if *lock(&self.epochs) != epochs {
+            runtime
+                .disk()
+                .replace(&self.path, epochs.to_text().as_bytes())
+                .map_err(io::Error::other)?;
+            // Java's second copy is out of date now.
+            let _ = runtime.disk().remove(&backup(&self.path));
+            *lock(&self.epochs) = epochs;
+        }
+        Ok(())
+    }
+
+    /// Reads the clock, because a process that was frozen must not trust an earlier result.
+    pub fn has_lease(&self) -> bool {
+        self.now().0 < self.lease_ends.load(Ordering::Relaxed)
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.is_complete.load(Ordering::Relaxed)
+    }
+
+    /// From now on, `set` decides which records are confirmed.
+    pub fn lead(&self, epoch: i32, set: SyncSet) {
+        self.is_complete.store(true, Ordering::Relaxed);
+        *lock(&self.leading) = Some(Leading { epoch, set, links: BTreeMap::new() });
+    }
+
+    /// Confirms no more records as master, and ends the links to slaves.
+    pub fn stop_leading(&self) {
+        *lock(&self.leading) = None;
+        self.advanced.notify_waiters();
+    }
+
+    /// Reads or changes the sync-state set, and shows readers the records that are confirmed by
+    /// that. `None` if this broker is not the master.
+    pub fn with_set<T>(&self, work: impl FnOnce(&mut SyncSet, Millis) -> T) -> Option<T> {
+        let result = self.confirm_after(|leading, now| work(&mut leading.set, now))?;
+        self.store.dispatch_here();
+        Some(result)
+    }
+
+    /// Handles appended records. A master without slaves confirms them at once.
+    pub(super) fn grew(&self) {
+        self.confirm_after(|_, _| ());
+    }
+
+    fn confirm_after<T>(&self, work: impl FnOnce(&mut Leading, Millis) -> T) -> Option<T> {
+        let mut leading = lock(&self.leading);
+        let (leading, now) = (leading.as_mut()?, self.now());
+        let result = work(leading, now);
+        self.lease_ends.store(leading.set.lease_ends().0, Ordering::Relaxed);
+        let confirmed = leading.set.confirm(self.store.copyable().0, now);
+        if self.store.confirm_records(PhysicalOffset(confirmed)) {
+            self.advanced.notify_waiters();
+        }
+        if leading.set.wants_change(now) {
+            self.ask_controller.notify_one();
+        }
+        Some(result)
+    }
+
+    /// Starts to count the reports of a new link. Fails if this broker is not the master.
+    pub(super) fn reports(&self) -> io::Result<SlaveReports<'_>> {
+        let epoch = lock(&self.leading).as_ref().ok_or_else(epoch_ended)?.epoch;
+        let link = self.links.fetch_add(1, Ordering::Relaxed);
+        Ok(SlaveReports { log: self, epoch, link })
+    }
+
+    /// Sets the master of this slave's next link.
+    pub fn follow(&self, epoch: i32, is_java: bool) {
+        *lock(&self.master) = (epoch, is_java);
+    }
+
+    pub(super) fn slave_rules(&self, settings: &Settings) -> EpochRules {
+        let (master_epoch, master_is_java) = *lock(&self.master);
+        let own = self.epochs();
+        EpochRules {
+            master_epoch: own.last().map_or(master_epoch, |last| last.max(master_epoch)),
+            own,
+            master_is_java,
+            is_learner: settings.store.async_learner,
+            from_last_file: settings.store.sync_from_last_file,
+        }
+    }
+
+    /// Saves the master's epochs that a log needs which ends at `end`.
+    pub(super) async fn copy_epochs(
+        self: &Arc<Self>,
+        link: &SlaveLink,
+        end: u64,
+    ) -> io::Result<()> {
+        let runtime = &self.runtime;
+        let needed = link.master_epochs().map(|epochs| epochs.until(end));
+        let Some(needed) = needed.filter(|needed| *needed != lock(&self.epochs).entries()) else {
+            return Ok(());
+        };
+        let (log, epochs) = (self.clone(), needed.iter().copied().collect());
+        let changing = self.changing.clone().lock_owned().await;
+        runtime
+            .spawn_blocking(move |_| {
+                let _changing = changing;
+                log.save(epochs)
+            })
+            .await?
+    }
+
+    /// Shows readers the records that this slave's master has confirmed.
+    pub(super) fn copy_confirmed(&self, link: &SlaveLink) {
+        let Some(confirmed) = link.confirmed().map(PhysicalOffset) else { return };
+        self.is_complete.fetch_or(self.store.appended() >= confirmed, Ordering::Relaxed);
+        if self.store.confirm_records(confirmed) {
+            self.store.wake_dispatch();
+        }
+    }
+}
+
+/// The file in which Java keeps the content before its last change.
+fn backup(path: &Path) -> PathBuf {
+    format!("{}.bak", path.display()).into()
+}
+
+fn epoch_ended() -> io::Error {
+    io::Error::other("the epoch of this master has ended")
+}
+
+/// Passes the reports of one link to the sync-state set. The slave leaves when this is dropped.
+pub(super) struct SlaveReports<'a> {
+    log: &'a EpochLog,
+    epoch: i32,
+    link: u64,
+}
+
+impl SlaveReports<'_> {
+    /// Takes the slave's offset from `link`, and gives it the confirm offset. Fails if the link must
+    /// end.
+    pub fn exchange(&self, link: &mut MasterLink) -> io::Result<()> {
+        let store = &self.log.store;
+        let report = link.broker_id().zip(link.acked()).filter(|_| link.counts_as_copy());
+        let counted = self.log.confirm_after(|leading, now| {
+            if leading.epoch != self.epoch {
+                return Err(epoch_ended());
+            }
+            let Some((id, acked)) = report else { return Ok(()) };
+            if leading.links.get(&id) > Some(&self.link) {
+                return Err(io::Error::other(format!("a newer connection has broker id {id}")));
+            }
+            leading.links.insert(id, self.link);
+            leading.set.acked(id, acked, store.copyable().0, now);
+            Ok(())
+        });
+        store.dispatch_here();
+        link.confirm(store.confirmed().0);
+        counted.ok_or_else(epoch_ended)?
+    }
+}
+
+impl Drop for SlaveReports<'_> {
+    fn drop(&mut self) {
+        self.log.confirm_after(|Leading { set, links, .. }, _| {
+            if let Some((&id, _)) = links.iter().find(|(_, link)| **link == self.link) {
+                links.remove(&id);
+                set.disconnected(id);
+            }
+        });
+        self.log.store.wake_dispatch();
+    }
+}

@@ -1,0 +1,410 @@
+//! Completes a master's log from its slaves before the master takes requests.
+//!
+//! A master that starts after a crash may have lost the end of its log. A store that was restored
+//! from an older copy lacks the end, too, and an empty store lacks the whole log.
+//!
+//! A slave sends its log from its replication port, and the master follows it as a slave would.
+//! After a crash the master waits for its slaves for at most [`WAIT`], because producers wait, too.
+//! The time starts when a name server answers. After an orderly stop the master asks only the
+//! slaves that are there. A master that never had a slave asks nobody, unless its store is empty.
+//!
+//! A master with an empty store does not serve if it finds a slave that has messages, because nobody
+//! would get those messages any more. The master takes no requests until an operator decides: either
+//! the slave becomes the master, which is quick, or this store is filled from the slave, which may
+//! take long. The master learns of such a slave from the name servers. If none answers, the master
+//! waits for [`KNOCK`], because a running slave still knows the master's address.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{anyhow, bail, ensure};
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use skua_broker::{SlaveView, Succession, log_age_ms};
+use skua_config::Settings;
+use skua_protocol::body::ClusterInfo;
+use skua_protocol::names::MASTER_ID;
+use skua_protocol::request::GetBrokerClusterInfo;
+use skua_protocol::{PhysicalOffset, json};
+use skua_store::Store;
+use tokio::sync::watch;
+
+use super::link::End;
+use super::slave::Slave;
+use super::survey::survey;
+use super::truncation::CRASH_LOSES_MS;
+use super::{Shared, holders, tables};
+use crate::known_master::MasterAddresses;
+use crate::name_servers::NameServers;
+use crate::role::Promotion;
+use crate::runtime::{Client, Instant, Runtime};
+
+/// How long the master waits for slaves that may have more of the log.
+const WAIT: Duration = Duration::from_secs(5);
+/// How long a master with a log waits for name servers, which know the slaves. Without name servers
+/// no new client finds this broker anyway.
+const WAIT_FOR_NAMESRVS: Duration = Duration::from_secs(30);
+/// How long an empty master without name servers waits for a connection of a slave. A slave of Skua
+/// tries every second.
+const KNOCK: Duration = Duration::from_millis(1200);
+/// The pause between two attempts to find slaves.
+const LOOK: Duration = Duration::from_millis(100);
+/// The time limit of one answer, in milliseconds.
+const CALL_MS: u64 = 1_000;
+/// The time limit for the answer of a slave that may have missing records, in milliseconds. Two
+/// attempts fit into [`WAIT`].
+const SURVEY_MS: u64 = 2_400;
+/// How long to wait for further name servers after one has answered.
+const LATE: Duration = Duration::from_millis(100);
+/// How long a master that waits for copies waits for the slaves that it has asked, in milliseconds.
+const SLAVES_COME_MS: i64 = 5_000;
+/// The pause after a failed promotion.
+const AGAIN: Duration = Duration::from_secs(1);
+/// How often a master that does not serve logs the reason.
+const SAY: Duration = Duration::from_secs(30);
+
+/// An operator creates this file in the store's root to have an empty store filled from a slave.
+/// The file stays until the log is complete.
+const FILLING: &str = "filling";
+
+/// The part of its log that a starting master may lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MissingLog {
+    /// The end of the log, which this many slaves may have.
+    End { slaves: usize },
+    /// The whole log: the store is empty and the name servers know slaves, or the store is being
+    /// filled.
+    Everything,
+    /// The whole log or nothing: the store is empty and no name server answers.
+    Unknown,
+}
+
+/// Finds the slaves of a starting master.
+#[derive(Clone)]
+pub struct Slaves {
+    runtime: Runtime,
+    client: Client,
+    namesrvs: NameServers,
+    cluster: String,
+    broker_name: String,
+    /// The address of this broker. Name servers may still list it as a slave.
+    own_addr: String,
+}
+
+impl Slaves {
+    pub fn new(
+        runtime: Runtime,
+        client: Client,
+        namesrvs: NameServers,
+        own_addr: &str,
+        settings: &Settings,
+    ) -> Self {
+        let names = &settings.broker;
+        let (cluster, broker_name) = (names.broker_cluster_name.clone(), names.broker_name.clone());
+        Self { runtime, client, namesrvs, cluster, broker_name, own_addr: own_addr.to_owned() }
+    }
+
+    /// Finds out which part of the log this master may lack. Asks name servers only if the store is
+    /// empty or has had slaves. The name servers get [`CALL_MS`] to answer, and the slaves the same
+    /// time again.
+    pub async fn look(&self, store: &Store, root: &Path) -> Option<MissingLog> {
+        let runtime = &self.runtime;
+        if runtime.disk().exists(&root.join(FILLING)) {
+            return Some(MissingLog::Everything);
+        }
+        let noted = holders::noted(runtime, root);
+        if let Some(slaves) = noted.filter(|slaves| *slaves > 0 && store.recovered().was_killed) {
+            return Some(MissingLog::End { slaves });
+        }
+        if store.appended() == store.min_physical_offset() {
+            let Some(addrs) = self.addresses().await else { return Some(MissingLog::Unknown) };
+            return (!addrs.is_empty()).then_some(MissingLog::Everything);
+        }
+        noted?;
+        let addrs = self.addresses().await.unwrap_or_default();
+        let surveys = join_all(addrs.iter().map(|addr| survey(&self.client, addr, CALL_MS))).await;
+        let have_more = surveys.iter().flatten().filter(|slave| slave.end > store.appended().0);
+        match have_more.count() {
+            0 => {
+                holders::forget(runtime, root);
+                None
+            }
+            slaves => Some(MissingLog::End { slaves }),
+        }
+    }
+
+    /// The addresses of this broker's slaves, as the name servers know them. `None` if no name
+    /// server answers.
+    async fn addresses(&self) -> Option<BTreeSet<String>> {
+        let slaves = self.other_brokers().await?.into_iter().filter(|(id, _)| *id != MASTER_ID);
+        Some(slaves.map(|(_, addr)| addr).collect())
+    }
+
+    /// The ids and addresses of all other brokers of this name. `None` if no name server answers.
+    pub async fn other_brokers(&self) -> Option<Vec<(i64, String)>> {
+        let runtime = &self.runtime;
+        let ask = |namesrv: &String| {
+            let namesrv = namesrv.clone();
+            async move {
+                let asked = GetBrokerClusterInfo {};
+                let asked = self.client.request_with_body(&namesrv, &asked, "", CALL_MS);
+                let ((), body) = asked.await.ok()?;
+                json::from_trusted::<ClusterInfo>(&body).ok()
+            }
+        };
+        let mut asking: FuturesUnordered<_> = self.namesrvs.now().iter().map(ask).collect();
+        let mut told = Vec::new();
+        loop {
+            let next = match told.is_empty() {
+                true => asking.next().await,
+                false => runtime.timeout(LATE, asking.next()).await.unwrap_or(None),
+            };
+            let Some(answer) = next else { break };
+            told.extend(answer);
+        }
+        if told.is_empty() && self.namesrvs.is_configured() {
+            return None;
+        }
+        let groups = told.into_iter();
+        let groups = groups.filter_map(|mut told| told.broker_addr_table.remove(&self.broker_name));
+        let groups = groups.filter(|group| group.cluster == self.cluster);
+        let addrs = groups.flat_map(|group| group.broker_addrs);
+        Some(addrs.filter(|(_, addr)| *addr != self.own_addr).collect())
+    }
+}
+
+/// Fetches the missing records and then lets the broker serve. Sets `serves` to true when it does.
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    slaves: Slaves,
+    mut lacks: MissingLog,
+    serves: Arc<watch::Sender<bool>>,
+) {
+    let runtime = &shared.runtime;
+    let broker = shared.broker.clone();
+    if lacks == MissingLog::Unknown
+        && runtime.timeout(KNOCK, shared.connected.notified()).await.is_ok()
+    {
+        tracing::warn!(
+            "the store of this master is empty, but something has connected to haListenPort. This \
+             broker takes no requests until a name server answers, because that may be a slave with \
+             messages"
+        );
+        lacks = MissingLog::Everything;
+    }
+    let before = shared.store.appended();
+    let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
+    let must = runtime.disk().exists(&root.join(FILLING));
+    let asked = BTreeSet::new();
+    let mut completion =
+        LogCompletion { shared: shared.clone(), slaves, lacks, asked, must, root: root.clone() };
+    completion.take_all().await;
+    let promotion = Promotion {
+        epoch: 0,
+        succession: match lacks {
+            // This is most likely the first start, so no consumer has offsets of lost messages.
+            MissingLog::Unknown => Succession::Clean,
+            _ => Succession::MayLackRecords,
+        },
+        // The slaves that were asked will follow in a moment.
+        slaves_come_ms: (!completion.asked.is_empty()).then_some(SLAVES_COME_MS),
+        adopts_topics: false,
+    };
+    let mut said = String::new();
+    loop {
+        let (own, root) = (runtime.clone(), root.clone());
+        let forget = move || {
+            // New slaves are recorded as soon as this broker leads.
+            holders::forget(&own, &root);
+            Ok(())
+        };
+        // This broker registers with the name servers as soon as it serves.
+        let Err(error) = shared.role.promote(promotion, forget).await else { break };
+        let error = crate::text::with_causes(&error);
+        if std::mem::replace(&mut said, error.clone()) != error {
+            tracing::error!(error, "this master cannot serve yet");
+        }
+        runtime.sleep(AGAIN).await;
+    }
+    broker.set_slave_view(SlaveView::default());
+    serves.send_replace(true);
+    tracing::info!(from = before.0, to = shared.store.appended().0, "this master serves");
+}
+
+struct LogCompletion {
+    shared: Arc<Shared>,
+    slaves: Slaves,
+    lacks: MissingLog,
+    /// Slaves that have no more records to give.
+    asked: BTreeSet<String>,
+    /// True if a slave has messages while this store is empty or incomplete.
+    must: bool,
+    root: PathBuf,
+}
+
+impl LogCompletion {
+    async fn take_all(&mut self) {
+        let runtime = &self.shared.runtime.clone();
+        let (part, needed, mut limit) = match self.lacks {
+            MissingLog::End { slaves } => ("the end", slaves, WAIT_FOR_NAMESRVS),
+            MissingLog::Everything => ("everything", 1, Duration::MAX),
+            MissingLog::Unknown => return,
+        };
+        tracing::info!(part, "this master asks its slaves for what its log may lack");
+        let mut began = runtime.instant();
+        let mut said: Option<Instant> = None;
+        loop {
+            let before = self.shared.store.appended();
+            let addrs = self.slaves.addresses().await;
+            if addrs.is_some() && limit != WAIT {
+                // If the name servers were lost together with the master, the slaves register again
+                // within seconds.
+                (began, limit) = (runtime.instant(), WAIT);
+            }
+            for addr in addrs.unwrap_or_default() {
+                if self.asked.contains(&addr) {
+                    continue;
+                }
+                let (is_empty, must) = (self.is_empty(), self.must);
+                match self.take(&addr).await {
+                    Ok(()) => drop(self.asked.insert(addr)),
+                    Err(error)
+                        if must != self.must
+                            || said.is_none_or(|said| runtime.elapsed(said) > SAY) =>
+                    {
+                        said = Some(runtime.instant());
+                        let error = crate::text::with_causes(&error);
+                        if self.must {
+                            self.refuse(&addr, &error);
+                        } else if !is_empty {
+                            tracing::info!(slave = addr, error, "a slave does not send its log");
+                        }
+                    }
+                    Err(_) => {}
+                }
+            }
+            if self.shared.store.appended() > before {
+                // A slave that sends its log is not late, even if its connection has ended.
+                began = runtime.instant();
+            }
+            let is_done = self.asked.len() >= needed;
+            if !self.must && (is_done || runtime.elapsed(began) > limit) {
+                if !is_done {
+                    tracing::warn!(
+                        waited_ms = limit.as_millis() as u64,
+                        "not every slave answered; records that only those slaves have are missing"
+                    );
+                }
+                return;
+            }
+            runtime.sleep(LOOK).await;
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.shared.store.appended() == self.shared.store.min_physical_offset()
+    }
+
+    fn refuse(&self, addr: &str, error: &str) {
+        let filling = self.root.join(FILLING);
+        let why = format!(
+            "the store of this master is empty or incomplete, but its slave {addr} has messages. This \
+             broker takes no requests, because nobody would get those messages any more: {error}. \
+             Either make the slave the master: set brokerId=0 and brokerRole=ASYNC_MASTER or \
+             SYNC_MASTER in its file and restart it, then set brokerId=1 and brokerRole=SLAVE here \
+             and restart this broker. Or have this store filled from the slave first: `touch {}`. \
+             Or, if the messages are not wanted, stop the slave, run `skua store set-aside` there, \
+             and restart both",
+            filling.display()
+        );
+        tracing::error!("{why}");
+        let mut view = SlaveView::default();
+        (view.trouble, view.diverged) = (Some(why), true);
+        self.shared.broker.set_slave_view(view);
+    }
+
+    /// Fetches the records after the end of this log from the slave, if the logs are equal up to
+    /// there.
+    async fn take(&mut self, addr: &str) -> anyhow::Result<()> {
+        let runtime = &self.shared.runtime.clone();
+        let store = self.shared.store.clone();
+        let was_empty = self.is_empty();
+        let survey = survey(&self.slaves.client, addr, SURVEY_MS).await?;
+        if survey.end <= store.appended().0 && !self.must {
+            return Ok(());
+        }
+        if self.lacks == MissingLog::Everything {
+            self.must = true;
+            ensure!(runtime.disk().exists(&self.root.join(FILLING)), "an operator must decide");
+            runtime.disk().sync_dir(&self.root)?;
+        }
+        let last_file = survey.end - survey.end % store.commit_log_file_size();
+        if was_empty && !survey.is_skua && survey.min < last_file {
+            bail!("a slave of RocketMQ sends only its last commit log file");
+        }
+        let from = if was_empty { survey.min } else { store.appended().0 };
+        if self.must {
+            let to = survey.end;
+            tracing::warn!(
+                slave = addr,
+                from,
+                to,
+                "the empty store of this master is being filled"
+            );
+        }
+        let addresses =
+            MasterAddresses { ha: Some(survey.ha.clone()), address: Some(addr.to_owned()) };
+        let (_keep, mut addresses) = watch::channel(addresses);
+        let mut slave = Slave::of_master(self.shared.clone());
+        let end = tokio::select! {
+            biased;
+            () = until_appended(runtime, &store, PhysicalOffset(survey.end)) => None,
+            (end, _) = slave.connection(&survey.ha, &mut addresses) => Some(end),
+        };
+        match end {
+            None => {}
+            Some(End::Link(trouble)) if trouble.is_divergence() && !self.must => {
+                tracing::warn!(slave = addr, %trouble, "no records are taken from a slave, because its log differs");
+                return Ok(());
+            }
+            Some(end) => return Err(anyhow!(end.to_string())),
+        }
+        let to = store.appended();
+        if self.must || self.is_old_copy(from, to.0).await? {
+            // The tables were lost with the store, or are as old as the restored copy.
+            store.flushed(to).await?;
+            let broker = &self.shared.broker;
+            while !broker.has_log(to.0) {
+                runtime.sleep(LOOK).await;
+            }
+            tables::copy_once(runtime, broker.clone(), addr).await?;
+        }
+        if self.must {
+            runtime.disk().remove(&self.root.join(FILLING))?;
+            self.must = false;
+        }
+        tracing::warn!(slave = addr, from, to = to.0, "the log was completed from a slave");
+        Ok(())
+    }
+
+    /// True if the store was restored from an older copy. A crash cannot explain why the records
+    /// from `from` to `to` were missing.
+    async fn is_old_copy(&self, from: u64, to: u64) -> anyhow::Result<bool> {
+        let store = self.shared.store.clone();
+        let runtime = &self.shared.runtime;
+        if !store.recovered().was_killed {
+            return Ok(true);
+        }
+        let age = runtime.spawn_blocking(move |_| log_age_ms(&store, from, to)).await?;
+        Ok(age? > CRASH_LOSES_MS)
+    }
+}
+
+async fn until_appended(runtime: &Runtime, store: &Store, end: PhysicalOffset) {
+    while store.appended() < end {
+        runtime.sleep(Duration::from_millis(5)).await;
+    }
+}

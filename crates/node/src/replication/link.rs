@@ -1,0 +1,65 @@
+//! Opens a slave's connection to its master, and names the reasons for its end.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use skua_ha::{LinkError, checksum};
+use skua_protocol::PhysicalOffset;
+use skua_remoting::DialError;
+use skua_store::ReplicateError;
+
+use super::Shared;
+use crate::runtime::Stream;
+
+/// The time limit for connecting.
+const CONNECT: Duration = Duration::from_secs(3);
+
+/// Why a connection ended.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum End {
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
+    Link(#[from] LinkError),
+    #[error("not appended: {0}")]
+    Append(#[from] ReplicateError),
+    #[error(transparent)]
+    Disk(#[from] skua_store::DiskError),
+    #[error("own log: {0}")]
+    Own(#[from] skua_store::ReadError),
+    #[error("not flushed: {0}")]
+    Flush(#[from] skua_store::FlushError),
+    #[error("cannot connect within {} s", CONNECT.as_secs())]
+    Late,
+    #[error("cannot find the address of {0}: {1}")]
+    NoAddress(String, String),
+    #[error("{0}; the log cannot be set aside either: {1}")]
+    NoRefill(String, String),
+    #[error("{0}; the log cannot be truncated there either: {1}")]
+    NoCut(LinkError, String),
+    #[error("the master's address has changed")]
+    Moved,
+    #[error("this slave has the tables now, and connects again to join the sync-state set")]
+    MayJoin,
+}
+
+/// Connects to the master. Also returns the address that `addr` stands for.
+pub(super) async fn connect(
+    shared: &Shared,
+    addr: &str,
+) -> Result<(Box<dyn Stream>, SocketAddr), End> {
+    shared.runtime.network().connect(addr, CONNECT).await.map_err(|error| match error {
+        DialError::Lookup(why) => End::NoAddress(addr.to_owned(), why.to_string()),
+        DialError::Connect(error) => error.into(),
+        DialError::Late => End::Late,
+    })
+}
+
+/// The checksum of a range at the end of this slave's log.
+pub(super) async fn tail(shared: &Shared, from: u64, end: u64) -> Result<u32, End> {
+    let runtime = &shared.runtime;
+    let (store, len) = (shared.store.clone(), (end - from) as usize);
+    let read = runtime.spawn_blocking(move |_| store.log_bytes(PhysicalOffset(from), len));
+    let bytes = read.await.map_err(std::io::Error::other)??;
+    Ok(checksum(&bytes))
+}

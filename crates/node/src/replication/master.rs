@@ -1,0 +1,359 @@
+//! The master's sockets, with one task per slave. A slave also listens here, because its master may
+//! ask it for lost records at the end of the log (`from_slaves.rs`).
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::OptionFuture;
+use skua_broker::Role;
+use skua_ha::{
+    Admits, DuplicateId, Key, LinkError, MasterAct, MasterLink, MasterRules, Progress, Span,
+    checksum,
+};
+use skua_protocol::{Millis, PhysicalOffset};
+use skua_remoting::canonical;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::holders::Holder;
+use super::{Shared, entry_key, reverse_group, write_or_flush};
+use crate::peer_connections::{PeerConnections, PeerPermit};
+use crate::runtime::{Accepted, Listener, Stream, Task};
+
+/// The time limit of a TLS handshake.
+const HANDSHAKE: Duration = Duration::from_secs(10);
+/// The most bytes that are written at a time.
+const PENDING_MAX: usize = 256 << 10;
+/// How often a slave is told about changed tables.
+const VERSIONS_MS: i64 = 200;
+
+pub(super) async fn listen(shared: Arc<Shared>, listener: Box<dyn Listener>) {
+    let runtime = &shared.runtime;
+    // All connections end with this task.
+    let mut links = Vec::new();
+    let places = Arc::<PeerConnections>::default();
+    let mut serves = Recipient::Slaves;
+    loop {
+        links.retain_mut(Task::is_running);
+        let changed = shared.broker.role_changed();
+        let role = shared.broker.role();
+        let to = match role {
+            Role::Master => Some(Recipient::Slaves),
+            Role::Slave(_) => Some(Recipient::Master),
+            // A master that hands its role over serves its slaves until the end.
+            Role::Neither(_) => None,
+        };
+        if let Some(to) = to.filter(|to| *to != serves) {
+            serves = to;
+            links.clear();
+        }
+        let accepted = tokio::select! {
+            biased;
+            () = changed => continue,
+            accepted = listener.accept() => accepted,
+        };
+        if accepted.is_ok() {
+            shared.connected.notify_one();
+        }
+        match accepted {
+            Ok(_) if to.is_none() => {}
+            Ok(accepted) => {
+                let addr = canonical(accepted.remote);
+                let is_known = shared.replicas.trusted(addr.ip()) > 0
+                    || shared.java_slaves.contain(addr.ip(), runtime.now());
+                let Some(place) = places.enter(addr.ip(), is_known) else {
+                    tracing::warn!(%addr, "a replication connection was refused, because slaves have all places");
+                    continue;
+                };
+                let shared = shared.clone();
+                links.push(runtime.spawn(async move {
+                    place.serve(serve(shared, serves, accepted, &place)).await;
+                }));
+            }
+            Err(error) => {
+                tracing::warn!(%error, "a replication connection was not accepted");
+                runtime.sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+}
+
+/// Who may connect here at present.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Recipient {
+    Slaves,
+    /// The master of this slave, which may ask for records that it has lost.
+    Master,
+}
+
+/// Decides if the slave at `addr` must prove that it has the brokers' account. `local` is the address
+/// of this broker that the connection came in at.
+async fn admits(shared: &Shared, addr: SocketAddr, local: SocketAddr) -> anyhow::Result<Admits> {
+    let runtime = &shared.runtime;
+    let is_known = || {
+        let from = addr.ip();
+        shared.java_slaves.contain(from, runtime.now()) || shared.broker.authorizer().is_white(from)
+    };
+    if !shared.auth.guarded || is_known() {
+        return Ok(Admits::Anyone);
+    }
+    // Behind port forwarding, slaves connect to the address that name servers give them.
+    let named = runtime.network().lookup(&shared.broker.ha_address()).await.into_iter().flatten();
+    let further = shared.broker.authorizer().own_addresses().iter().map(|own| own.ip());
+    let further = further.map(|ip| SocketAddr::new(ip, local.port()));
+    let own: BTreeSet<SocketAddr> = named.chain(further).chain([local]).map(canonical).collect();
+    let keys: Vec<Key> = own.into_iter().filter_map(|to| entry_key(shared, to)).collect();
+    if keys.is_empty() {
+        return Ok(Admits::Nobody);
+    }
+    let nonce = runtime.system().random()?;
+    let (words, _) = nonce.as_chunks::<8>();
+    Ok(Admits::Proven(keys, [0, 1, 2, 3].map(|nth| u64::from_be_bytes(words[nth]))))
+}
+
+fn rules(shared: &Shared, to: Recipient, admits: Admits) -> MasterRules {
+    let settings = shared.broker.current_settings();
+    let store = &settings.store;
+    let flow = store.ha_flow_control_enable.then_some(store.max_ha_transfer_byte_in_second);
+    MasterRules {
+        batch: u64::try_from(store.ha_transfer_batch_size).unwrap_or(32 << 10),
+        heartbeat_ms: i64::from(store.ha_send_heartbeat_interval),
+        housekeeping_ms: i64::from(store.ha_housekeeping_interval),
+        bytes_per_second: flow.and_then(|bytes| u64::try_from(bytes).ok()),
+        group: match to {
+            Recipient::Slaves => shared.group,
+            // A slave that takes this broker for the master must not follow it.
+            Recipient::Master => reverse_group(shared.group),
+        },
+        file_size: shared.store.commit_log_file_size(),
+        admits,
+    }
+}
+
+async fn serve(shared: Arc<Shared>, to: Recipient, accepted: Accepted, place: &PeerPermit) {
+    let runtime = &shared.runtime;
+    let (addr, local) = (canonical(accepted.remote), accepted.local);
+    let stream = match runtime.timeout(HANDSHAKE, accepted.stream).await {
+        Ok(Ok(stream)) => stream,
+        Ok(Err(error)) => {
+            tracing::warn!(%addr, %error, "a replication connection was refused");
+            return;
+        }
+        Err(_) => {
+            tracing::warn!(%addr, "a replication connection was refused because it sent no TLS handshake");
+            return;
+        }
+    };
+    let ended = run(&shared, to, stream, (addr, local), place).await;
+    if to == Recipient::Master {
+        shared.master_asked.notify_waiters();
+    }
+    let trouble = match ended {
+        Ok(trouble) => trouble,
+        Err(error) if to == Recipient::Master => {
+            tracing::debug!(%addr, %error, "a replication connection to this slave ended");
+            return;
+        }
+        Err(error) => {
+            tracing::info!(%addr, %error, "a slave's connection ended");
+            return;
+        }
+    };
+    if to == Recipient::Master {
+        tracing::info!(%addr, %trouble, "the master cannot use the log of this slave");
+    } else if trouble.is_divergence() {
+        // Logged once, not at each attempt of the slave.
+        if shared.replicas.note_diverged(addr.ip(), &trouble.to_string()) {
+            tracing::error!(%addr, %trouble, "a slave was refused because its log differs; it has no valid copy");
+        }
+    } else {
+        tracing::warn!(%addr, %trouble, "a replication connection was closed");
+    }
+}
+
+/// Runs until the connection ends or must be closed.
+async fn run(
+    shared: &Arc<Shared>,
+    to: Recipient,
+    stream: Box<dyn Stream>,
+    (addr, local): (SocketAddr, SocketAddr),
+    place: &PeerPermit,
+) -> std::io::Result<LinkError> {
+    let runtime = &shared.runtime;
+    // After a start nothing counts as flushed yet. Without this wait the other broker would seem to
+    // have the longer log.
+    let end = shared.store.appended();
+    shared.store.flushed(end).await.map_err(std::io::Error::other)?;
+    let trusted = shared.replicas.trusted(addr.ip());
+    let replica = (to == Recipient::Slaves).then(|| shared.replicas.connected(addr, runtime.now()));
+    let mut holder = None;
+    let admits = admits(shared, addr, local).await.map_err(std::io::Error::other)?;
+    let mut link = MasterLink::new(rules(shared, to, admits), trusted, runtime.now());
+    let epoch_log = shared.epoch_log.as_ref().filter(|_| to == Recipient::Slaves);
+    let reports = epoch_log.map(|log| log.reports()).transpose()?;
+    if let Some(log) = epoch_log {
+        link = link.with_epochs(log.epochs());
+    }
+    let (mut reader, mut writer) = tokio::io::split(stream);
+    let (mut input, mut pending) = (vec![0; 16 << 10], BytesMut::new());
+    let mut unflushed = false;
+    let mut rate = Rate::default();
+    let mut told = Millis(0);
+    let mut was_told = false;
+    loop {
+        let grown = shared.grown.notify.notified();
+        tokio::pin!(grown);
+        grown.as_mut().enable();
+        let _asleep = Asleep::new(shared);
+        if to == Recipient::Master && link.requested().is_some() && link.broker_id().is_none() {
+            // This is a slave of RocketMQ that takes this broker for the master.
+            return Err(std::io::ErrorKind::ConnectionRefused.into());
+        }
+        let advanced = OptionFuture::from(epoch_log.map(|log| log.advanced.notified()));
+        if let Some(reports) = &reports {
+            reports.exchange(&mut link)?;
+        }
+        let mut wait = None;
+        while wait.is_none() && pending.len() < PENDING_MAX {
+            let now = runtime.now();
+            match link.act(span(shared), now) {
+                MasterAct::Write(bytes) => pending.extend_from_slice(&bytes),
+                MasterAct::Transfer { header, offset, len } => {
+                    if replica.is_some() && epoch_log.is_none() && holder.is_none() {
+                        holder = Some(Holder::note(shared, addr.ip()).await?);
+                    }
+                    let bytes = log_bytes(shared, offset, len).await?;
+                    pending.extend_from_slice(&header);
+                    pending.extend_from_slice(&bytes);
+                    rate.add(len as u64, now);
+                }
+                MasterAct::Tail { from, to } => {
+                    let len = (to - from) as usize;
+                    link.tail(log_bytes(shared, from, len).await.ok().map(|tail| checksum(&tail)));
+                }
+                MasterAct::Wait(until) => wait = Some(until),
+                MasterAct::Close(trouble, farewell) => {
+                    if let Some(farewell) = farewell {
+                        writer.write_all(&farewell).await?;
+                        writer.flush().await?;
+                    }
+                    return Ok(trouble);
+                }
+            }
+        }
+        let now = runtime.now();
+        let progress = Progress {
+            acked: link.acked().filter(|_| link.counts_as_copy()),
+            reported: link.reported(),
+            sent: link.sent(),
+            requested: link.requested(),
+            broker_id: link.broker_id(),
+            lag_ms: link.lag_ms(now),
+            bytes_per_second: rate.last(now),
+        };
+        let twins = replica.as_ref().and_then(|replica| replica.update(progress));
+        if let Some(DuplicateId { broker_id, one, other }) = twins {
+            tracing::error!(
+                broker_id,
+                %one,
+                %other,
+                "two slaves have the same broker id and count as one slave; change the id of one of them"
+            );
+        }
+        if link.requested().is_some() && !was_told {
+            was_told = true;
+            place.prove();
+            tracing::info!(%addr, from = link.sent(), broker_id = link.broker_id(), "a slave follows");
+        }
+        let mut until = wait.unwrap_or_else(|| now.plus(1000));
+        if link.broker_id().is_some() {
+            if now >= told.plus(VERSIONS_MS) || now < told {
+                told = now;
+                link.versions(shared.broker.table_versions());
+            }
+            until = until.min(told.plus(VERSIONS_MS));
+        }
+        let writes = !pending.is_empty();
+        tokio::select! {
+            biased;
+            // Reports come first, because a write is always ready while a fast slave catches up.
+            read = reader.read(&mut input) => match read? {
+                0 => return Err(std::io::ErrorKind::ConnectionReset.into()),
+                len => link.received(&input[..len], span(shared), runtime.now()),
+            },
+            written = write_or_flush(&mut writer, &mut pending), if writes || unflushed => {
+                written?;
+                unflushed = writes;
+            }
+            Some(()) = advanced => {}
+            () = &mut grown, if wait.is_some() => {}
+            () = runtime.sleep(runtime.until(until)), if wait.is_some() => {}
+        }
+    }
+}
+
+/// While this value exists, appends wake the task.
+struct Asleep<'a>(&'a Shared);
+
+impl<'a> Asleep<'a> {
+    fn new(shared: &'a Shared) -> Self {
+        shared.grown.asleep.fetch_add(1, Ordering::SeqCst);
+        Self(shared)
+    }
+}
+
+impl Drop for Asleep<'_> {
+    fn drop(&mut self) {
+        self.0.grown.asleep.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// The part of the log that slaves may have. With `SYNC_FLUSH` that is only what is on the disk.
+fn span(shared: &Shared) -> Span {
+    Span { min: shared.store.min_physical_offset().0, end: shared.store.copyable().0 }
+}
+
+async fn log_bytes(shared: &Shared, offset: u64, len: usize) -> std::io::Result<Bytes> {
+    let runtime = &shared.runtime;
+    let offset = PhysicalOffset(offset);
+    match shared.store.log_bytes_now(offset, len) {
+        Ok(Some(bytes)) => Ok(bytes),
+        Ok(None) => {
+            let store = shared.store.clone();
+            let read = runtime.spawn_blocking(move |_| store.log_bytes(offset, len));
+            read.await.map_err(std::io::Error::other)?.map_err(std::io::Error::other)
+        }
+        Err(error) => Err(std::io::Error::other(error)),
+    }
+}
+
+/// Counts bytes per second.
+#[derive(Default)]
+pub(super) struct Rate {
+    second: i64,
+    bytes: u64,
+    before: u64,
+}
+
+impl Rate {
+    pub fn add(&mut self, bytes: u64, now: Millis) {
+        self.turn(now);
+        self.bytes += bytes;
+    }
+
+    pub fn last(&mut self, now: Millis) -> u64 {
+        self.turn(now);
+        self.before
+    }
+
+    fn turn(&mut self, now: Millis) {
+        let second = now.0 / 1000;
+        if second != self.second {
+            self.before = if second == self.second + 1 { self.bytes } else { 0 };
+            (self.second, self.bytes) = (second, 0);
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! The sockets and tasks of replication. A master sends its log to its slaves. A slave follows its
+//! master and copies its tables. The tasks follow the broker's role when it changes.
+
+mod epoch_log;
+pub(super) mod from_slaves;
+mod holders;
+pub(super) mod java;
+mod link;
+mod master;
+mod parted;
+mod slave;
+pub(super) mod survey;
+pub(super) mod tables;
+mod truncation;
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use anyhow::Context;
+use bytes::BytesMut;
+use skua_broker::{Broker, Role, SlaveView};
+use skua_config::Settings;
+use skua_ha::{Key, Replicas, Versions, wire};
+use skua_remoting::canonical;
+use skua_store::Store;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::sync::{Notify, watch};
+
+use crate::java_slaves::JavaSlaves;
+use crate::peer_auth::PeerAuth;
+use crate::role::RoleChanger;
+use crate::runtime::{Runtime, Task};
+pub use epoch_log::EpochLog;
+use from_slaves::{MissingLog, Slaves};
+use holders::Holders;
+
+/// News about the master from the link to it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct MasterNews {
+    /// Counts the connections. After each new connection all tables are copied again.
+    pub connection: u64,
+    /// The versions of a Skua master's tables, which say when a table has changed.
+    pub versions: Option<Versions>,
+    /// True if this broker follows the master's log. Otherwise the master's tables do not fit this
+    /// log. An empty master would remove all topics here, for example.
+    pub follows: bool,
+}
+
+/// The state that all replication tasks share.
+struct Shared {
+    role: Arc<RoleChanger>,
+    broker: Arc<Broker>,
+    store: Arc<Store>,
+    settings: Arc<Settings>,
+    replicas: Arc<Replicas>,
+    group: u64,
+    grown: Grown,
+    auth: PeerAuth,
+    runtime: Runtime,
+    /// Notified when the store must be replaced or truncated, which only a start can do.
+    restart: Notify,
+    holders: Holders,
+    /// Notified when the master of this slave has asked for the end of the slave's log. A master
+    /// does that when it starts.
+    master_asked: Notify,
+    /// Notified at each connection to the replication port.
+    connected: Notify,
+    java_slaves: Arc<JavaSlaves>,
+    /// `None` outside of controller mode.
+    epoch_log: Option<Arc<EpochLog>>,
+}
+
+/// The key by which a slave proves to the master at `to` that it has the brokers' account. `None` if
+/// this broker has no account. A server at another address cannot use the proof at the master.
+fn entry_key(shared: &Shared, to: SocketAddr) -> Option<Key> {
+    let account = shared.auth.account.as_ref()?;
+    Some(Key(account.prove("replication", &[canonical(to).to_string().as_bytes()])))
+}
+
+/// The group number that a slave and its master use when the master fetches lost records from the
+/// slave. It differs from the group's own number, so that no other broker follows the slave by
+/// mistake.
+fn reverse_group(group: u64) -> u64 {
+    !group
+}
+
+/// Wakes tasks when the log has grown. An append costs only one load while no task sleeps.
+#[derive(Default)]
+struct Grown {
+    asleep: AtomicUsize,
+    notify: Notify,
+}
+
+impl Grown {
+    fn tell(&self) {
+        if self.asleep.load(Ordering::SeqCst) > 0 {
+            self.notify.notify_waiters();
+        }
+    }
+}
+
+/// How a master starts. If its log misses nothing, it serves at once.
+pub struct MasterStart {
+    pub auth: PeerAuth,
+    pub slaves: Slaves,
+    pub lacks: Option<MissingLog>,
+    /// Set to true when the broker serves in its role.
+    pub serves: Arc<watch::Sender<bool>>,
+    pub java_slaves: Arc<JavaSlaves>,
+    pub epoch_log: Option<Arc<EpochLog>>,
+}
+
+/// The replication tasks of a broker.
+pub struct Replication {
+    tasks: Vec<Task>,
+    shared: Arc<Shared>,
+}
+
+impl Replication {
+    /// Starts a listener, which serves slaves while the broker is a master, and a link to the
+    /// master for the time when the broker is a slave.
+    pub fn start(
+        runtime: &Runtime,
+        role: Arc<RoleChanger>,
+        store: Arc<Store>,
+        settings: Arc<Settings>,
+        replicas: Arc<Replicas>,
+        start: MasterStart,
+    ) -> anyhow::Result<Self> {
+        let names = &settings.broker;
+        let group = wire::group_number(&names.broker_cluster_name, &names.broker_name);
+        let grown = Grown::default();
+        let holders =
+            Holders::new(runtime.disk().clone(), Path::new(&settings.store.store_path_root_dir));
+        let shared = Arc::new(Shared {
+            broker: role.broker.clone(),
+            role,
+            store: store.clone(),
+            settings,
+            replicas,
+            group,
+            grown,
+            auth: start.auth,
+            runtime: runtime.clone(),
+            restart: Notify::new(),
+            holders,
+            master_asked: Notify::new(),
+            connected: Notify::new(),
+            java_slaves: start.java_slaves,
+            epoch_log: start.epoch_log,
+        });
+        let (host, port) =
+            (&shared.settings.server.bind_address, shared.settings.store.ha_listen_port);
+        let listener = runtime.network().listen(host, port).context("haListenPort")?;
+        let told = Arc::downgrade(&shared);
+        store.on_round(Box::new(move || {
+            if let Some(shared) = told.upgrade() {
+                if let Some(log) = &shared.epoch_log {
+                    log.grew();
+                }
+                shared.grown.tell();
+            }
+        }));
+        let mut tasks = vec![
+            runtime.spawn(master::listen(shared.clone(), listener)),
+            runtime.spawn(follow_while_slave(shared.clone())),
+        ];
+        match start.lacks {
+            Some(lacks) => {
+                let completion =
+                    from_slaves::run(shared.clone(), start.slaves, lacks, start.serves);
+                tasks.push(runtime.spawn(completion));
+            }
+            None if shared.epoch_log.is_some() => {}
+            None => drop(start.serves.send_replace(true)),
+        }
+        Ok(Self { tasks, shared })
+    }
+
+    pub async fn wants_restart(&self) {
+        self.shared.restart.notified().await;
+    }
+
+    pub fn stop(self) {
+        drop(self.tasks);
+    }
+}
+
+async fn follow_while_slave(shared: Arc<Shared>) {
+    let (addresses, follows) =
+        (shared.role.master.addresses.subscribe(), &shared.role.is_following);
+    let broker = shared.broker.clone();
+    loop {
+        until_role(&broker, |role| matches!(role, Role::Slave(_))).await;
+        // The role is read again afterwards, so a promotion sees this or ends the link unused.
+        follows.send_replace(true);
+        let news = Arc::new(watch::Sender::new(MasterNews::default()));
+        let follow = slave::follow(shared.clone(), addresses.clone(), news.clone());
+        let copy = tables::copy(
+            shared.runtime.clone(),
+            broker.clone(),
+            addresses.clone(),
+            news.subscribe(),
+        );
+        tokio::select! {
+            biased;
+            () = until_role(&broker, |role| !matches!(role, Role::Slave(_))) => {}
+            _ = async { tokio::join!(follow, copy) } => return,
+        }
+        broker.set_slave_view(SlaveView::default());
+        follows.send_replace(false);
+    }
+}
+
+/// Returns when the broker has one of the wanted roles.
+async fn until_role(broker: &Broker, is_wanted: impl Fn(Role) -> bool) {
+    loop {
+        let changed = broker.role_changed();
+        if is_wanted(broker.role()) {
+            return;
+        }
+        changed.await;
+    }
+}
+
+/// Writes the pending bytes. If there are none, flushes the stream, because TLS keeps bytes until
+/// then.
+async fn write_or_flush(
+    writer: &mut (impl AsyncWrite + Unpin),
+    pending: &mut BytesMut,
+) -> std::io::Result<()> {
+    match pending.is_empty() {
+        false => writer.write_buf(pending).await.map(drop),
+        true => writer.flush().await,
+    }
+}

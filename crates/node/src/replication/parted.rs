@@ -1,0 +1,69 @@
+//! Cuts the log of a slave in controller mode where the epochs say that it parts from the master's.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use skua_config::SlaveRefill;
+use skua_protocol::PhysicalOffset;
+
+use super::link::End;
+use super::truncation::{self, Cut};
+use super::{EpochLog, Shared};
+
+pub(super) async fn cut(shared: &Arc<Shared>, log: &Arc<EpochLog>, at: u64) -> Cut {
+    let is_visible = at < shared.store.confirmed().0;
+    // After a start, the broker does not know how far its log was confirmed.
+    if (is_visible || !log.is_complete()) && !may_cut_confirmed(shared, at) {
+        let why = "this may be the only copy of acknowledged messages; slaveRefill=DIVERGED moves \
+                   them to a folder";
+        return Cut::Refused(Some(why.to_owned()));
+    }
+    let changing = log.changing.clone().lock_owned().await;
+    let (runtime, shared, log) = (&shared.runtime, shared.clone(), log.clone());
+    // A task of its own finishes the cut even if the broker's role changes meanwhile.
+    let cutting = async move {
+        if !is_visible {
+            return cut_invisible(&shared, log, at).await;
+        }
+        let why = format!("the master's epochs part from this log at {at}");
+        truncation::cut_at(&shared, at, why).await?;
+        // The broker must not become master before its restart.
+        std::mem::forget(changing);
+        shared.restart.notify_one();
+        Ok(Cut::Asked)
+    };
+    let cut = runtime.run_to_end(cutting).await.unwrap_or_else(|error| Err(error.into()));
+    cut.unwrap_or_else(|cause| Cut::Failed(cause.to_string()))
+}
+
+/// Removes records that no queue or table knows, so the broker needs no restart.
+async fn cut_invisible(shared: &Shared, log: Arc<EpochLog>, at: u64) -> Result<Cut, End> {
+    let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
+    let runtime = shared.runtime.clone();
+    truncation::blocking(shared, move |store| {
+        let end = store.appended().0;
+        let disk = &**runtime.disk();
+        let kept = truncation::keep(disk, store, &root, at..end, runtime.now())?;
+        store.truncate_to(PhysicalOffset(at))?;
+        truncation::delete_oldest(disk, &root, &kept);
+        log.save(log.epochs())?;
+        tracing::warn!(
+            from = at,
+            to = end,
+            kept = %kept.display(),
+            "records that the new master does not have were moved to a folder"
+        );
+        Ok(Cut::Later)
+    })
+    .await
+}
+
+/// True if `slaveRefill` allows the removal of confirmed records. A master that has lost its log must
+/// not make its slaves lose theirs.
+fn may_cut_confirmed(shared: &Shared, at: u64) -> bool {
+    match shared.settings.store.slave_refill {
+        SlaveRefill::Never => false,
+        SlaveRefill::Behind => at > shared.store.min_physical_offset().0,
+        SlaveRefill::Diverged => true,
+    }
+}

@@ -1,0 +1,424 @@
+//! The slave's socket. The slave follows its master, appends what comes, and reports how far its
+//! log reaches.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use skua_broker::SlaveView;
+use skua_config::{FlushDiskType, SlaveRefill};
+use skua_ha::{LinkError, ReconnectPause, RefillRule, SlaveAct, SlaveLink, SlaveRules, Span};
+use skua_protocol::{Millis, PhysicalOffset};
+use skua_store::Flushed;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::watch;
+
+use super::link::{End, connect, tail};
+use super::master::Rate;
+use super::truncation::{self, Cut};
+use super::{MasterNews, Shared, entry_key, java, parted, reverse_group, write_or_flush};
+use crate::known_master::MasterAddresses;
+use crate::refill;
+use crate::runtime::Instant;
+
+/// The time limit for the last bytes of a connection.
+const LAST_WORDS: Duration = Duration::from_secs(1);
+/// How long to wait for the hello of a Skua master. The time doubles after a hello that came too
+/// late.
+const KNOCK_MS: i64 = 500;
+const KNOCK_MAX_MS: i64 = 10_000;
+/// How often the numbers for operators are updated.
+const VIEW_MS: i64 = 500;
+/// The most bytes of a record, which is more than any useful limit for messages.
+const RECORD_MAX: u64 = 256 << 20;
+/// Before a slave replaces its log, this part of the log's length must be free in addition (1/8).
+const REFILL_MORE: u64 = 8;
+/// How long a slave whose log was not truncated waits before it checks again.
+const LOOK_AGAIN: Duration = Duration::from_secs(30);
+
+pub(super) async fn follow(
+    shared: Arc<Shared>,
+    mut addresses: watch::Receiver<MasterAddresses>,
+    news: Arc<watch::Sender<MasterNews>>,
+) {
+    let runtime = &shared.runtime.clone();
+    let mut slave = Slave::new(shared, news);
+    let mut pause = ReconnectPause::default();
+    let mut said = String::new();
+    loop {
+        let Some(addr) = addresses.borrow_and_update().ha.clone() else {
+            if addresses.changed().await.is_err() {
+                return;
+            }
+            continue;
+        };
+        let (mut end, lasted) = slave.connection(&addr, &mut addresses).await;
+        if matches!(end, End::MayJoin) {
+            continue;
+        }
+        if matches!(end, End::Link(LinkError::LateHello)) {
+            slave.knock_ms = (slave.knock_ms * 2).min(KNOCK_MAX_MS);
+        }
+        let refused = match slave.cut_back(&addr, &end).await {
+            Cut::Asked => {
+                // The process ends and starts again.
+                slave.shared.restart.notify_one();
+                return std::future::pending().await;
+            }
+            Cut::Later => {
+                runtime.sleep(Duration::from_millis(pause.next_ms())).await;
+                continue;
+            }
+            Cut::Refused(why) => {
+                match slave.refill(&end) {
+                    Ok(false) => {}
+                    Ok(true) => {
+                        slave.shared.restart.notify_one();
+                        return std::future::pending().await;
+                    }
+                    Err(why) => end = End::NoRefill(end.to_string(), why),
+                }
+                why
+            }
+            Cut::Failed(why) => Some(why),
+        };
+        if let (End::Link(trouble), Some(why)) = (&end, refused) {
+            end = End::NoCut(trouble.clone(), why);
+        }
+        slave.ended(&end);
+        if lasted || matches!(end, End::Moved) {
+            pause = ReconnectPause::default();
+        }
+        // Logged once, not at each attempt.
+        let text = end.to_string();
+        if text != said {
+            match &end {
+                _ if slave.view.diverged => {
+                    tracing::error!(master = addr, cause = text, "replication stands still");
+                }
+                _ => tracing::warn!(master = addr, cause = text, "no replication for now"),
+            }
+            said = text;
+        }
+        tokio::select! {
+            biased;
+            () = runtime.sleep(Duration::from_millis(pause.next_ms())) => {}
+            // The master that has asked will serve soon.
+            () = slave.shared.master_asked.notified() => pause = ReconnectPause::default(),
+            changed = addresses.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+pub(super) struct Slave {
+    shared: Arc<Shared>,
+    news: Arc<watch::Sender<MasterNews>>,
+    knock_ms: i64,
+    view: SlaveView,
+    /// The part of the log that the master of the last connection has.
+    master: Option<Span>,
+    /// When the offset where the logs start to differ was last looked for, and why the log was not
+    /// truncated.
+    refused_cut: Option<(Instant, String)>,
+    /// True if this broker is the master, which fetches missing records from a slave.
+    is_master: bool,
+}
+
+impl Slave {
+    pub fn new(shared: Arc<Shared>, news: Arc<watch::Sender<MasterNews>>) -> Self {
+        Self {
+            shared,
+            news,
+            knock_ms: KNOCK_MS,
+            view: SlaveView::default(),
+            master: None,
+            refused_cut: None,
+            is_master: false,
+        }
+    }
+
+    /// For a master that follows its slave for a while.
+    pub fn of_master(shared: Arc<Shared>) -> Self {
+        Self { is_master: true, ..Self::new(shared, Arc::default()) }
+    }
+
+    fn refill_rule(&self) -> RefillRule {
+        match self.shared.settings.store.slave_refill {
+            SlaveRefill::Never => RefillRule::Never,
+            SlaveRefill::Behind => RefillRule::Behind,
+            SlaveRefill::Diverged => RefillRule::Diverged,
+        }
+    }
+
+    /// Truncates the log where it starts to differ from the master's, if the configuration allows
+    /// it. Returns the reason if the log must stay as it is.
+    async fn cut_back(&mut self, addr: &str, end: &End) -> Cut {
+        let runtime = &self.shared.runtime;
+        if let (End::Link(LinkError::Parted { at }), Some(log)) = (end, &self.shared.epoch_log) {
+            return parted::cut(&self.shared, log, *at).await;
+        }
+        let rule = self.refill_rule();
+        let (End::Link(trouble), Some(master)) = (end, self.master) else {
+            return Cut::Refused(None);
+        };
+        if !rule.cuts(trouble, Some(master)) {
+            return Cut::Refused(None);
+        }
+        if let Some((at, why)) = &self.refused_cut
+            && runtime.elapsed(*at) < LOOK_AGAIN
+        {
+            return Cut::Refused(Some(why.clone()));
+        }
+        let rules = |to| self.rules(to);
+        match truncation::cut_back(&self.shared, addr, rules, master).await {
+            Ok(Cut::Refused(Some(why))) => {
+                self.refused_cut = Some((runtime.instant(), why.clone()));
+                Cut::Refused(Some(why))
+            }
+            Ok(cut) => cut,
+            Err(cause) => Cut::Failed(cause.to_string()),
+        }
+    }
+
+    /// The rules for a connection to the master at `to`.
+    fn rules(&self, to: SocketAddr) -> SlaveRules {
+        let store = &self.shared.settings.store;
+        let file_size = self.shared.store.commit_log_file_size();
+        SlaveRules {
+            heartbeat_ms: i64::from(store.ha_send_heartbeat_interval),
+            housekeeping_ms: i64::from(store.ha_housekeeping_interval),
+            knock_ms: self.knock_ms,
+            group: match self.is_master {
+                false => self.shared.group,
+                true => reverse_group(self.shared.group),
+            },
+            // A broker that follows must introduce itself with a slave's id.
+            broker_id: self.shared.broker.role().id().max(1),
+            file_size,
+            check_crc: store.check_crc_on_recover,
+            record_max: file_size.min(RECORD_MAX) as usize,
+            key: entry_key(&self.shared, to),
+        }
+    }
+
+    fn syncs(&self) -> bool {
+        self.shared.settings.store.flush_disk_type == FlushDiskType::SyncFlush
+    }
+
+    /// Runs one connection. Returns why it ended, and true if it has brought any bytes of the log.
+    pub async fn connection(
+        &mut self,
+        addr: &str,
+        addresses: &mut watch::Receiver<MasterAddresses>,
+    ) -> (End, bool) {
+        self.view.master_ha = Some(addr.to_owned());
+        self.master = None;
+        let before = self.shared.store.appended();
+        let mut heard = false;
+        let end = match self.run(addr, addresses, &mut heard).await {
+            Ok(never) => match never {},
+            Err(end) => end,
+        };
+        self.news.send_if_modified(|news| std::mem::take(&mut news.follows));
+        (end, heard && self.shared.store.appended() > before)
+    }
+
+    /// Asks for the store to be set aside and filled from the master, if the configuration allows
+    /// it. Returns false if it does not, and an error if there is no space, for example.
+    fn refill(&self, end: &End) -> Result<bool, String> {
+        let runtime = &self.shared.runtime;
+        let End::Link(trouble) = end else { return Ok(false) };
+        let rule = self.refill_rule();
+        let Some(bytes) = rule.allows(trouble, self.master) else { return Ok(false) };
+        let store = &self.shared.store;
+        let space = store.space().map_err(|error| error.to_string())?;
+        // The added part is for queues and index files, which are smaller than the log.
+        let needed = bytes.saturating_add(bytes / REFILL_MORE);
+        if space.available < needed {
+            let free = space.available;
+            return Err(format!(
+                "{needed} bytes are needed for a new copy, but only {free} are free"
+            ));
+        }
+        let root = &self.shared.settings.store.store_path_root_dir;
+        refill::request_new_store(
+            &**runtime.disk(),
+            Path::new(root),
+            &trouble.to_string(),
+            runtime.now(),
+        )
+        .map_err(|error| format!("{root}: {error}"))?;
+        tracing::warn!(
+            cause = trouble.to_string(),
+            bytes,
+            "the process restarts, sets the store aside and copies the master's log"
+        );
+        Ok(true)
+    }
+
+    fn ended(&mut self, end: &End) {
+        self.view.connected = false;
+        self.view.bytes_per_second = 0;
+        self.view.trouble = Some(end.to_string());
+        self.view.diverged = matches!(end, End::NoRefill(..) | End::NoCut(..))
+            || matches!(end, End::Link(trouble) if trouble.is_divergence() || matches!(trouble, LinkError::Refused(_)));
+        self.shared.broker.set_slave_view(self.view.clone());
+        if let Some(log) = &self.shared.epoch_log {
+            log.ask_controller.notify_one();
+        }
+    }
+
+    async fn run(
+        &mut self,
+        addr: &str,
+        addresses: &mut watch::Receiver<MasterAddresses>,
+        heard: &mut bool,
+    ) -> Result<std::convert::Infallible, End> {
+        let shared = self.shared.clone();
+        let (store, runtime) = (&shared.store, &shared.runtime);
+        if self.syncs() {
+            // The request for more log also reports what this slave has, so that must be flushed
+            // first.
+            store.flushed(store.appended()).await?;
+        }
+        let (stream, to) = connect(&shared, addr).await?;
+        let own = Span { min: store.min_physical_offset().0, end: store.appended().0 };
+        let mut link = SlaveLink::new(self.rules(to), own, runtime.now());
+        let mut lacks_tables = false;
+        if let Some(log) = &shared.epoch_log {
+            let mut rules = log.slave_rules(&shared.settings);
+            lacks_tables = !rules.is_learner && !shared.broker.has_current_tables(runtime.now());
+            rules.is_learner |= lacks_tables;
+            link = link.with_epochs(rules);
+        }
+        self.news.send_modify(|news| {
+            *news = MasterNews { connection: news.connection + 1, ..MasterNews::default() };
+        });
+        self.view.connected = true;
+        self.view.trouble = None;
+        self.view.diverged = false;
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        let mut unflushed = false;
+        let (mut input, mut pending) = (vec![0; 256 << 10], BytesMut::new());
+        let mut rate = Rate::default();
+        let mut viewed = Millis(0);
+        let mut is_empty = own.end == 0;
+        let mut flushing: Option<Flushed> = None;
+        let mut said = false;
+        let mut must_compare = own.min < own.end && shared.epoch_log.is_none();
+        loop {
+            while let Some(piece) = link.take() {
+                let offset = PhysicalOffset(piece.offset);
+                if let Some(log) = &shared.epoch_log {
+                    log.copy_epochs(&link, piece.offset + piece.bytes.len() as u64).await?;
+                }
+                if is_empty {
+                    is_empty = false;
+                    store.begin_at(offset)?;
+                }
+                store.append_copy(offset, &piece.bytes)?;
+                rate.add(piece.bytes.len() as u64, runtime.now());
+            }
+            if let Some(log) = &shared.epoch_log {
+                log.copy_epochs(&link, store.appended().0).await?;
+                log.copy_confirmed(&link);
+            }
+            let (appended, flushed) = (store.appended(), store.flushed_offset());
+            let held = if self.syncs() { flushed } else { appended };
+            if self.syncs() && flushed < appended && flushing.is_none() {
+                flushing = Some(store.flushed(appended));
+            }
+            let now = runtime.now();
+            if lacks_tables && shared.broker.has_current_tables(now) {
+                return Err(End::MayJoin);
+            }
+            let until = loop {
+                match link.act(held.0, now) {
+                    SlaveAct::Write(bytes) => pending.extend_from_slice(&bytes),
+                    SlaveAct::Tail { from } => {
+                        let tail = tail(&shared, from, own.end).await?;
+                        link.tail(from, tail);
+                    }
+                    SlaveAct::Wait(until) => break until,
+                    SlaveAct::Close(trouble) => {
+                        self.master = link.master_log();
+                        // The last bytes tell the master which slave cannot follow, and why.
+                        let last = async {
+                            writer.write_all(&pending).await?;
+                            writer.flush().await
+                        };
+                        let _ = runtime.timeout(LAST_WORDS, last).await;
+                        return Err(trouble.into());
+                    }
+                }
+            };
+            // The first report is still pending, and the master would count it as a copy.
+            if link.is_java() && std::mem::take(&mut must_compare) {
+                let address = addresses.borrow().address.clone();
+                tokio::select! {
+                    biased;
+                    compared = java::compare(&shared, addr, address, own, &mut self.master) => {
+                        // A slow Skua master refuses such a comparison. The next try waits longer.
+                        if matches!(compared, Err(End::Io(_))) {
+                            self.knock_ms = self.knock_ms.max(4 * KNOCK_MS);
+                        }
+                        compared?;
+                    }
+                    _ = addresses.changed() => return Err(End::Moved),
+                }
+            }
+            if link.is_accepted() {
+                self.news.send_if_modified(|news| !std::mem::replace(&mut news.follows, true));
+            }
+            if let Some(versions) = link.take_versions() {
+                self.news.send_modify(|news| news.versions = Some(versions));
+            }
+            if now >= viewed.plus(VIEW_MS) || now < viewed {
+                viewed = now;
+                let (heard_at, told_at) = link.heard_and_told();
+                // The machine of a frozen master still accepts connections.
+                self.view.heard = if *heard { heard_at } else { self.view.heard };
+                self.view.told = told_at;
+                self.view.bytes_per_second = rate.last(now);
+                shared.broker.set_slave_view(self.view.clone());
+            }
+            if *heard && !said {
+                said = true;
+                tracing::info!(master = addr, from = own.end, skua = link.is_skua(), "following");
+            }
+            let flushed = async {
+                match &mut flushing {
+                    Some(flushing) => flushing.await,
+                    None => std::future::pending().await,
+                }
+            };
+            let writes = !pending.is_empty();
+            tokio::select! {
+                biased;
+                written = write_or_flush(&mut writer, &mut pending), if writes || unflushed => {
+                    written?;
+                    unflushed = writes;
+                }
+                flushed = flushed => {
+                    flushed?;
+                    flushing = None;
+                }
+                changed = addresses.changed() => {
+                    if changed.is_err() || addresses.borrow().ha.as_deref() != Some(addr) {
+                        return Err(End::Moved);
+                    }
+                }
+                read = reader.read(&mut input) => match read? {
+                    0 => return Err(std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()),
+                    len => {
+                        *heard = true;
+                        link.received(&input[..len], runtime.now());
+                    }
+                },
+                () = runtime.sleep(runtime.until(until.min(viewed.plus(VIEW_MS)))) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Asks a broker of Skua or RocketMQ about its log.
+
+use anyhow::Context;
+use skua_protocol::body::KvTable;
+use skua_protocol::json;
+use skua_protocol::request::{GetBrokerConfig, GetBrokerRuntimeInfo};
+
+use crate::runtime::Client;
+
+/// The part of the log that a broker has, and the address of its replication port.
+pub async fn survey(client: &Client, addr: &str, limit_ms: u64) -> anyhow::Result<Survey> {
+    let info = GetBrokerRuntimeInfo {};
+    let ((), body) = client.request_with_body(addr, &info, "", limit_ms).await?;
+    let KvTable { table } = json::from_trusted(&body)?;
+    let offset = |key: &str| table.get(key)?.parse::<i64>().ok();
+    let end = offset("commitLogMaxOffset").context("its answer does not say where its log ends")?;
+    let min = offset("commitLogMinOffset").unwrap_or(0);
+    let config = GetBrokerConfig {};
+    let answer = client.call(addr, skua_protocol::Command::request(&config), limit_ms);
+    let answer = answer.await?;
+    let text = String::from_utf8_lossy(&answer.body);
+    let value = |key: &str| {
+        let given = text.lines().filter_map(|line| line.split_once('='));
+        given.filter(|(name, _)| name.trim() == key).map(|(_, value)| value.trim()).next_back()
+    };
+    let (host, port) = addr.rsplit_once(':').context("an address without a port")?;
+    let ha_host = value("brokerIP2").filter(|host| !host.is_empty()).unwrap_or(host);
+    let ha_port = match value("haListenPort").and_then(|port| port.parse::<u16>().ok()) {
+        Some(port) if port > 0 => port,
+        _ => port.parse::<u16>()?.saturating_add(1),
+    };
+    Ok(Survey {
+        min: min.max(0) as u64,
+        end: end.max(0) as u64,
+        ha: crate::text::host_and_port(ha_host, i32::from(ha_port)),
+        // Only Skua has this key.
+        is_skua: value("slaveRefill").is_some(),
+        has_controller: value("enableControllerMode") == Some("true"),
+    })
+}
+
+pub struct Survey {
+    pub min: u64,
+    pub end: u64,
+    pub ha: String,
+    pub is_skua: bool,
+    pub has_controller: bool,
+}

@@ -1,0 +1,355 @@
+//! Truncates a slave's log where it starts to differ from the master's log.
+//!
+//! A slave has records that its master does not have if the master lost them in a power cut, or if
+//! another broker was the master then. The slave finds the first such record and keeps these
+//! records in a folder. Its next start truncates the log there.
+
+use std::io;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use skua_broker::{SearchStep, TruncationSearch, walk_log};
+use skua_config::SlaveRefill;
+use skua_ha::{DivergenceSearch, Probe, ProbeAct, ProbeResult, SlaveRules, Span};
+use skua_protocol::record::Record;
+use skua_protocol::{Millis, PhysicalOffset};
+use skua_store::disk::{Allocation, DiskFile, DiskResult};
+use skua_store::{Disk, Store, aside_name};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::Shared;
+use super::link::{End, connect, tail};
+use crate::refill;
+
+/// A crash loses at most the records of this many milliseconds.
+pub(super) const CRASH_LOSES_MS: i64 = 60_000;
+/// This file marks a folder with truncated records. It has their range.
+const RANGE_FILE: &str = "truncated";
+/// The most folders with truncated records. The oldest ones are deleted.
+const KEPT_MAX: usize = 16;
+
+/// The result of the search.
+pub(super) enum Cut {
+    /// The next start truncates the log. The process must restart now.
+    Asked,
+    /// The log stays as it is. If the logs differ, an operator must decide which one is right.
+    Refused(Option<String>),
+    /// Nothing was found yet, because the connection ended, or the master has all records by now.
+    Later,
+    /// The log should be truncated, but a disk error prevented that.
+    Failed(String),
+}
+
+/// Searches for the offset where the logs start to differ, and prepares the truncation. `master` is
+/// the part of the log that the master has.
+pub(super) async fn cut_back(
+    shared: &Arc<Shared>,
+    addr: &str,
+    rules: impl Fn(SocketAddr) -> SlaveRules,
+    master: Span,
+) -> Result<Cut, End> {
+    let begin = move |store: &Store| Ok(TruncationSearch::begin(store, master)?);
+    let mut step = blocking(shared, begin).await?;
+    let (at, end) = loop {
+        let search = match step {
+            SearchStep::Ask(search) => search,
+            SearchStep::Cut { at, end } => break (at, end),
+            SearchStep::Refused(why) => return Ok(Cut::Refused(Some(why))),
+            SearchStep::Nothing => return Ok(Cut::Later),
+        };
+        let result = match probe(shared, addr, &rules, search.divergence(), master).await {
+            Ok(result) => result,
+            Err(cause) => {
+                tracing::info!(master = addr, %cause, "the offset where the logs start to differ is not found yet");
+                return Ok(Cut::Later);
+            }
+        };
+        step = search.answered(result);
+    };
+    // A master that was restored from an old copy must not make its slave drop days of messages.
+    let own = shared.broker.store_host();
+    if shared.settings.store.slave_refill != SlaveRefill::Diverged
+        && blocking(shared, move |store| copied_span_ms(store, at, own)).await? > CRASH_LOSES_MS
+    {
+        let why = "the master lacks more than a minute of records that this slave has copied";
+        return Ok(Cut::Refused(Some(why.to_owned())));
+    }
+    cut_at(shared, at, format!("the master's log has no records from {at} to {end}")).await?;
+    Ok(Cut::Asked)
+}
+
+/// Keeps the records from `at` on in a folder, and has the next start remove them from the log.
+/// Nothing may be appended any more, and the caller restarts the process.
+pub(super) async fn cut_at(shared: &Arc<Shared>, at: u64, why: String) -> Result<(), End> {
+    let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
+    let end = shared.store.appended().0;
+    let runtime = shared.runtime.clone();
+    let kept = blocking(shared, move |store| {
+        keep_and_request(&**runtime.disk(), store, &root, at..end, &why, runtime.now())
+    });
+    let kept = kept.await?;
+    tracing::warn!(
+        from = at,
+        to = end,
+        kept = %kept.display(),
+        "the master does not have the last records of this slave: they are moved to a folder and removed \
+         from the log; the process starts again"
+    );
+    Ok(())
+}
+
+/// Keeps the records in a folder, and requests that the next start removes them from the log.
+fn keep_and_request(
+    disk: &dyn Disk,
+    store: &Store,
+    root: &Path,
+    range: Range<u64>,
+    why: &str,
+    now: Millis,
+) -> Result<PathBuf, End> {
+    let at = range.start;
+    let kept = keep(disk, store, root, range, now)?;
+    if let Err(error) = refill::request_truncation(disk, root, at, &kept, why) {
+        // The request may be on the disk despite the error. Then the next start needs the folder.
+        if refill::truncation_done(disk, root).is_ok() {
+            discard(disk, &kept);
+        }
+        return Err(error.into());
+    }
+    delete_oldest(disk, root, &kept);
+    Ok(kept)
+}
+
+pub(super) async fn blocking<T: Send + 'static>(
+    shared: &Shared,
+    work: impl FnOnce(&Store) -> Result<T, End> + Send + 'static,
+) -> Result<T, End> {
+    let runtime = &shared.runtime;
+    let store = shared.store.clone();
+    runtime.spawn_blocking(move |_| work(&store)).await.map_err(io::Error::other)?
+}
+
+/// Milliseconds between the first and the last record from `at` on that another broker has stored.
+fn copied_span_ms(store: &Store, at: u64, own: SocketAddr) -> Result<i64, End> {
+    let (mut first, mut span) = (None, 0);
+    walk_log::<End>(store, at, store.appended().0, &mut |_, bytes| {
+        if let Some(record) = Record::parse(bytes).ok().filter(|one| one.store_host() != own) {
+            let time = record.store_timestamp();
+            span = time.since(*first.get_or_insert(time));
+        }
+        Ok(())
+    })?;
+    Ok(span)
+}
+
+/// Asks the master about one offset.
+async fn probe(
+    shared: &Arc<Shared>,
+    addr: &str,
+    rules: &impl Fn(SocketAddr) -> SlaveRules,
+    search: DivergenceSearch,
+    master: Span,
+) -> Result<ProbeResult, End> {
+    let runtime = &shared.runtime;
+    let (stream, to) = connect(shared, addr).await?;
+    let mut probe = Probe::new(rules(to), search, master, runtime.now());
+    let (mut reader, mut writer) = tokio::io::split(stream);
+    let mut input = BytesMut::with_capacity(256 << 10);
+    loop {
+        let until = match probe.act(runtime.now()) {
+            ProbeAct::Write(bytes) => {
+                writer.write_all(&bytes).await?;
+                writer.flush().await?;
+                continue;
+            }
+            ProbeAct::Tail { from, to } => {
+                probe.tail(from, tail(shared, from, to).await?);
+                continue;
+            }
+            ProbeAct::Own { offset, len } => {
+                let read = move |store: &Store| Ok(store.log_bytes(PhysicalOffset(offset), len)?);
+                probe.own(&blocking(shared, read).await?);
+                continue;
+            }
+            ProbeAct::Done(result) => return Ok(result),
+            ProbeAct::Close(error) => return Err(error.into()),
+            ProbeAct::Wait(until) => until,
+        };
+        input.clear();
+        let Ok(read) = runtime.timeout(runtime.until(until), reader.read_buf(&mut input)).await
+        else {
+            continue;
+        };
+        if read? == 0 {
+            return Err(io::Error::from(io::ErrorKind::ConnectionReset).into());
+        }
+        probe.received(&input, runtime.now());
+    }
+}
+
+/// Copies a range of the log to a folder that `skua store dump` and `export` can read. A failure
+/// leaves no folder, because the slave tries again at each connection.
+pub(super) fn keep(
+    disk: &dyn Disk,
+    store: &Store,
+    root: &Path,
+    range: Range<u64>,
+    now: Millis,
+) -> Result<PathBuf, End> {
+    if let Some(failure) = store.failure() {
+        return Err(io::Error::other(failure).into());
+    }
+    let needed = range.end - range.start;
+    let free = store.space().map_err(io::Error::other)?.available;
+    if free < needed {
+        let why = format!(
+            "{needed} bytes are needed to keep the removed records, but only {free} are free"
+        );
+        return Err(io::Error::other(why).into());
+    }
+    let folder = root.join(aside_name(now));
+    if disk.exists(&folder) {
+        return Err(io::Error::other(format!("{} exists already", folder.display())).into());
+    }
+    let copied = copy_records(disk, store, &folder, range).and_then(|()| Ok(disk.sync_dir(root)?));
+    copied.inspect_err(|_| discard(disk, &folder))?;
+    Ok(folder)
+}
+
+/// Deletes a folder that is no longer needed.
+fn discard(disk: &dyn Disk, folder: &Path) {
+    if let Err(error) = disk.remove_dir(folder) {
+        tracing::warn!(folder = %folder.display(), %error, "the folder cannot be deleted");
+    }
+}
+
+fn copy_records(
+    disk: &dyn Disk,
+    store: &Store,
+    folder: &Path,
+    Range { start: from, end: to }: Range<u64>,
+) -> Result<(), End> {
+    let log = folder.join("commitlog");
+    disk.create_dir(&log)?;
+    let file_size = store.commit_log_file_size();
+    let mut last: Option<KeptFile> = None;
+    walk_log::<End>(store, from, to, &mut |at, record| {
+        if let Some(full) = last.take_if(|file| file.start / file_size != at / file_size) {
+            full.finish()?;
+        }
+        let file = match &mut last {
+            Some(file) => file,
+            none => none.insert(KeptFile::create(disk, &log, at)?),
+        };
+        Ok(file.append(record)?)
+    })?;
+    last.map(KeptFile::finish).transpose()?;
+    disk.write_whole(&folder.join(RANGE_FILE), format!("{from}..{to}\n").as_bytes())?;
+    disk.sync_dir(&log)?;
+    Ok(disk.sync_dir(folder)?)
+}
+
+/// A file with the truncated records of one file of the commit log.
+struct KeptFile {
+    file: Arc<dyn DiskFile>,
+    /// The physical offset of the first record.
+    start: u64,
+    written: u64,
+    buffer: Vec<u8>,
+}
+
+impl KeptFile {
+    fn create(disk: &dyn Disk, dir: &Path, start: u64) -> DiskResult<Self> {
+        let file = disk.create(&dir.join(format!("{start:020}")), 0, Allocation::Sparse)?;
+        Ok(Self { file, start, written: 0, buffer: Vec::new() })
+    }
+
+    fn append(&mut self, record: &[u8]) -> DiskResult<()> {
+        self.buffer.extend_from_slice(record);
+        if self.buffer.len() < 1 << 20 { Ok(()) } else { self.write() }
+    }
+
+    fn write(&mut self) -> DiskResult<()> {
+        self.file.write_at(&self.buffer, self.written)?;
+        self.written += self.buffer.len() as u64;
+        self.buffer.clear();
+        Ok(())
+    }
+
+    fn finish(mut self) -> DiskResult<()> {
+        self.write()?;
+        self.file.sync()
+    }
+}
+
+/// Limits the folders with truncated records to [`KEPT_MAX`], including `newest`. Stores that were
+/// set aside as a whole stay. Call this only when the truncation is certain, so that failed tries
+/// delete nothing.
+pub(super) fn delete_oldest(disk: &dyn Disk, root: &Path, newest: &Path) {
+    let paths = disk.list(root).unwrap_or_default().into_iter().map(|entry| root.join(entry.name));
+    let older = paths.filter(|path| path != newest && disk.exists(&path.join(RANGE_FILE)));
+    for folder in older.rev().skip(KEPT_MAX - 1) {
+        tracing::warn!(folder = %folder.display(), "the oldest folder with truncated records is deleted");
+        discard(disk, &folder);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skua_protocol::QueueId;
+    use skua_protocol::record::NewRecord;
+    use skua_store::StoreOptions;
+    use skua_store::disk::SimDisk;
+
+    use super::*;
+
+    #[test]
+    fn the_age_of_records_does_not_count_at_the_former_master_that_stored_them() {
+        let mut options = StoreOptions::new("/store");
+        options.commit_log_file_size = skua_store::FileSize::Exactly(4096);
+        let store = Store::open(options, Arc::new(SimDisk::new(1)), Millis(1)).expect("it opens");
+        let host = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        for now in [Millis(1), Millis(90_001)] {
+            store.append(&NewRecord::own("T", QueueId(0), host(1), now), now).expect("stored");
+        }
+        assert_eq!(
+            [1, 2].map(|own| copied_span_ms(&store, 0, host(own)).ok()),
+            [Some(0), Some(90_000)]
+        );
+    }
+
+    #[test]
+    fn a_failed_try_leaves_no_folder_and_deletes_none() {
+        let (disk, root) = (Arc::new(SimDisk::new(1)), Path::new("/store"));
+        let mut options = StoreOptions::new(root);
+        options.commit_log_file_size = skua_store::FileSize::Exactly(4096);
+        let store = Store::open(options, disk.clone(), Millis(1)).expect("it opens");
+        let host = SocketAddr::from(([127, 0, 0, 1], 1));
+        store.append(&NewRecord::own("T", QueueId(0), host, Millis(1)), Millis(1)).expect("stored");
+        let end = store.appended().0;
+        let cut = |at, now| keep_and_request(&*disk, &store, root, at..end, "", Millis(now));
+        let exists = |now| disk.exists(&root.join(aside_name(Millis(now))));
+
+        assert!(cut(5, 1).is_err(), "no record starts there");
+        assert!(!exists(1));
+        cut(0, 2).expect("kept");
+        assert!(cut(5, 2).is_err(), "the clock shows the same time again");
+        assert!(exists(2));
+    }
+
+    #[test]
+    fn only_the_oldest_folders_of_truncations_are_deleted() {
+        let (disk, root) = (SimDisk::new(1), Path::new("/store"));
+        let folder = |nth: usize| root.join(format!("aside-{nth:013}"));
+        for nth in 0..20 {
+            let name = if nth == 0 { "checkpoint" } else { RANGE_FILE };
+            disk.write_whole(&folder(nth).join(name), b"").expect("written");
+        }
+        // The clock went back, so the newest folder has an old name.
+        delete_oldest(&disk, root, &folder(1));
+        assert!((0..20).filter(|nth| !disk.exists(&folder(*nth))).eq([2, 3, 4]));
+    }
+}

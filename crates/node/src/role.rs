@@ -1,0 +1,280 @@
+//! The only sequences that change a broker's role: promotion, demotion and handover.
+//!
+//! Electors decide when one of them runs. `clippy.toml` keeps all other code from calling the
+//! broker's steps.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use skua_broker::{Broker, Role, Succession};
+use skua_protocol::PhysicalOffset;
+use skua_protocol::service::BoxFuture;
+use skua_protocol::sync::lock;
+use skua_store::Store;
+use tokio::sync::watch;
+
+use crate::known_master::{KnownMaster, MasterAddresses};
+use crate::runtime::{Instant, Runtime};
+
+/// The longest time for which a handover lets requests wait before a successor is ready. Clients give
+/// up after 3 s.
+const HOLD: Duration = Duration::from_millis(1_500);
+/// The part of that time in which earlier requests can end, and their answers can still succeed.
+const CONFIRM: Duration = Duration::from_secs(1);
+/// The pause between two looks at a condition.
+const LOOK: Duration = Duration::from_millis(2);
+/// The longest time for which requests are forwarded before the process ends. Clients look up
+/// routes every 30 s by default, so after this time they know the new master.
+const FORWARD_MAX: Duration = Duration::from_secs(35);
+const FORWARD_CHECK: Duration = Duration::from_millis(100);
+/// Clients have moved if they have sent nothing for this many milliseconds.
+const QUIET_MS: i64 = 1500;
+
+/// How a broker becomes master.
+#[derive(Clone, Copy)]
+pub struct Promotion {
+    /// The Raft term or the controller's epoch; 0 if an operator decides.
+    pub epoch: i64,
+    pub succession: Succession,
+    /// For this many milliseconds, sends wait for slaves that are about to connect.
+    pub slaves_come_ms: Option<i64>,
+    /// The log may have messages of topics that the table lacks.
+    pub adopts_topics: bool,
+}
+
+/// Why a handover has failed.
+pub enum HandoverError {
+    /// No other broker has become master, so this one goes on.
+    NothingDone(String),
+    /// Another broker may be master, so this one accepts no more requests.
+    Unknown(String),
+}
+
+impl std::fmt::Display for HandoverError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (Self::NothingDone(cause) | Self::Unknown(cause)) = self;
+        f.write_str(cause)
+    }
+}
+
+/// A log that a handover has closed.
+#[derive(Clone, Copy)]
+pub struct ClosedLog {
+    pub end: PhysicalOffset,
+    /// When requests began to wait.
+    pub since: Instant,
+    /// All earlier requests had ended before the log was closed.
+    pub was_idle: bool,
+}
+
+impl ClosedLog {
+    /// The time that a successor has for getting the whole log.
+    pub fn time_left(&self, runtime: &Runtime) -> Duration {
+        HOLD.saturating_sub(runtime.elapsed(self.since))
+    }
+}
+
+/// Changes the role of one broker.
+pub struct RoleChanger {
+    runtime: Runtime,
+    pub broker: Arc<Broker>,
+    store: Arc<Store>,
+    pub master: Arc<KnownMaster>,
+    /// True while the link to a master may append to the log.
+    pub is_following: watch::Sender<bool>,
+    /// The epoch of the last promotion, until the next demotion. A handover does not end it. Locked
+    /// during the steps that an election must not come between.
+    led_epoch: Mutex<Option<i64>>,
+}
+
+#[expect(clippy::disallowed_methods, reason = "only these sequences take the broker's steps")]
+impl RoleChanger {
+    pub fn new(
+        runtime: Runtime,
+        broker: Arc<Broker>,
+        store: Arc<Store>,
+        master: Arc<KnownMaster>,
+    ) -> Arc<Self> {
+        let led_epoch = Mutex::new(broker.is_master().then_some(0));
+        Arc::new(Self {
+            runtime,
+            broker,
+            store,
+            master,
+            is_following: Default::default(),
+            led_epoch,
+        })
+    }
+
+    /// The epoch in which this broker is master, or is handing that role over.
+    pub fn led_epoch(&self) -> Option<i64> {
+        *lock(&self.led_epoch)
+    }
+
+    /// Ends the link to the master, so that the end of the log stays where it is.
+    pub async fn stop_following(&self) {
+        if let Role::Slave(_) = self.broker.role() {
+            self.broker.stop_accepting();
+        }
+        let _ = self.is_following.subscribe().wait_for(|follows| !follows).await;
+    }
+
+    /// Makes the broker master. `prepare` runs when the log is on the disk, and may wait for the disk.
+    /// The result ends when the name servers know the new master.
+    ///
+    /// After an error the broker is not master, and the call can be repeated.
+    pub async fn promote(
+        self: &Arc<Self>,
+        promotion: Promotion,
+        prepare: impl FnOnce() -> anyhow::Result<()> + Send + 'static,
+    ) -> anyhow::Result<BoxFuture<()>> {
+        assert!(self.led_epoch().is_none(), "a master is demoted before it leads another epoch");
+        self.stop_following().await;
+        let own = self.clone();
+        let lead = move |runtime: &Runtime| {
+            let Self { broker, store, .. } = &*own;
+            // With `SYNC_FLUSH`, only records on the disk are dispatched.
+            store.flush_now()?;
+            prepare()?;
+            while store.dispatch() > 0 {}
+            if promotion.adopts_topics
+                && let Err(error) = broker.adopt_newest_topics(runtime.now())
+            {
+                tracing::warn!(%error, "the search for topics of new messages failed");
+            }
+            if let Some(ms) = promotion.slaves_come_ms {
+                broker.await_slaves(runtime.now().plus(ms));
+            }
+            let mut led_epoch = lock(&own.led_epoch);
+            let registered = broker.lead(promotion.epoch, promotion.succession, runtime.now())?;
+            *led_epoch = Some(promotion.epoch);
+            Ok(registered)
+        };
+        self.runtime.spawn_blocking(lead).await?
+    }
+
+    /// Makes the broker neither master nor slave, with the broker id `id`. Afterwards nothing is
+    /// appended, and answers that still wait do not say that their message is safe.
+    pub async fn demote(&self, id: i64) {
+        {
+            let mut led_epoch = lock(&self.led_epoch);
+            if led_epoch.take().is_some() {
+                self.broker.demote(id);
+            }
+        }
+        self.stop_following().await;
+        self.set_master(MasterAddresses::default());
+        self.wait_until(CONFIRM, || self.broker.is_idle()).await;
+    }
+
+    /// Makes the broker a slave with this id.
+    pub async fn follow(&self, id: i64) {
+        if self.broker.role() == Role::Slave(id) {
+            return;
+        }
+        if self.broker.is_master() {
+            self.demote(id).await;
+        }
+        lock(&self.led_epoch).take();
+        let broker = self.broker.clone();
+        let followed = self.runtime.spawn_blocking(move |runtime| broker.follow(id, runtime.now()));
+        if let Err(error) = followed.await {
+            tracing::error!(%error, "this broker has not become a slave");
+        }
+    }
+
+    /// Sets the master that a slave follows and forwards to. Returns true if it is another one.
+    pub fn set_master(&self, addresses: MasterAddresses) -> bool {
+        let replace = |known: &mut MasterAddresses| {
+            let has_moved = *known != addresses;
+            *known = addresses;
+            has_moved
+        };
+        let has_moved = self.master.addresses.send_if_modified(replace);
+        if has_moved {
+            self.broker.master_has_moved();
+        }
+        has_moved
+    }
+
+    /// Lets new requests wait, closes the log, and awaits `appoint`, which makes another broker
+    /// master. The elector then demotes this broker, or lets it follow.
+    pub async fn hand_over<T, Appoint: Future<Output = Result<T, HandoverError>>>(
+        self: &Arc<Self>,
+        appoint: impl FnOnce(ClosedLog) -> Appoint,
+    ) -> Result<T, HandoverError> {
+        let since = self.runtime.instant();
+        let epoch = {
+            let led_epoch = lock(&self.led_epoch);
+            let Some(epoch) = led_epoch.filter(|_| self.broker.is_master()) else {
+                return Err(HandoverError::NothingDone("this broker is not the master".to_owned()));
+            };
+            self.broker.forward_to_master();
+            self.broker.stop_accepting();
+            epoch
+        };
+        let result = match self.close_log(epoch, since).await {
+            Ok(log) => appoint(log).await,
+            Err(cause) => Err(HandoverError::NothingDone(cause)),
+        };
+        let led_epoch = lock(&self.led_epoch);
+        // An election may have ended the epoch meanwhile.
+        if matches!(result, Err(HandoverError::NothingDone(_))) && *led_epoch == Some(epoch) {
+            self.broker.resume_accepting(self.runtime.now());
+            tracing::warn!("the role was not moved, so this broker accepts requests again");
+        }
+        result
+    }
+
+    /// Goes on after its time limits, because an operator may want to leave a slow disk.
+    async fn close_log(self: &Arc<Self>, epoch: i64, since: Instant) -> Result<ClosedLog, String> {
+        let Self { runtime, broker, store, .. } = &**self;
+        let left = |limit: Duration| limit.saturating_sub(runtime.elapsed(since));
+        let was_idle = self.wait_until(CONFIRM, || broker.is_idle()).await;
+        // Closing the log fails the answers that still wait for slaves.
+        let answered = store.appended();
+        self.wait_until(left(CONFIRM), || store.confirmed() >= answered).await;
+        let own = self.clone();
+        let closed = runtime.spawn_blocking(move |runtime| {
+            let led_epoch = lock(&own.led_epoch);
+            (*led_epoch == Some(epoch)).then(|| own.broker.close_log(runtime.now()))
+        });
+        let end = closed.await.map_err(|error| error.to_string())?;
+        let end = end.ok_or("an election has ended the role of this master meanwhile")?;
+        // With `SYNC_FLUSH`, slaves get only records that are on the disk.
+        if store.copyable() < end {
+            let _ = runtime.timeout(left(HOLD), store.flushed(end)).await;
+        }
+        Ok(ClosedLog { end, since, was_idle })
+    }
+
+    /// Returns false if the condition is not true within `limit`.
+    pub async fn wait_until(&self, limit: Duration, is_done: impl Fn() -> bool) -> bool {
+        let began = self.runtime.instant();
+        while !is_done() {
+            if self.runtime.elapsed(began) >= limit {
+                return false;
+            }
+            self.runtime.sleep(LOOK).await;
+        }
+        true
+    }
+
+    /// Notes that clients still have the route to this broker, even if none has sent just now.
+    pub fn expect_late_requests(&self) {
+        self.broker.note_forwarded(self.runtime.now());
+    }
+
+    /// For a broker that stops. Returns when clients send no more requests for the master here, or
+    /// when this broker knows no master.
+    pub async fn forward_late_requests(&self, knows_master: impl Fn() -> bool) {
+        let Self { runtime, broker, .. } = self;
+        let began = runtime.instant();
+        while knows_master()
+            && runtime.now().since(broker.last_forwarded_at()) < QUIET_MS
+            && runtime.elapsed(began) < FORWARD_MAX
+        {
+            runtime.sleep(FORWARD_CHECK).await;
+        }
+    }
+}

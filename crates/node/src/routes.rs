@@ -1,0 +1,69 @@
+//! Routes of topics from the name servers, kept for a short time.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use skua_protocol::body::RouteData;
+use skua_protocol::request::GetRouteInfoByTopic;
+use skua_protocol::sync::lock;
+use skua_protocol::{Command, ResponseCode, json};
+
+use crate::name_servers::NameServers;
+use crate::runtime::{Client, Instant, Runtime};
+
+/// Longest wait for one name server's answer.
+const CALL_MS: u64 = 3_000;
+/// Longest use of a route. New queues may be assigned this much later.
+const KEPT: Duration = Duration::from_secs(5);
+/// Most routes that are kept.
+const TOPICS_MAX: usize = 10_000;
+
+type Kept = HashMap<String, (Instant, Option<Arc<RouteData>>)>;
+
+pub struct Routes {
+    runtime: Runtime,
+    client: Client,
+    addrs: NameServers,
+    kept: Mutex<Kept>,
+}
+
+impl Routes {
+    pub fn new(runtime: Runtime, client: Client, addrs: NameServers) -> Arc<Self> {
+        Arc::new(Self { runtime, client, addrs, kept: Mutex::default() })
+    }
+
+    /// The topic's route; `None` if no name server knows the topic or answers.
+    pub async fn of(&self, topic: &str) -> Option<Arc<RouteData>> {
+        let runtime = &self.runtime;
+        let kept = || lock(&self.kept);
+        if let Some((at, route)) = kept().get(topic)
+            && runtime.elapsed(*at) < KEPT
+        {
+            return route.clone();
+        }
+        let route = self.ask(topic).await.map(Arc::new);
+        let mut kept = kept();
+        if kept.len() >= TOPICS_MAX {
+            kept.clear();
+        }
+        kept.insert(topic.to_owned(), (runtime.instant(), route.clone()));
+        route
+    }
+
+    async fn ask(&self, topic: &str) -> Option<RouteData> {
+        let header = GetRouteInfoByTopic { topic: topic.into(), ..GetRouteInfoByTopic::default() };
+        for addr in &self.addrs.now() {
+            match self.client.call(addr, Command::request(&header), CALL_MS).await {
+                Ok(answer) if answer.code == ResponseCode::Success as i32 => {
+                    return json::from_slice(&answer.body).ok();
+                }
+                Ok(answer) => tracing::debug!(topic, code = answer.code, "no route"),
+                Err(error) => {
+                    tracing::warn!(topic, %error, "a name server does not return a route")
+                }
+            }
+        }
+        None
+    }
+}

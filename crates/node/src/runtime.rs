@@ -1,0 +1,394 @@
+//! The machine as a node sees it: clocks, tasks, network and disk.
+
+use std::io;
+use std::net::SocketAddr;
+use std::ops::Add;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{AbortHandle, Either, abortable, select};
+use skua_broker::Machine;
+use skua_config::Settings;
+use skua_protocol::request::Request;
+use skua_protocol::service::BoxFuture;
+use skua_protocol::{Command, Millis};
+use skua_raft::GroupOptions;
+use skua_remoting::{CallError, DialError, ServerCheck, read_answer};
+use skua_store::{Disk, Step, Store, StoreOptions, Worker};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::oneshot;
+
+/// A future that may borrow.
+pub type Borrowing<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// A moment of the monotonic clock, as the time since that clock began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Instant(pub Duration);
+
+impl Add<Duration> for Instant {
+    type Output = Self;
+
+    fn add(self, time: Duration) -> Self {
+        Self(self.0.saturating_add(time))
+    }
+}
+
+/// Clocks, tasks and threads.
+pub trait Executor: Send + Sync {
+    /// The wall clock, which may be wrong and may jump.
+    fn now(&self) -> Millis;
+    fn instant(&self) -> Instant;
+    fn sleep_until(&self, at: Instant) -> BoxFuture<()>;
+    fn yield_now(&self) -> BoxFuture<()>;
+    /// Runs a task to its end. Any thread may call this.
+    fn spawn(&self, task: BoxFuture<()>);
+    /// Runs work that may wait for the disk, without delaying any task.
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
+    /// Calls `step` on a thread of its own until it has ended, and then drops it.
+    fn spawn_thread(&self, name: &'static str, step: Step) -> io::Result<()>;
+    /// Calls `work` once, and lets other tasks go on while it waits for the disk.
+    fn block_in_place(&self, work: &mut dyn FnMut());
+    /// Runs a future to its end while the caller waits. The future must not need other tasks.
+    fn block_on(&self, future: Borrowing<'_, ()>) -> io::Result<()>;
+}
+
+/// The bytes of a connection.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// A connection that another server has opened.
+pub struct Accepted {
+    pub remote: SocketAddr,
+    pub local: SocketAddr,
+    /// Ends after the TLS handshake, if there is one. Has no time limit.
+    pub stream: BoxFuture<io::Result<Box<dyn Stream>>>,
+}
+
+/// A port for replication, or for the members of a Raft group.
+pub trait Listener: Send + Sync {
+    fn accept(&self) -> Borrowing<'_, io::Result<Accepted>>;
+}
+
+/// Sends requests of the remoting protocol. Its connections end when it is dropped.
+pub trait Caller: Send + Sync {
+    /// See [`skua_remoting::Client::call`].
+    fn call<'a>(
+        &'a self,
+        addr: &'a str,
+        request: Command,
+        timeout_ms: u64,
+    ) -> Borrowing<'a, Result<Command, CallError>>;
+    fn one_way<'a>(
+        &'a self,
+        addr: &'a str,
+        request: Command,
+    ) -> Borrowing<'a, Result<(), CallError>>;
+}
+
+/// A new connection, and the address that its name stood for.
+pub type Connected = Result<(Box<dyn Stream>, SocketAddr), DialError>;
+
+/// Connections to other servers. TLS and the signatures of requests are below this trait.
+pub trait Network: Send + Sync {
+    /// Connects to another server's [`Listener`] at `host:port`.
+    fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> Borrowing<'a, Connected>;
+    fn listen(&self, host: &str, port: u16) -> anyhow::Result<Box<dyn Listener>>;
+    /// The addresses of `host:port`. Has no time limit.
+    fn lookup<'a>(&'a self, addr: &'a str) -> Borrowing<'a, io::Result<Vec<SocketAddr>>>;
+    /// The text of a page; `None` if there is none within `limit`.
+    fn http_get<'a>(
+        &'a self,
+        addr: &'a str,
+        path: &'a str,
+        limit: Duration,
+    ) -> Borrowing<'a, Option<String>>;
+    /// A caller with connections of its own. Each of them must pass `check` first.
+    fn caller(&self, check: Option<Arc<dyn ServerCheck>>) -> Arc<dyn Caller>;
+}
+
+/// The operating system and the process.
+pub trait System: Send + Sync {
+    fn machine(&self) -> Machine;
+    fn cores(&self) -> usize;
+    /// Changes at each start of the machine.
+    fn boot_id(&self) -> [u8; 16];
+    fn process_id(&self) -> u32;
+    /// Bytes that nobody can predict.
+    fn random(&self) -> io::Result<[u8; 32]>;
+    /// See [`Outside::local_text`](skua_broker::Outside::local_text).
+    fn local_text(&self, at: Millis) -> String;
+    /// See [`Outside::save_settings`](skua_broker::Outside::save_settings).
+    fn save_settings(&self, settings: &Settings) -> io::Result<()>;
+    /// Ends the process at once with an error. If this returns, nothing that the caller does
+    /// afterwards reaches another server.
+    fn exit(&self);
+    /// Fits the sizes of a store to this machine.
+    fn size_store(&self, options: &mut StoreOptions);
+    /// Fits the sizes of a Raft member to this machine.
+    fn size_group(&self, _options: &mut GroupOptions) {}
+}
+
+/// All that a node uses of its machine. Clones are cheap.
+#[derive(Clone)]
+pub struct Runtime(Arc<Parts>);
+
+struct Parts {
+    executor: Arc<dyn Executor>,
+    network: Arc<dyn Network>,
+    system: Arc<dyn System>,
+    disk: Arc<dyn Disk>,
+}
+
+/// A time limit has passed.
+#[derive(Debug, thiserror::Error)]
+#[error("the time limit has passed")]
+pub struct Elapsed;
+
+impl From<Elapsed> for io::Error {
+    fn from(_: Elapsed) -> Self {
+        io::ErrorKind::TimedOut.into()
+    }
+}
+
+impl Runtime {
+    pub fn new(
+        executor: Arc<dyn Executor>,
+        network: Arc<dyn Network>,
+        system: Arc<dyn System>,
+        disk: Arc<dyn Disk>,
+    ) -> Self {
+        Self(Arc::new(Parts { executor, network, system, disk }))
+    }
+
+    pub fn network(&self) -> &dyn Network {
+        &*self.0.network
+    }
+
+    pub fn system(&self) -> &dyn System {
+        &*self.0.system
+    }
+
+    pub fn disk(&self) -> &Arc<dyn Disk> {
+        &self.0.disk
+    }
+
+    /// The wall clock.
+    pub fn now(&self) -> Millis {
+        self.0.executor.now()
+    }
+
+    /// The monotonic clock.
+    pub fn instant(&self) -> Instant {
+        self.0.executor.instant()
+    }
+
+    pub fn elapsed(&self, since: Instant) -> Duration {
+        self.instant().0.saturating_sub(since.0)
+    }
+
+    /// The time until the wall clock shows `deadline`.
+    pub fn until(&self, deadline: Millis) -> Duration {
+        Duration::from_millis(u64::try_from(deadline.since(self.now())).unwrap_or(0))
+    }
+
+    /// The time starts at the first poll, so a sleep that is never polled costs nothing.
+    pub async fn sleep(&self, time: Duration) {
+        self.sleep_until(self.instant() + time).await;
+    }
+
+    pub async fn sleep_until(&self, at: Instant) {
+        self.0.executor.sleep_until(at).await;
+    }
+
+    pub async fn timeout<F: Future>(&self, limit: Duration, work: F) -> Result<F::Output, Elapsed> {
+        let at = self.instant() + limit;
+        match select(pin!(work), pin!(self.sleep_until(at))).await {
+            Either::Left((output, _)) => Ok(output),
+            Either::Right(_) => Err(Elapsed),
+        }
+    }
+
+    pub async fn yield_now(&self) {
+        self.0.executor.yield_now().await;
+    }
+
+    /// Runs a task until it ends or the result is dropped.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Task {
+        let ((task, abort), (running, ended)) = (abortable(task), oneshot::channel());
+        self.detach(async move {
+            let _ = task.await;
+            drop(running);
+        });
+        Task { abort, ended }
+    }
+
+    /// Runs a task to its end.
+    pub fn detach(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.0.executor.spawn(Box::pin(task));
+    }
+
+    /// Starts a task that runs to its end even if the result is dropped.
+    pub fn run_to_end<F: Future<Output: Send> + Send + 'static>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = io::Result<F::Output>> + use<F> {
+        let (done, result) = oneshot::channel();
+        self.detach(async move { drop(done.send(work.await)) });
+        async { result.await.map_err(|_| io::Error::other("a task has panicked")) }
+    }
+
+    /// Starts work that may wait for the disk. It runs to its end even if the result is dropped.
+    pub fn spawn_blocking<T: Send + 'static, F: FnOnce(&Self) -> T + Send + 'static>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = io::Result<T>> + use<T, F> {
+        let ((done, result), runtime) = (oneshot::channel(), self.clone());
+        self.0.executor.spawn_blocking(Box::new(move || drop(done.send(work(&runtime)))));
+        async { result.await.map_err(|_| io::Error::other("blocking work has panicked")) }
+    }
+
+    /// Starts a thread that calls `step` until it has ended.
+    pub fn spawn_thread(&self, name: &'static str, mut step: Step) -> io::Result<Thread> {
+        let (done, ended) = oneshot::channel();
+        let mut done = Some(done);
+        let step: Step = Box::new(move |context| {
+            step(context).or_else(|| {
+                let _ = done.take()?.send(());
+                None
+            })
+        });
+        self.0.executor.spawn_thread(name, step).map(|()| Thread { name, ended })
+    }
+
+    /// Starts the threads of a store. They end when it is closed.
+    pub fn spawn_workers(&self, store: &Arc<Store>) -> io::Result<Vec<Thread>> {
+        let spawn = |worker: Worker| {
+            let (store, runtime) = (store.clone(), self.clone());
+            let step: Step =
+                Box::new(move |context| store.step(worker, context, &|| runtime.now()));
+            self.spawn_thread(worker.name(), step)
+        };
+        Worker::ALL.into_iter().map(spawn).collect()
+    }
+
+    /// See [`Executor::block_in_place`].
+    pub fn block_in_place<T>(&self, work: impl FnOnce() -> T) -> T {
+        let (mut work, mut result) = (Some(work), None);
+        self.0.executor.block_in_place(&mut || result = work.take().map(|work| work()));
+        result.expect("an executor calls the work once")
+    }
+
+    /// See [`Executor::block_on`].
+    pub fn block_on<T: Send>(&self, future: impl Future<Output = T> + Send) -> io::Result<T> {
+        let mut result = None;
+        self.0.executor.block_on(Box::pin(async { result = Some(future.await) }))?;
+        result.ok_or_else(|| io::Error::other("the call has not ended"))
+    }
+
+    /// A client with connections of its own.
+    pub fn client(&self) -> Client {
+        self.checking_client(None)
+    }
+
+    /// Like [`client`](Self::client). Each connection must pass `check` first.
+    pub fn checking_client(&self, check: Option<Arc<dyn ServerCheck>>) -> Client {
+        Client(self.0.network.caller(check))
+    }
+
+    /// The options of a broker's store on this machine.
+    pub fn store_options(&self, settings: &Settings) -> anyhow::Result<StoreOptions> {
+        let machine = self.system().machine();
+        let mut options = skua_broker::store_options(settings, &**self.disk(), machine)?;
+        self.system().size_store(&mut options);
+        Ok(options)
+    }
+}
+
+/// A running task. It ends when this is dropped.
+#[must_use = "the task ends when this is dropped"]
+pub struct Task {
+    abort: AbortHandle,
+    ended: oneshot::Receiver<()>,
+}
+
+impl Task {
+    /// Ends the task at its next wait.
+    pub fn abort(&self) {
+        self.abort.abort();
+    }
+
+    /// Returns when the task has ended and has dropped all that it had.
+    pub async fn join(mut self) {
+        if !self.ended.is_terminated() {
+            let _ = (&mut self.ended).await;
+        }
+    }
+
+    pub fn is_running(&mut self) -> bool {
+        self.ended.try_recv() == Err(oneshot::error::TryRecvError::Empty)
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.abort();
+    }
+}
+
+/// A running thread.
+pub struct Thread {
+    name: &'static str,
+    ended: oneshot::Receiver<()>,
+}
+
+impl Thread {
+    /// Returns after the thread's last step.
+    pub async fn join(self) {
+        if self.ended.await.is_err() {
+            tracing::error!(thread = self.name, "a thread had panicked");
+        }
+    }
+}
+
+/// Calls other servers, like [`skua_remoting::Client`]. Dropping the last clone closes all
+/// connections.
+#[derive(Clone)]
+pub struct Client(Arc<dyn Caller>);
+
+impl Client {
+    pub async fn call(
+        &self,
+        addr: &str,
+        request: Command,
+        timeout_ms: u64,
+    ) -> Result<Command, CallError> {
+        self.0.call(addr, request, timeout_ms).await
+    }
+
+    pub async fn request<H: Request>(
+        &self,
+        addr: &str,
+        header: &H,
+        timeout_ms: u64,
+    ) -> Result<H::Response, CallError> {
+        Ok(self.request_with_body(addr, header, Bytes::new(), timeout_ms).await?.0)
+    }
+
+    pub async fn request_with_body<H: Request>(
+        &self,
+        addr: &str,
+        header: &H,
+        body: impl Into<Bytes>,
+        timeout_ms: u64,
+    ) -> Result<(H::Response, Bytes), CallError> {
+        let request = Command::request(header).with_body(body);
+        read_answer::<H>(addr, self.call(addr, request, timeout_ms).await?)
+    }
+
+    pub async fn one_way(&self, addr: &str, request: Command) -> Result<(), CallError> {
+        self.0.one_way(addr, request).await
+    }
+}

@@ -1,0 +1,321 @@
+//! Moves a master's role to its slave while clients send (`skua cluster switch`). Each of the two
+//! brokers does its part of the command.
+//!
+//! The master closes its log, and waits until the slave has all of it. Then it tells the slave to
+//! take over, becomes a slave itself, and forwards the waiting requests to the new master. The old
+//! master saves its new role before the other one does, and takes it back only if it knows that the
+//! other one has done nothing. So there are never two masters, whichever process fails.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use skua_broker::{Role, Succession};
+use skua_config::BrokerRole;
+use skua_ha::Replicas;
+use skua_protocol::Command;
+use skua_protocol::names::MASTER_ID;
+use skua_protocol::request::{HandOver, HandOverResponse, TakeOver, TakeOverResponse};
+use skua_protocol::service::BoxFuture;
+use skua_remoting::CallError;
+use skua_store::Store;
+use tokio::sync::Mutex;
+
+use crate::known_master::MasterAddresses;
+use crate::replication::tables;
+use crate::role::{ClosedLog, HandoverError, Promotion, RoleChanger};
+use crate::runtime::{Client, Runtime};
+use crate::text::with_causes;
+
+/// The slave may lag by this many bytes when requests begin to wait.
+const NEAR: u64 = 1 << 20;
+/// How long the slave may take to catch up, unless the operator gives another limit.
+const CATCH_UP: Duration = Duration::from_secs(30);
+/// Longest wait for a slave that is not connected.
+const COMES_BACK: Duration = Duration::from_secs(1);
+/// Longest wait for one answer of the slave, and how long the question is repeated if there is
+/// none.
+const ANSWER_MS: u64 = 2_000;
+const ASK_AGAIN: Duration = Duration::from_secs(20);
+/// How long the name servers may take to learn of the new master before the old one gets its
+/// answer.
+const REGISTERED: Duration = Duration::from_millis(700);
+/// How long a new master with SYNC_MASTER waits for the old one to connect as its slave.
+const SLAVE_COMES_MS: i64 = 10_000;
+const LOOK: Duration = Duration::from_millis(2);
+/// The pause before a question or the saving of a role is repeated.
+const AGAIN: Duration = Duration::from_millis(100);
+
+pub struct Switch {
+    runtime: Runtime,
+    role: Weak<RoleChanger>,
+    store: Arc<Store>,
+    replicas: Arc<Replicas>,
+    client: Client,
+    /// Held while a role is moved.
+    busy: Mutex<()>,
+}
+
+impl Switch {
+    pub fn new(
+        runtime: Runtime,
+        role: &Arc<RoleChanger>,
+        store: Arc<Store>,
+        replicas: Arc<Replicas>,
+        client: Client,
+    ) -> Self {
+        Self {
+            runtime,
+            role: Arc::downgrade(role),
+            store,
+            replicas,
+            client,
+            busy: Mutex::default(),
+        }
+    }
+
+    fn role(&self) -> Result<Arc<RoleChanger>, String> {
+        self.role.upgrade().ok_or_else(|| "the broker is stopping".to_owned())
+    }
+
+    /// Does the master's part.
+    pub async fn hand_over(&self, asked: HandOver) -> Result<HandOverResponse, String> {
+        let _busy = self.busy.try_lock().map_err(|_| "another change of roles is running")?;
+        let role = self.role()?;
+        if self.store.is_controlled() {
+            return Err("a controller decides who is master; use `mqadmin electMaster`".to_owned());
+        }
+        if !role.broker.is_master() {
+            return Err("this broker is not the master".to_owned());
+        }
+        let (id, slave) = (asked.broker_id, asked.slave_address);
+        let limit = asked.timeout_millis.and_then(|ms| u64::try_from(ms).ok());
+        let limit = limit.map_or(CATCH_UP, Duration::from_millis);
+        self.wait_held(id, limit, || self.store.appended().0.saturating_sub(NEAR)).await?;
+
+        tracing::info!(slave = id, "requests wait while the role of master moves to the slave");
+        match role.hand_over(|log| self.appoint(&role, (id, &slave), log)).await {
+            Ok((taken, log)) => {
+                let (ha, address) = (Some(taken.ha_address.to_string()), Some(slave.to_string()));
+                role.set_master(MasterAddresses { ha, address });
+                role.follow(id).await;
+                let waited_millis = self.runtime.elapsed(log.since).as_millis() as i64;
+                tracing::info!(master = %slave, waited_millis, "the role was moved");
+                Ok(HandOverResponse {
+                    master_address: slave,
+                    offset: log.end.0 as i64,
+                    waited_millis,
+                })
+            }
+            Err(HandoverError::NothingDone(cause)) => Err(cause),
+            Err(HandoverError::Unknown(cause)) => {
+                role.follow(id).await;
+                Err(format!(
+                    "it is not known whether {slave} has become master: {cause}. This broker is a \
+                     slave now. If the other one runs as a slave, too, make the one with the longer \
+                     log the master: set its brokerRole and brokerId, and start it again"
+                ))
+            }
+        }
+    }
+
+    /// Waits until the slave has the closed log, saves this broker's new role, and tells the slave to
+    /// take over.
+    async fn appoint(
+        &self,
+        role: &RoleChanger,
+        (id, addr): (i64, &str),
+        log: ClosedLog,
+    ) -> Result<(TakeOverResponse, ClosedLog), HandoverError> {
+        if !log.was_idle {
+            return Err(HandoverError::NothingDone("earlier requests do not end".to_owned()));
+        }
+        let held = self.wait_held(id, log.time_left(&self.runtime), || log.end.0).await;
+        held.map_err(HandoverError::NothingDone)?;
+        let kind = role.broker.current_settings().store.broker_role;
+        let take_over = TakeOver {
+            master_address: role.broker.unregistration().broker_addr,
+            offset: log.end.0 as i64,
+            broker_role: text(kind).into(),
+        };
+        let taken = match self.save(role, BrokerRole::Slave, id).await {
+            Ok(()) => self.ask(addr, &take_over).await,
+            Err(cause) => Err(HandoverError::NothingDone(cause)),
+        };
+        if matches!(taken, Err(HandoverError::NothingDone(_)))
+            && let Err(error) = self.save(role, kind, MASTER_ID).await
+        {
+            tracing::error!(error, "the role for the next start cannot be saved");
+        }
+        taken.map(|taken| (taken, log))
+    }
+
+    /// Waits until the slave with this id has the log up to the result of `wanted`.
+    async fn wait_held(
+        &self,
+        id: i64,
+        limit: Duration,
+        wanted: impl Fn() -> u64,
+    ) -> Result<(), String> {
+        let runtime = &self.runtime;
+        let began = runtime.instant();
+        loop {
+            let end = self.store.appended().0;
+            let views = self.replicas.views(end);
+            let slave = views.iter().find(|view| view.progress.broker_id == Some(id));
+            let held = slave.and_then(|slave| slave.progress.acked);
+            let wanted = wanted();
+            match held {
+                Some(held) if held >= wanted => return Ok(()),
+                Some(_) if runtime.elapsed(began) < limit => runtime.sleep(LOOK).await,
+                // Its connection may have ended a moment ago.
+                None if runtime.elapsed(began) < limit.min(COMES_BACK) => runtime.sleep(LOOK).await,
+                None => {
+                    let known: Vec<_> =
+                        views.iter().filter_map(|view| view.progress.broker_id).collect();
+                    return Err(format!(
+                        "no Skua slave with broker id {id} follows this master (those that do: \
+                         {known:?}); a slave of RocketMQ is made master by hand"
+                    ));
+                }
+                Some(held) => {
+                    return Err(format!(
+                        "the slave has the log up to {held}, not up to {wanted}, within {} ms",
+                        limit.as_millis()
+                    ));
+                }
+            }
+        }
+    }
+
+    async fn ask(
+        &self,
+        addr: &str,
+        take_over: &TakeOver,
+    ) -> Result<TakeOverResponse, HandoverError> {
+        let began = self.runtime.instant();
+        // A refusal says nothing about an earlier attempt that had no answer.
+        let mut has_open_attempt = false;
+        loop {
+            let cause = match self.client.call(addr, Command::request(take_over), ANSWER_MS).await {
+                Ok(answer) if answer.code == 0 => {
+                    return answer
+                        .header()
+                        .map_err(|error| HandoverError::Unknown(error.to_string()));
+                }
+                Ok(answer) => format!("{addr}: {}", answer.remark.unwrap_or_default()),
+                Err(error) => {
+                    has_open_attempt |= !matches!(
+                        error,
+                        CallError::Lookup { .. }
+                            | CallError::Connect { .. }
+                            | CallError::ConnectTimeout { .. }
+                    );
+                    error.to_string()
+                }
+            };
+            if !has_open_attempt {
+                return Err(HandoverError::NothingDone(cause));
+            }
+            if self.runtime.elapsed(began) > ASK_AGAIN {
+                return Err(HandoverError::Unknown(cause));
+            }
+            self.runtime.sleep(AGAIN).await;
+        }
+    }
+
+    /// Does the slave's part. If the question is repeated, the answer is the same.
+    pub async fn take_over(&self, asked: TakeOver) -> Result<TakeOverResponse, String> {
+        let _busy = self.busy.lock().await;
+        let (runtime, role) = (&self.runtime, self.role()?);
+        let broker = role.broker.clone();
+        let answer = TakeOverResponse { ha_address: broker.ha_address().into() };
+        if self.store.is_controlled() {
+            // The master is about to ask the controller to elect this broker.
+            let master = broker.master_address().filter(|_| !broker.is_master());
+            let master = master.ok_or("this broker follows no master")?;
+            let copied = tables::copy_once(runtime, broker, &master).await;
+            return copied.map(|()| answer).map_err(|error| with_causes(&error));
+        }
+        let id = match broker.role() {
+            // This broker took over before, and the answer was lost. It may have restarted since.
+            Role::Master => return Ok(answer),
+            Role::Neither(id) => {
+                return Err(format!("this broker is not a slave; its brokerId is {id}"));
+            }
+            Role::Slave(id) => id,
+        };
+        let (held, end) = (self.store.appended().0, asked.offset as u64);
+        if held != end {
+            return Err(format!("the slave's log ends at {held}, the master's at {end}"));
+        }
+        role.stop_following().await;
+        let copied = tables::copy_once(runtime, broker, &asked.master_address).await;
+        let registered = match copied {
+            Ok(()) => self.become_master(&role, &asked, id).await,
+            Err(error) => {
+                Err(format!("the master's tables cannot be copied: {}", with_causes(&error)))
+            }
+        };
+        match registered {
+            // Without this wait, clients might find no master for a moment.
+            Ok(registered) => drop(runtime.timeout(REGISTERED, registered).await),
+            Err(cause) => {
+                role.follow(id).await;
+                return Err(cause);
+            }
+        }
+        Ok(answer)
+    }
+
+    /// After an error, the configuration file has the role of the slave `id`.
+    async fn become_master(
+        &self,
+        role: &Arc<RoleChanger>,
+        asked: &TakeOver,
+        id: i64,
+    ) -> Result<BoxFuture<()>, String> {
+        let kind = match &*asked.broker_role {
+            "SYNC_MASTER" => BrokerRole::SyncMaster,
+            _ => BrokerRole::AsyncMaster,
+        };
+        let promotion = Promotion {
+            epoch: 0,
+            succession: Succession::Clean,
+            slaves_come_ms: Some(SLAVE_COMES_MS),
+            adopts_topics: false,
+        };
+        if let Err(cause) = self.save(role, kind, MASTER_ID).await {
+            // The write may have failed only at its last sync.
+            let _ = self.save(role, BrokerRole::Slave, id).await;
+            return Err(cause);
+        }
+        let error = match role.promote(promotion, || Ok(())).await {
+            Ok(registered) => return Ok(registered),
+            Err(error) => error,
+        };
+        // The old master must not get a refusal while this broker's file says "master".
+        let mut has_failed = false;
+        while let Err(error) = self.save(role, BrokerRole::Slave, id).await {
+            if !std::mem::replace(&mut has_failed, true) {
+                tracing::error!(error, "the role for the next start cannot be saved");
+            }
+            self.runtime.sleep(AGAIN).await;
+        }
+        Err(with_causes(&error))
+    }
+
+    /// Saves the role for the next start.
+    async fn save(&self, role: &RoleChanger, kind: BrokerRole, id: i64) -> Result<(), String> {
+        let broker = role.broker.clone();
+        let saved = self.runtime.spawn_blocking(move |_| broker.note_role(kind, id)).await;
+        saved.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+}
+
+fn text(role: BrokerRole) -> &'static str {
+    match role {
+        BrokerRole::AsyncMaster => "ASYNC_MASTER",
+        BrokerRole::SyncMaster => "SYNC_MASTER",
+        BrokerRole::Slave => "SLAVE",
+    }
+}

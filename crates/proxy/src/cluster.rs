@@ -1,0 +1,425 @@
+//! The brokers of a cluster, as the gRPC endpoint of a proxy uses them.
+//!
+//! Each client has its own connections to the brokers. So the brokers know the client as they know clients
+//! of the remoting protocol, and a proxy keeps nothing that another proxy would need.
+//! Each user, else each address, gets a share of the connections that a proxy can open.
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use skua_acl::{Credentials, forwarded};
+use skua_broker::NOT_TAKEN;
+use skua_grpc::{Brokers, DENIED, FoundTopic, Queues, STORED_BY, To};
+use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig};
+use skua_protocol::header::Fields;
+use skua_protocol::names::AUTO_CREATE_TOPIC;
+use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, Service};
+use skua_protocol::share::{Holder, Share, Shares};
+use skua_protocol::sync::lock;
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
+use skua_remoting::{CallError, Client, ClientOptions, Hook, descriptors};
+use tokio::time::{Instant, sleep};
+
+use crate::clock;
+use crate::demand::Demanded;
+use crate::directory::{Directory, NameServers};
+use crate::silence::Wait;
+
+/// How often the name servers are asked for the brokers, and while there are none.
+const REFRESH: Duration = Duration::from_secs(10);
+const REFRESH_WITHOUT_BROKERS: Duration = Duration::from_millis(500);
+/// How long a broker is looked for that cannot be reached. Clients wait for 3 s unless told otherwise.
+const LOOK: Duration = Duration::from_millis(2_500);
+/// Time for an answer, besides the time that the request itself says. The port ends a client's call
+/// earlier if the client waits for less.
+const ANSWER_MS: u64 = 10_000;
+/// Time for a connection. A master that is gone must not hold requests up.
+const CONNECT_MS: u64 = 1_000;
+/// Time for a client's answer to a broker's question.
+const CLIENT_MS: u64 = 9_000;
+/// Queues that a topic gets from its first message, as with clients of the remoting protocol.
+const NEW_QUEUES_MAX: i32 = 4;
+/// Connections to one broker. Linux has about 28,000 ports for them.
+const TO_ONE_BROKER_MAX: u64 = 27_000;
+
+#[derive(Clone)]
+pub struct Cluster(Arc<Shared>);
+
+/// Clients with their connections.
+type Clients = HashMap<ConnectionId, (Weak<dyn Peer>, Arc<Connections>)>;
+
+/// The connections of one client. They close when the client is gone and its last request has ended.
+struct Connections {
+    client: Client,
+    holder: Holder,
+    /// By the address of the broker: a place among all connections, and among those to this broker.
+    places: Mutex<Vec<(String, [Share; 2])>>,
+}
+
+/// Counts the connections of all clients.
+#[derive(Default)]
+struct ConnectionCounts {
+    all: Shares,
+    by_broker: HashMap<String, Shares>,
+}
+
+struct Shared {
+    directory: Directory,
+    /// Set if the proxy is told to check its clients.
+    demanded: Option<Demanded>,
+    /// For questions to name servers, and for requests that may come after the client's end.
+    own: Client,
+    /// The connections of each client.
+    clients: Mutex<Clients>,
+    places: Mutex<ConnectionCounts>,
+    to_brokers: ClientOptions,
+    /// The broker whose turn it is to store a message.
+    turn: AtomicUsize,
+}
+
+impl Cluster {
+    /// `account` is the brokers' account, if the brokers have access control.
+    pub fn new(
+        name_servers: Option<NameServers>,
+        cluster: String,
+        account: Option<Credentials>,
+        demanded: Option<Demanded>,
+        options: ClientOptions,
+    ) -> Self {
+        let options = ClientOptions { connect_timeout_ms: CONNECT_MS, ..options };
+        // Requests of clients never get the proxy's own signature, only the proof that a proxy sends them.
+        let hook = account.map(|account| {
+            Hook(Arc::new(move |request: &mut Command, to| {
+                if forwarded::is_forwarded(request) {
+                    account.sign_for(request, to, clock::now());
+                }
+            }))
+        });
+        let own = Client::new(options.clone());
+        Self(Arc::new(Shared {
+            directory: Directory::new(own.clone(), name_servers, cluster),
+            demanded,
+            own,
+            clients: Mutex::default(),
+            places: Mutex::default(),
+            to_brokers: ClientOptions { hook, ..options },
+            turn: AtomicUsize::new(0),
+        }))
+    }
+
+    pub fn directory(&self) -> &Directory {
+        &self.0.directory
+    }
+
+    /// Keeps the list of brokers up to date, and tells why there is none.
+    pub async fn follow(self) {
+        let mut told = None;
+        loop {
+            self.directory().refresh().await;
+            self.forget_gone();
+            self.ask_for_checks().await;
+            let trouble = self.directory().trouble();
+            if trouble != told {
+                match &trouble {
+                    Some(why) => tracing::warn!("clients get errors: {why}"),
+                    None => tracing::info!(
+                        brokers = self.directory().members().join(","),
+                        "brokers found"
+                    ),
+                }
+                told.clone_from(&trouble);
+            }
+            sleep(if trouble.is_some() { REFRESH_WITHOUT_BROKERS } else { REFRESH }).await;
+        }
+    }
+
+    /// Asks the brokers whether they make the demanded checks, so that the log says it before a
+    /// client comes.
+    async fn ask_for_checks(&self) {
+        let Shared { directory, demanded: Some(demanded), own, .. } = &*self.0 else { return };
+        let ask = |name: Arc<str>| async move {
+            let Some(addr) = directory.masters(&name).into_iter().next() else { return };
+            let question = Command::raw_request(RequestCode::CheckClientConfig, Fields::new());
+            if let Ok(answer) = own.call(&addr, demanded.wrap(question), CONNECT_MS).await {
+                demanded.refusal(&name, &answer);
+            }
+        };
+        join_all(directory.members().into_iter().map(ask)).await;
+    }
+
+    /// Why no client can be served, if no broker makes the demanded checks.
+    pub fn why_unchecked(&self) -> Option<String> {
+        self.0.demanded.as_ref()?.why_unchecked(&self.0.directory.members())
+    }
+
+    /// Closes connections of clients that are gone. Requests that were late may have opened them again.
+    fn forget_gone(&self) {
+        self.0.clients().retain(|_, (client, _)| client.strong_count() > 0);
+    }
+}
+
+impl Shared {
+    fn clients(&self) -> MutexGuard<'_, Clients> {
+        lock(&self.clients)
+    }
+
+    /// The connections of a client.
+    fn connections(&self, peer: &Arc<dyn Peer>) -> Arc<Connections> {
+        let mut clients = self.clients();
+        let (_, client) = clients.entry(peer.id()).or_insert_with(|| {
+            let (holder, peer) = (peer.holder(), Arc::downgrade(peer));
+            let handler = Arc::new(Questions(peer.clone()));
+            let client = Client::with_handler(self.to_brokers.clone(), handler);
+            (peer, Arc::new(Connections { client, holder, places: Mutex::default() }))
+        });
+        client.clone()
+    }
+
+    /// Returns true if the client has a place for a connection to the broker at `addr`, or gets one.
+    fn may_connect(&self, of: &Connections, addr: &str) -> bool {
+        let mut own = lock(&of.places);
+        if own.iter().any(|(known, _)| known == addr) {
+            return true;
+        }
+        let mut places = lock(&self.places);
+        let ConnectionCounts { all, by_broker } = &mut *places;
+        let to_one = by_broker.entry(addr.to_owned()).or_default();
+        // The other descriptors are for the connections from clients.
+        let has_room = all.has_room(descriptors::max() / 2, &of.holder, 1)
+            && to_one.has_room(TO_ONE_BROKER_MAX, &of.holder, 1);
+        if has_room {
+            own.push((
+                addr.to_owned(),
+                [all, to_one].map(|shares| shares.take(of.holder.clone(), 1)),
+            ));
+        }
+        has_room
+    }
+
+    /// The brokers that may get a request, in the order in which they are tried.
+    fn receivers(&self, to: To<'_>) -> Receivers {
+        match to {
+            To::Named(name) => Receivers::These(vec![name.into()]),
+            To::WriterOf(queues) => {
+                let writers = queues.iter().filter(|queues| queues.writable() > 0);
+                let mut names: Vec<_> = writers.map(|queues| queues.broker.clone()).collect();
+                let first = self.turn.fetch_add(1, Relaxed) % names.len().max(1);
+                names.rotate_left(first);
+                Receivers::These(self.directory.reachable_first(names))
+            }
+            To::Any => Receivers::Members,
+        }
+    }
+
+    /// Sends a request to one of its receivers. If none can be reached, or none is master, asks the name
+    /// servers again for a while: a group of brokers elects a new master within a second.
+    async fn call(
+        &self,
+        of: Option<&Connections>,
+        receivers: Receivers,
+        request: Command,
+    ) -> Command {
+        let client = of.map_or(&self.own, |of| &of.client);
+        let mut give_up = None;
+        let wait = Wait { poll_ms: polls(&request), answer_ms: ANSWER_MS };
+        let silence = self.directory.silent_brokers();
+        let request = match &self.demanded {
+            Some(demanded) => demanded.wrap(request),
+            None => request,
+        };
+        loop {
+            let names = match &receivers {
+                Receivers::These(names) => names.clone(),
+                Receivers::Members => self.directory.members(),
+            };
+            let (mut busy, mut refused) = (None, None);
+            let mut why = self.directory.trouble();
+            for name in &names {
+                let masters = self.directory.masters(name);
+                if masters.is_empty() {
+                    why = Some(format!("no master of broker {name} is known"));
+                }
+                for addr in &masters {
+                    if silence.is_silent(addr) {
+                        why = Some(format!("broker {name} at {addr} does not answer"));
+                        continue;
+                    }
+                    if of.is_some_and(|of| !self.may_connect(of, addr)) {
+                        let why = "this user has too many clients at this proxy; start more proxies, \
+                                   or raise the proxy's limit of open files (ulimit -n)";
+                        return Command::error(ResponseCode::SystemBusy, why);
+                    }
+                    let when_late = || self.directory.has_failed(name);
+                    let answer = silence.call(client, addr, request.clone(), wait, when_late).await;
+                    if let (Some(demanded), Ok(answer)) = (&self.demanded, &answer)
+                        && let Some(refusal) = demanded.refusal(name, answer)
+                    {
+                        // Another broker may check the client.
+                        refused = Some(told_by(refusal, name));
+                        continue;
+                    }
+                    match answer {
+                        Ok(answer) if answer.fields.get(NOT_TAKEN).is_some() => {
+                            why = Some(format!("broker {name} has no master now"));
+                        }
+                        // Another broker may store the message.
+                        Ok(answer) if names.len() > 1 && is_unable(&answer) => busy = Some(answer),
+                        Ok(answer) => return told_by(answer, name),
+                        Err(error @ CallError::Timeout { .. }) => {
+                            return unavailable(&error.to_string());
+                        }
+                        Err(error) => {
+                            self.directory.has_failed(name);
+                            why = Some(error.to_string());
+                        }
+                    }
+                }
+            }
+            if let Some(answer) = busy.or(refused) {
+                return answer;
+            }
+            // The time counts from the first failure, because a receive may have waited before it.
+            let now = Instant::now();
+            if now >= *give_up.get_or_insert(now + LOOK) {
+                return unavailable(&why.unwrap_or_else(|| "there is no broker".into()));
+            }
+            self.directory.refresh().await;
+        }
+    }
+
+    async fn topic(&self, name: &str, question: Command) -> Result<Option<FoundTopic>, Command> {
+        let Some(route) = self.directory.route(name).await? else {
+            // Brokers whose `autoCreateTopicEnable` is true have this topic.
+            let Some(route) = self.directory.route(AUTO_CREATE_TOPIC).await? else {
+                return Ok(None);
+            };
+            let mut queues = queues_of(route);
+            for at in &mut queues {
+                (at.read, at.write) = (at.read.min(NEW_QUEUES_MAX), at.write.min(NEW_QUEUES_MAX));
+                (at.may_read, at.may_write) = (true, true);
+            }
+            queues.retain(|queues| queues.writable() > 0);
+            return Ok((!queues.is_empty()).then_some(FoundTopic { queues, attributes: None }));
+        };
+        let queues = queues_of(route);
+        let brokers = queues.iter().map(|queues| queues.broker.clone()).collect();
+        let receivers = Receivers::These(self.directory.reachable_first(brokers));
+        let answer = self.call(None, receivers, question).await;
+        if answer.code == ResponseCode::TopicNotExist as i32 {
+            return Ok(None);
+        }
+        if answer.code != ResponseCode::Success as i32 {
+            return Err(answer);
+        }
+        let config: TopicConfig = json::from_slice(&answer.body)
+            .map_err(|error| Command::error(ResponseCode::SystemError, error.to_string()))?;
+        Ok(Some(FoundTopic { queues, attributes: Some(config.attributes) }))
+    }
+}
+
+enum Receivers {
+    These(Vec<Arc<str>>),
+    /// All brokers of the cluster.
+    Members,
+}
+
+/// Milliseconds that a request may wait at the broker for messages.
+fn polls(request: &Command) -> u64 {
+    let field = |name| request.fields.get(name)?.parse::<i64>().ok();
+    let polls = field("pollTime").or_else(|| field("suspendTimeoutMillis"));
+    polls.unwrap_or(0).clamp(0, 60_000).unsigned_abs()
+}
+
+/// Whether the broker cannot serve the request now, as clients of the remoting protocol judge it.
+fn is_unable(answer: &Command) -> bool {
+    [ResponseCode::ServiceNotAvailable, ResponseCode::SystemBusy]
+        .iter()
+        .any(|code| answer.code == *code as i32)
+}
+
+fn unavailable(why: &str) -> Command {
+    Command::error(ResponseCode::ServiceNotAvailable, why)
+}
+
+/// Adds to an answer what the endpoint reads there.
+fn told_by(mut answer: Command, broker: &str) -> Command {
+    if forwarded::is_denied(&answer) && answer.fields.get(DENIED).is_none() {
+        answer.fields.push(DENIED, "true");
+    }
+    answer.fields.push(STORED_BY, broker);
+    answer
+}
+
+fn queues_of(route: RouteData) -> Vec<Queues> {
+    let queues = route.queue_datas.into_iter().map(|at| {
+        let counts = (at.read_queue_nums.get(), at.write_queue_nums.get());
+        Queues::new(at.broker_name.into(), counts, at.perm & (PERM_READ | PERM_WRITE))
+    });
+    let mut queues: Vec<_> = queues.collect();
+    queues.sort_by(|a, b| a.broker.cmp(&b.broker));
+    queues
+}
+
+impl Brokers for Cluster {
+    fn serve(&self, to: To<'_>, peer: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
+        let (shared, client) = (self.0.clone(), self.0.connections(peer));
+        let receivers = shared.receivers(to);
+        Outcome::Later(Box::pin(
+            async move { shared.call(Some(&client), receivers, request).await },
+        ))
+    }
+
+    fn ask(&self, to: To<'_>, request: Command, _: Millis) -> Outcome {
+        let shared = self.0.clone();
+        let receivers = shared.receivers(to);
+        Outcome::Later(Box::pin(async move { shared.call(None, receivers, request).await }))
+    }
+
+    fn topic(
+        &self,
+        name: &str,
+        question: Command,
+    ) -> BoxFuture<Result<Option<FoundTopic>, Command>> {
+        let (shared, name) = (self.0.clone(), name.to_owned());
+        Box::pin(async move { shared.topic(&name, question).await })
+    }
+
+    fn only(&self) -> Option<&Arc<str>> {
+        None
+    }
+
+    fn is_silent(&self, broker: &str) -> bool {
+        self.0.directory.is_silent(broker)
+    }
+
+    fn closed(&self, peer: ConnectionId, _: Millis) {
+        self.0.clients().remove(&peer);
+    }
+}
+
+/// Hands the requests of brokers to the client that they are for.
+struct Questions(Weak<dyn Peer>);
+
+impl Service for Questions {
+    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
+        let gone = || Command::error(ResponseCode::SystemError, "the client is gone");
+        let Some(client) = self.0.upgrade() else { return Outcome::Reply(gone()) };
+        if request.is_one_way() {
+            // The broker asks again if the client does not read its stream.
+            client.notify(request);
+            return Outcome::Reply(Command::success());
+        }
+        let answer = client.call(request, CLIENT_MS);
+        Outcome::Later(Box::pin(async move {
+            answer.await.unwrap_or_else(|error| {
+                Command::error(ResponseCode::SystemError, error.to_string())
+            })
+        }))
+    }
+
+    fn closed(&self, _: ConnectionId, _: Millis) {}
+}

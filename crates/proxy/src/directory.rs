@@ -1,0 +1,290 @@
+//! The name servers' knowledge of a cluster: its brokers, their addresses, and the queues of topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use skua_broker::Broker;
+use skua_protocol::body::{ClusterInfo, RouteData};
+use skua_protocol::header::Fields;
+use skua_protocol::request::{GetBrokerClusterInfo, GetRouteInfoByTopic};
+use skua_protocol::sync::lock;
+use skua_protocol::{Command, RequestCode, ResponseCode, json};
+use skua_remoting::{CallError, Client, read_answer};
+use tokio::time::{Instant, sleep_until};
+
+use crate::silence::{SilenceDetector, Wait};
+
+/// Time for one name server's answer.
+const NAME_SERVER_WAIT: Wait = Wait { poll_ms: 0, answer_ms: 1_000 };
+/// Shortest time between two questions for the brokers of the cluster.
+const AGAIN: Duration = Duration::from_millis(50);
+/// A broker that could not be reached, or that was late, is the last choice for so long.
+const AVOIDED: Duration = Duration::from_secs(5);
+
+/// Returns the current addresses of the name servers.
+pub type NameServers = Box<dyn Fn() -> Vec<String> + Send + Sync>;
+
+pub struct Directory {
+    client: Client,
+    /// `None` in a broker, which knows its master itself.
+    name_servers: Option<NameServers>,
+    cluster: String,
+    known: Mutex<Known>,
+    silent_brokers: SilenceDetector,
+    silent_name_servers: SilenceDetector,
+    /// The broker of this process, if it forwards to its own master.
+    member: OnceLock<Weak<Broker>>,
+    /// When the name servers were last asked for the brokers. One task asks at a time.
+    asked: tokio::sync::Mutex<Option<Instant>>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// Addresses of each broker's master, by broker name. There are several if the name servers do not agree.
+    masters: BTreeMap<Arc<str>, Vec<Arc<str>>>,
+    /// Names of the brokers of the cluster.
+    members: BTreeSet<Arc<str>>,
+    /// When a broker could not be reached, by its name.
+    failed: BTreeMap<Arc<str>, Instant>,
+    /// Why there are no brokers.
+    trouble: Option<String>,
+}
+
+impl Directory {
+    pub fn new(client: Client, name_servers: Option<NameServers>, cluster: String) -> Self {
+        let to_brokers = Command::raw_request(RequestCode::CheckClientConfig, Fields::new());
+        let to_name_servers = Command::request(&GetBrokerClusterInfo {});
+        Self {
+            silent_brokers: SilenceDetector::new(client.clone(), to_brokers),
+            silent_name_servers: SilenceDetector::new(client.clone(), to_name_servers),
+            client,
+            name_servers,
+            cluster,
+            known: Mutex::default(),
+            member: OnceLock::new(),
+            asked: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// From now on this broker names the master, because it knows a new one before the name servers do.
+    pub fn use_master_of(&self, member: &Arc<Broker>) {
+        self.member.get_or_init(|| Arc::downgrade(member));
+    }
+
+    fn name_servers(&self) -> Vec<String> {
+        self.name_servers.as_ref().map_or_else(Vec::new, |current| current())
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        lock(&self.known)
+    }
+
+    /// Names of the brokers of the cluster, sorted. Brokers that could not be reached lately come last.
+    pub fn members(&self) -> Vec<Arc<str>> {
+        let members = self.known().members.iter().cloned().collect();
+        self.reachable_first(members)
+    }
+
+    /// Puts the brokers last that could not be reached lately.
+    pub fn reachable_first(&self, mut names: Vec<Arc<str>>) -> Vec<Arc<str>> {
+        let mut known = self.known();
+        known.failed.retain(|_, at| at.elapsed() < AVOIDED);
+        if !known.failed.is_empty() {
+            names.sort_by_key(|name| known.failed.contains_key(name));
+        }
+        names
+    }
+
+    pub fn has_failed(&self, broker: &Arc<str>) {
+        self.known().failed.insert(broker.clone(), Instant::now());
+    }
+
+    /// The addresses of a broker's master.
+    pub fn masters(&self, broker: &str) -> Vec<Arc<str>> {
+        if let Some(member) = self.member.get().and_then(Weak::upgrade) {
+            return member.master_address().map(Arc::from).into_iter().collect();
+        }
+        self.known().masters.get(broker).cloned().unwrap_or_default()
+    }
+
+    /// Watches the addresses of masters.
+    pub fn silent_brokers(&self) -> &SilenceDetector {
+        &self.silent_brokers
+    }
+
+    /// True if a master of the broker is known, and all its addresses are silent.
+    pub fn is_silent(&self, broker: &str) -> bool {
+        let masters = self.masters(broker);
+        !masters.is_empty() && masters.iter().all(|addr| self.silent_brokers.is_silent(addr))
+    }
+
+    /// The addresses of all masters.
+    fn all_masters(&self) -> BTreeSet<Arc<str>> {
+        if let Some(member) = self.member.get().and_then(Weak::upgrade) {
+            return member.master_address().map(Arc::from).into_iter().collect();
+        }
+        self.known().masters.values().flatten().cloned().collect()
+    }
+
+    /// Why no broker of the cluster is known, if that is so.
+    pub fn trouble(&self) -> Option<String> {
+        self.known().trouble.clone()
+    }
+
+    /// Asks all name servers for the brokers. Callers that come at the same time share one question.
+    pub async fn refresh(&self) {
+        let came = Instant::now();
+        let mut asked = self.asked.lock().await;
+        if let Some(at) = *asked {
+            if at >= came {
+                return;
+            }
+            sleep_until(at + AGAIN).await;
+        }
+        let started = Instant::now();
+        let addrs = self.name_servers();
+        let mut answers = join_all(addrs.iter().map(|addr| self.clusters(addr))).await;
+        if addrs.is_empty() && self.name_servers.is_some() {
+            answers.push(Err("the address server has named none yet".into()));
+        }
+        self.take(answers);
+        *asked = Some(started);
+        let masters = self.all_masters();
+        self.silent_brokers.retain(|addr| masters.contains(addr));
+        self.silent_name_servers.retain(|addr| addrs.iter().any(|listed| listed == addr));
+    }
+
+    /// Calls a name server. Fails at once if the name server is known to be silent.
+    async fn ask(&self, addr: &str, request: Command) -> Result<Command, CallError> {
+        if self.silent_name_servers.is_silent(addr) {
+            let timeout_ms = NAME_SERVER_WAIT.answer_ms;
+            return Err(CallError::Timeout { addr: addr.to_owned(), timeout_ms });
+        }
+        self.silent_name_servers.call(&self.client, addr, request, NAME_SERVER_WAIT, || ()).await
+    }
+
+    async fn clusters(&self, name_server: &str) -> Result<ClusterInfo, String> {
+        let answer = self.ask(name_server, Command::request(&GetBrokerClusterInfo {})).await;
+        let answer =
+            answer.and_then(|answer| read_answer::<GetBrokerClusterInfo>(name_server, answer));
+        let ((), body) = answer.map_err(|error| error.to_string())?;
+        json::from_slice(&body).map_err(|error| format!("answer of {name_server}: {error}"))
+    }
+
+    fn take(&self, answers: Vec<Result<ClusterInfo, String>>) {
+        let (mut masters, mut members) = (BTreeMap::<_, Vec<Arc<str>>>::new(), BTreeSet::new());
+        let (mut clusters, mut errors) = (BTreeSet::new(), Vec::new());
+        let mut has_answer = false;
+        for answer in answers {
+            let info = match answer {
+                Ok(info) => info,
+                Err(error) => {
+                    errors.push(error);
+                    continue;
+                }
+            };
+            has_answer = true;
+            for (name, broker) in info.broker_addr_table {
+                // The master has the smallest id. Without a master, another member knows who is next.
+                let Some(addr) = broker.broker_addrs.into_values().next() else { continue };
+                let known: &mut Vec<Arc<str>> = masters.entry(name.into()).or_default();
+                if known.iter().all(|known| **known != *addr) {
+                    known.push(addr.into());
+                }
+            }
+            for (cluster, names) in info.cluster_addr_table {
+                if cluster == self.cluster {
+                    members.extend(names.into_iter().map(Arc::from));
+                } else {
+                    clusters.insert(cluster);
+                }
+            }
+        }
+        let mut known = self.known();
+        if !has_answer {
+            // The name servers may be away for a while. The brokers are where they were.
+            if known.members.is_empty() && !errors.is_empty() {
+                known.trouble = Some(format!("no name server answers: {}", errors.join("; ")));
+            }
+            return;
+        }
+        known.trouble = members.is_empty().then(|| {
+            let own = &self.cluster;
+            match clusters.is_empty() {
+                true => format!("no broker of cluster {own} is registered yet"),
+                false => format!(
+                    "no broker of cluster {own} is registered, but there are brokers of cluster \
+                     {}; rocketMQClusterName names the cluster",
+                    clusters.into_iter().collect::<Vec<_>>().join(" and ")
+                ),
+            }
+        });
+        (known.masters, known.members) = (masters, members);
+    }
+
+    /// The queues of a topic. `Ok(None)`: no name server knows the topic.
+    pub async fn route(&self, topic: &str) -> Result<Option<RouteData>, Command> {
+        let header = GetRouteInfoByTopic { topic: topic.into(), ..GetRouteInfoByTopic::default() };
+        let mut has_answer = false;
+        let mut errors = Vec::new();
+        for addr in &self.name_servers() {
+            match self.ask(addr, Command::request(&header)).await {
+                Ok(answer) if answer.code == ResponseCode::Success as i32 => {
+                    match json::from_slice(&answer.body) {
+                        Ok(route) => return Ok(Some(route)),
+                        Err(error) => errors.push(format!("answer of {addr}: {error}")),
+                    }
+                }
+                Ok(answer) if answer.code == ResponseCode::TopicNotExist as i32 => {
+                    has_answer = true
+                }
+                Ok(answer) => errors.push(answer.remark.unwrap_or_default().to_string()),
+                Err(error) => errors.push(error.to_string()),
+            }
+        }
+        match has_answer {
+            true => Ok(None),
+            false => Err(Command::error(
+                ResponseCode::ServiceNotAvailable,
+                format!("no name server answers: {}", errors.join("; ")),
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skua_protocol::body::BrokerData;
+    use skua_remoting::ClientOptions;
+
+    use super::*;
+
+    fn info(cluster: &str, broker: &str, addrs: &[(i64, &str)]) -> ClusterInfo {
+        let broker_addrs = addrs.iter().map(|(id, addr)| (*id, (*addr).to_owned())).collect();
+        let data = BrokerData { broker_addrs, ..BrokerData::default() };
+        ClusterInfo {
+            broker_addr_table: [(broker.to_owned(), data)].into(),
+            cluster_addr_table: [(cluster.to_owned(), [broker.to_owned()].into())].into(),
+        }
+    }
+
+    #[tokio::test]
+    async fn all_name_servers_count_and_old_answers_stay_while_none_answers() {
+        let client = Client::new(ClientOptions::default());
+        let directory = Directory::new(client, None, "C".into());
+        directory.take(vec![Err("refused".into())]);
+        assert!(directory.trouble().is_some_and(|why| why.contains("refused")));
+        directory.take(vec![Ok(info("Other", "x", &[(0, "1")]))]);
+        assert!(directory.trouble().is_some_and(|why| why.contains("Other")));
+        let old = info("C", "a", &[(0, "old"), (1, "slave")]);
+        directory.take(vec![Ok(old), Ok(info("C", "a", &[(0, "new")])), Ok(info("C", "b", &[]))]);
+        assert_eq!(directory.trouble(), None);
+        assert_eq!(directory.masters("a"), [Arc::from("old"), Arc::from("new")]);
+        directory.has_failed(&"a".into());
+        assert_eq!(directory.members(), [Arc::from("b"), Arc::from("a")]);
+        directory.take(vec![Err("refused".into())]);
+        assert_eq!(directory.masters("a").len(), 2);
+    }
+}

@@ -1,0 +1,85 @@
+//! Access control of a proxy: the brokers decide.
+//!
+//! A proxy knows no passwords. It sends the client's signature with each request, and the broker checks
+//! the signature and the client's rights. The proxy's own rights never count for a client's request.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use skua_acl::forwarded::{Caller, mark_call};
+use skua_grpc::{Brokers, Gate, Refusal, Signed, To};
+use skua_protocol::header::Fields;
+use skua_protocol::service::{BoxFuture, Outcome};
+use skua_protocol::sync::lock;
+use skua_protocol::{Command, RequestCode};
+
+use crate::clock;
+use crate::cluster::Cluster;
+
+/// How long a signature is not checked again. The brokers check each request anyway.
+const KEPT: Duration = Duration::from_secs(60);
+/// Signatures that are kept; then all are forgotten.
+const KEPT_MAX: usize = 10_000;
+
+type Checked = HashMap<Option<Arc<Signed>>, Instant>;
+
+pub struct AtBrokers {
+    cluster: Cluster,
+    checked: Arc<Mutex<Checked>>,
+}
+
+impl AtBrokers {
+    pub fn new(cluster: Cluster) -> Self {
+        Self { cluster, checked: Arc::default() }
+    }
+}
+
+impl Gate for AtBrokers {
+    fn authenticate(
+        &self,
+        signed: Option<&Arc<Signed>>,
+        from: SocketAddr,
+    ) -> BoxFuture<Result<(), Refusal>> {
+        let signed = signed.cloned();
+        let is_checked = lock(&self.checked).get(&signed).is_some_and(|at| at.elapsed() < KEPT);
+        if is_checked && self.cluster.why_unchecked().is_none() {
+            return Box::pin(std::future::ready(Ok(())));
+        }
+        // Every user may send this request, if the signature is right.
+        let question = Command::raw_request(RequestCode::CheckClientConfig, Fields::new());
+        let question = self.identify(signed.as_deref(), from, question);
+        let outcome = self.cluster.ask(To::Any, question, clock::now());
+        let checked = self.checked.clone();
+        Box::pin(async move {
+            if let Outcome::Later(answer) = outcome {
+                Refusal::check(&answer.await)?;
+            }
+            let mut checked = lock(&checked);
+            if checked.len() >= KEPT_MAX {
+                checked.clear();
+            }
+            checked.insert(signed, Instant::now());
+            Ok(())
+        })
+    }
+
+    fn authorize(&self, _: Option<&Signed>, _: &Command, _: IpAddr) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    fn identify(&self, signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command {
+        identify(signed, client, request)
+    }
+}
+
+/// Writes the client and its signature into a request, so that another broker can check them.
+pub fn identify(signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command {
+    let caller = signed.map(|signed| Caller {
+        user: &signed.user,
+        text: &signed.text,
+        signature: &signed.signature,
+    });
+    mark_call(request, client, caller)
+}

@@ -1,0 +1,23 @@
+//! The port for gRPC clients, and the way of their requests to brokers. The crate `grpc` translates the
+//! calls; this crate gives it sockets, tasks and a clock.
+//!
+//! A broker opens its own port with [`Port::of_broker`]. [`Proxy`] is a port in front of all brokers of a
+//! cluster. Start at `port.rs` for connections, and at `cluster.rs` for the way of a request to a broker.
+
+mod clock;
+mod cluster;
+mod demand;
+mod directory;
+mod gate;
+mod local;
+mod port;
+mod proxy;
+mod runtime;
+mod silence;
+#[cfg(test)]
+mod tests;
+mod to_master;
+
+pub use directory::NameServers;
+pub use port::{Port, PortMetrics, Transport};
+pub use proxy::{Proxy, Readiness};

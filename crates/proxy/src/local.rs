@@ -1,0 +1,131 @@
+//! The port for gRPC clients in a broker's own process (Java: the proxy's mode `local`).
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use anyhow::Context;
+use skua_acl::{Authorizer, Refusal as Denied};
+use skua_broker::Broker;
+use skua_config::Settings;
+use skua_grpc::proto::Code;
+use skua_grpc::{Front, Gate, MessageLimits, OneBroker, Options, Refusal, Signed};
+use skua_protocol::Command;
+use skua_protocol::pushes::Pushes;
+use skua_protocol::service::BoxFuture;
+use skua_remoting::{BindOptions, ClientOptions, Listener, ServerCheck};
+
+use crate::clock;
+use crate::gate::identify;
+use crate::port::{Port, Transport, endpoints};
+use crate::runtime::Runtime;
+use crate::to_master::ToMaster;
+
+impl Port {
+    /// Starts to listen on `grpcServerPort`. Returns `None` if the port is switched off. Also returns
+    /// `None` if the default port is in use, so that several brokers can start on one machine.
+    pub async fn of_broker(
+        settings: &Settings,
+        broker: Arc<Broker>,
+        authorizer: &Arc<Authorizer>,
+        transport: &Transport,
+        pushes: Arc<Pushes>,
+        master_check: Option<Arc<dyn ServerCheck>>,
+    ) -> anyhow::Result<Option<Self>> {
+        let Ok(port) = u16::try_from(settings.broker.grpc_server_port) else { return Ok(None) };
+        let host = &settings.server.bind_address;
+        let listener = match Listener::bind(host, port, &BindOptions::default()) {
+            Ok(listener) => listener.into_socket(),
+            Err(cause) if settings.is_given("grpcServerPort") => {
+                return Err(cause).context("grpcServerPort, the port of the gRPC protocol");
+            }
+            Err(cause) => {
+                tracing::warn!(cause = %cause.source, "gRPC clients cannot connect to this broker, because port {port} is in use. Set grpcServerPort to another port");
+                return Ok(None);
+            }
+        };
+        let options = options(settings, pushes)?;
+        let gate =
+            authorizer.is_enabled().then(|| Arc::new(Guard(authorizer.clone())) as Arc<dyn Gate>);
+        let own = &settings.broker;
+        // As many as Java's proxy gives to a topic that it learns of by its first message.
+        let new_queues = own.default_topic_queue_nums.clamp(1, 4);
+        let new_queues = own.auto_create_topic_enable.then_some(new_queues);
+        let runtime = Arc::new(Runtime::new());
+        let calls = ClientOptions { check: master_check, ..transport.calls.clone() };
+        let service = ToMaster::new(broker, settings, calls)?;
+        let broker = OneBroker::new(&own.broker_name, service.clone(), runtime.clone(), new_queues)
+            .remote_while(move || service.forwards());
+        let front = Front::new(Arc::new(broker), runtime, gate, options);
+        let idle_ms_max = u64::from(settings.server.server_channel_max_idle_time_seconds) * 1000;
+        Self::serve(listener, front, transport, idle_ms_max).await.map(Some)
+    }
+}
+
+fn options(settings: &Settings, pushes: Arc<Pushes>) -> anyhow::Result<Options> {
+    let broker = &settings.broker;
+    let given = broker.grpc_endpoints.trim();
+    let usual = MessageLimits::default();
+    // Java's proxy has a limit of its own, which is shorter than the broker's.
+    let delay_ms_max = match settings.is_given("timerMaxDelaySec") {
+        true => i64::from(settings.store.timer_max_delay_sec) * 1000,
+        false => usual.delay_ms_max,
+    };
+    Ok(Options {
+        cluster: broker.broker_cluster_name.clone(),
+        endpoints: if given.is_empty() { None } else { Some(endpoints(given)?) },
+        message: MessageLimits {
+            body_max: usize::try_from(settings.store.max_message_size).unwrap_or(usize::MAX),
+            delay_ms_max,
+            ..usual
+        },
+        pushes,
+    })
+}
+
+/// The broker's authorizer, for calls of the gRPC protocol.
+struct Guard(Arc<Authorizer>);
+
+impl Guard {
+    fn refused(&self, user: Option<&str>, refusal: &Denied) -> Refusal {
+        if let Some(unlogged) = self.0.denials.count(refusal.check(), clock::now()) {
+            let who: String = user.unwrap_or("nobody").chars().take(64).collect();
+            tracing::warn!(who = %who.escape_debug(), why = %refusal, unlogged_before = unlogged, "gRPC call denied");
+        }
+        Refusal::new(Code::Unauthorized, refusal.to_string())
+    }
+}
+
+impl Gate for Guard {
+    fn authenticate(
+        &self,
+        signed: Option<&Arc<Signed>>,
+        from: SocketAddr,
+    ) -> BoxFuture<Result<(), Refusal>> {
+        Box::pin(std::future::ready(
+            self.check_signature(signed.map(|signed| &**signed), from.ip()),
+        ))
+    }
+
+    fn check_signature(&self, signed: Option<&Signed>, from: IpAddr) -> Result<(), Refusal> {
+        let user = signed.map(|signed| &*signed.user);
+        let (text, signature) =
+            signed.map_or(("", ""), |signed| (&*signed.text, &*signed.signature));
+        let checked = self.0.check_caller(user, text, signature, from, clock::now());
+        checked.map_err(|refusal| self.refused(user, &refusal))
+    }
+
+    fn authorize(
+        &self,
+        signed: Option<&Signed>,
+        request: &Command,
+        from: IpAddr,
+    ) -> Result<(), Refusal> {
+        let user = signed.map(|signed| &*signed.user);
+        let admitted = self.0.admit_caller(user, request, from);
+        admitted.map_err(|refusal| self.refused(user, &refusal))
+    }
+
+    fn identify(&self, signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command {
+        identify(signed, client, request)
+    }
+}

@@ -1,0 +1,426 @@
+//! The port for gRPC clients (8081). It accepts plain text and TLS; the first byte shows which.
+
+use std::io::{self, Cursor};
+use std::net::{IpAddr, SocketAddr};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use futures_util::FutureExt;
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use skua_grpc::proto::{Address, AddressScheme, Endpoints};
+use skua_grpc::{Calls, Ends, Front, Kept, Services, is_long_lived, request_max};
+use skua_protocol::share::Holder;
+use skua_remoting::proxy_protocol::{self, PREAMBLE_LEN_MAX, Preamble};
+use skua_remoting::tls::{HANDSHAKE, Mode, ServerTls, Stream};
+use skua_remoting::{ClientOptions, OtherClient, OtherProtocol, Proxies, canonical, descriptors};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use self::held::{Answer, Connection, Connections, OpenConnection, Request};
+use self::round::Rounds;
+
+mod held;
+pub(crate) mod round;
+mod slowed;
+
+/// Calls of one connection at a time, waiting receives among them.
+const STREAMS_MAX: u32 = 16_384;
+/// Time until a connection has shown what it speaks.
+const OPENING: Duration = Duration::from_secs(10);
+/// Between two looks at a preamble that has not come in full.
+const LOOK: Duration = Duration::from_millis(10);
+/// Balancers cut connections that are silent for a minute or so.
+const PING: Duration = Duration::from_secs(30);
+const PING_ANSWER: Duration = Duration::from_secs(20);
+/// Bytes that a client may send ahead on a stream and on a connection: long bodies take one round.
+const STREAM_WINDOW: u32 = 1 << 20;
+const CONNECTION_WINDOW: u32 = 2 << 20;
+/// Time for calls under way when the broker stops.
+const DRAIN: Duration = Duration::from_secs(3);
+/// The last calls of an idle connection may take this many times [`DRAIN`].
+const IDLE_DRAINS: u32 = 20;
+/// How often clients that are gone are looked for.
+const TICK: Duration = Duration::from_secs(1);
+
+/// How clients reach the port, and how their requests reach other servers.
+pub struct Transport {
+    pub server_tls: Arc<ServerTls>,
+    /// Proxies whose PROXY preamble counts.
+    pub proxies: Proxies,
+    /// The options for calls to other servers, signed with the account of brokers.
+    pub calls: ClientOptions,
+}
+
+/// An open port for gRPC clients.
+pub struct Port {
+    addr: SocketAddr,
+    front: Arc<Front>,
+    stopping: watch::Sender<bool>,
+    tasks: [JoinHandle<()>; 2],
+    connections: Arc<Connections>,
+    shared: Arc<Shared>,
+}
+
+/// State that all connections share.
+struct Shared {
+    front: Arc<Front>,
+    services: Services,
+    tls: Arc<ServerTls>,
+    /// Proxies whose PROXY preamble counts.
+    proxies: Proxies,
+    stopping: watch::Receiver<bool>,
+    connections: Arc<Connections>,
+}
+
+impl Shared {
+    /// Serves one call.
+    async fn answer(
+        self: Arc<Self>,
+        connection: Arc<Connection>,
+        ends: Ends,
+        request: hyper::Request<Incoming>,
+    ) -> hyper::Response<Answer<tonic::body::Body>> {
+        let limit = self.front.time_limit(request.headers());
+        let deadline = limit.and_then(|limit| Instant::now().checked_add(limit));
+        connection.caught_up().await;
+        let call = connection.call(request.headers().len());
+        if let Err(no_room) = call.check_room() {
+            return no_room.into_http().map(|body| Answer::new(body, call, 0));
+        }
+        let admitted =
+            until(deadline, pin!(slowed::admit(&self.front, &connection, ends, &request))).await;
+        let admitted = match admitted {
+            Ok(Ok(admitted)) => admitted,
+            Err(late) => return late.into_http().map(|body| Answer::new(body, call, 0)),
+            Ok(Err(refusal)) => {
+                return self.front.refuse(&request, refusal).map(|body| Answer::new(body, call, 0));
+            }
+        };
+        let path = request.uri().path();
+        let (message_max, is_long_lived) = (request_max(path), is_long_lived(path));
+        let request =
+            request.map(|body| Request::new(body, call.clone(), message_max, is_long_lived));
+        let answer = until(deadline, pin!(self.services.call(request, admitted))).await.flatten();
+        let answer = answer.unwrap_or_else(tonic::Status::into_http);
+        if !is_long_lived {
+            call.is_done();
+        }
+        let kept = answer.extensions().get().map_or(0, |Kept(bytes)| *bytes);
+        answer.map(|body| Answer::new(body, call, kept))
+    }
+}
+
+/// Ends `work` at the deadline of its client.
+async fn until<T>(
+    deadline: Option<Instant>,
+    work: Pin<&mut impl Future<Output = T>>,
+) -> Result<T, tonic::Status> {
+    let Some(deadline) = deadline else { return Ok(work.await) };
+    let late = |_| tonic::Status::deadline_exceeded("no answer within the time limit of the call");
+    timeout_at(deadline, work).await.map_err(late)
+}
+
+impl Port {
+    /// Serves the clients that connect to `listener`. Closes connections without calls after `idle_ms_max`.
+    pub(crate) async fn serve(
+        listener: TcpListener,
+        front: Arc<Front>,
+        transport: &Transport,
+        idle_ms_max: u64,
+    ) -> anyhow::Result<Self> {
+        let addr = listener.local_addr()?;
+        let (stopping, stops) = watch::channel(false);
+        let connections = Connections::new();
+        let shared = Arc::new(Shared {
+            front: front.clone(),
+            services: Services::new(front.clone()).await,
+            tls: transport.server_tls.clone(),
+            proxies: transport.proxies.clone(),
+            stopping: stops,
+            connections: connections.clone(),
+        });
+        let ticking = tokio::spawn({
+            let (front, connections) = (front.clone(), connections.clone());
+            async move {
+                loop {
+                    sleep(TICK).await;
+                    connections.close_unused(idle_ms_max);
+                    front.run_due().await;
+                }
+            }
+        });
+        let tasks = [tokio::spawn(accept(listener, shared.clone())), ticking];
+        Ok(Self { addr, front, stopping, tasks, connections, shared })
+    }
+
+    /// Serves gRPC clients that have connected to a port of the remoting protocol.
+    pub fn guests(&self) -> OtherProtocol {
+        let shared = self.shared.clone();
+        OtherProtocol::http2(Arc::new(move |client: OtherClient| {
+            let OtherClient { stream, read, remote_addr, local_addr } = client;
+            let ends = Ends { remote: canonical(remote_addr), local: canonical(local_addr) };
+            let Some(place) = shared.connections.enter(Holder::at(ends.remote.ip()), false) else {
+                tracing::debug!(%remote_addr, "gRPC connection refused: limit reached");
+                return;
+            };
+            let (rest, write) = tokio::io::split(stream);
+            let stream = tokio::io::join(Cursor::new(read).chain(rest), write);
+            let (shared, held) = (shared.clone(), place.0.clone());
+            watch_over(
+                place,
+                remote_addr,
+                async move { serve(stream, ends, &shared, &held).await },
+            );
+        }))
+    }
+
+    pub fn addr(&self) -> SocketAddr {
+        self.addr
+    }
+
+    pub fn metrics(&self) -> PortMetrics {
+        PortMetrics { front: self.front.clone(), connections: self.connections.clone() }
+    }
+
+    /// Ends the port: calls under way are answered, then connections are closed.
+    pub async fn stop(self) {
+        self.tasks.iter().for_each(JoinHandle::abort);
+        self.front.stop();
+        self.stopping.send_replace(true);
+        let all_closed = async {
+            while self.connections.count() > 0 {
+                sleep(LOOK).await;
+            }
+        };
+        if timeout(DRAIN, all_closed).await.is_err() {
+            tracing::info!(connections = self.connections.count(), "gRPC connections cut off");
+        }
+    }
+}
+
+/// Reads the counters of a [`Port`].
+pub struct PortMetrics {
+    front: Arc<Front>,
+    connections: Arc<Connections>,
+}
+
+impl PortMetrics {
+    /// The calls that were answered.
+    pub fn calls(&self) -> &Calls {
+        &self.front.calls
+    }
+
+    /// How many clients there are, and how many of them have a telemetry stream.
+    pub fn clients(&self) -> [usize; 2] {
+        self.front.clients()
+    }
+
+    pub fn connections(&self) -> usize {
+        self.connections.count()
+    }
+
+    /// The number of calls that have not ended, and the bytes that are held for clients.
+    pub fn in_use(&self) -> (u64, u64) {
+        self.connections.in_use()
+    }
+}
+
+/// `host:port;host:port`
+pub(crate) fn endpoints(text: &str) -> anyhow::Result<Endpoints> {
+    let mut addresses = Vec::new();
+    for part in text.split(';').map(str::trim).filter(|part| !part.is_empty()) {
+        let (host, port) = part.rsplit_once(':').unwrap_or((part, ""));
+        let port = port.parse::<u16>().with_context(|| {
+            format!("grpcEndpoints={text}: accepted is host:port;host:port, not `{part}`")
+        })?;
+        let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+        addresses.push(Address { host, port: port.into() });
+    }
+    let is = |v6: bool| {
+        addresses
+            .iter()
+            .all(|address| address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6() == v6))
+    };
+    let scheme = match (is(false), is(true)) {
+        (true, _) => AddressScheme::IPv4,
+        (_, true) => AddressScheme::IPv6,
+        _ => AddressScheme::DomainName,
+    };
+    ensure!(
+        scheme != AddressScheme::DomainName || addresses.len() == 1,
+        "grpcEndpoints={text}: clients take several IP addresses, or one name"
+    );
+    Ok(Endpoints { scheme: scheme as i32, addresses })
+}
+
+async fn accept(listener: TcpListener, shared: Arc<Shared>) {
+    loop {
+        let (socket, remote) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(cause) => {
+                tracing::warn!(%cause, "cannot accept on the gRPC port");
+                sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        let holder = Holder::at(remote.ip());
+        let Some(place) = shared.connections.enter(holder, descriptors::is_short(&socket)) else {
+            tracing::debug!(%remote, "gRPC connection refused: limit reached");
+            continue;
+        };
+        let (shared, held) = (shared.clone(), place.0.clone());
+        watch_over(place, remote, async move { connection(socket, remote, &shared, &held).await });
+    }
+}
+
+/// Serves a connection until it ends or has to give way to others.
+fn watch_over<F>(place: OpenConnection, remote: SocketAddr, serving: F)
+where
+    F: Future<Output = anyhow::Result<()>> + Send + 'static,
+{
+    // Without the box, the task would have room for the future twice.
+    let serving = Box::pin(serving);
+    tokio::spawn(async move {
+        let ended = tokio::select! {
+            ended = serving => ended,
+            () = place.0.closed() => Err(anyhow::anyhow!("it had to give way")),
+        };
+        if let Err(cause) = ended {
+            tracing::debug!(%remote, cause = format!("{cause:#}"), "gRPC connection ended");
+        }
+    });
+}
+
+async fn connection(
+    socket: TcpStream,
+    remote: SocketAddr,
+    shared: &Arc<Shared>,
+    held: &Arc<Connection>,
+) -> anyhow::Result<()> {
+    socket.set_nodelay(true)?;
+    let local = canonical(socket.local_addr()?);
+    let opened = Box::pin(timeout(OPENING, open(socket, &shared.tls))).await;
+    let (stream, proxied) = opened.context("nothing came")??;
+    let remote = canonical(remote);
+    let proxied = proxied.filter(|_| shared.proxies.include(remote.ip()));
+    let ends = Ends { remote: proxied.map_or(remote, canonical), local };
+    held.is_of(Holder::at(ends.remote.ip()));
+    serve(stream, ends, shared, held).await
+}
+
+/// Serves the calls of a connection.
+async fn serve<S>(
+    stream: S,
+    ends: Ends,
+    shared: &Arc<Shared>,
+    held: &Arc<Connection>,
+) -> anyhow::Result<()>
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let rounds = Rounds::default();
+    let service = service_fn(|request| {
+        let answer = shared.clone().answer(held.clone(), ends, request);
+        // The box is small to move, and a telemetry stream does not keep it.
+        Box::pin(answer).map(Ok::<_, std::convert::Infallible>)
+    });
+    let mut served = Box::pin(
+        http2::Builder::new(rounds.executor())
+            .timer(TokioTimer::new())
+            .auto_date_header(false)
+            .max_concurrent_streams(STREAMS_MAX)
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .keep_alive_interval(PING)
+            .keep_alive_timeout(PING_ANSWER)
+            .serve_connection(TokioIo::new(stream), service),
+    );
+    let round_ended = || shared.front.round_ended();
+    let mut stopping = shared.stopping.clone();
+    tokio::select! {
+        ended = rounds.drive(served.as_mut(), round_ended) => return Ok(ended?),
+        _ = stopping.wait_for(|stops| *stops) => {}
+        () = held.idle() => {
+            tracing::debug!(remote = %ends.remote, "gRPC connection closed, because it had no call for serverChannelMaxIdleTimeSeconds (proxy: grpcClientIdleTimeMills)");
+        }
+    }
+    served.as_mut().graceful_shutdown();
+    // A last call may arrive while an idle connection closes. That call gets time for a long poll.
+    for _ in 0..IDLE_DRAINS {
+        match timeout(DRAIN, rounds.drive(served.as_mut(), round_ended)).await {
+            Ok(ended) => return Ok(ended?),
+            Err(_) if *stopping.borrow() || !held.has_calls() => break,
+            Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Takes the PROXY preamble off, and TLS if the client begins with it.
+async fn open(
+    mut socket: TcpStream,
+    tls: &ServerTls,
+) -> anyhow::Result<(Stream, Option<SocketAddr>)> {
+    let mut seen = vec![0; 256];
+    let mut proxied = None;
+    loop {
+        let len = socket.peek(&mut seen).await?;
+        ensure!(len > 0, "closed before it said anything");
+        match proxy_protocol::parse(&seen[..len])? {
+            Preamble::Absent => break,
+            Preamble::Incomplete => {
+                if len == seen.len() {
+                    seen.resize((2 * len).min(PREAMBLE_LEN_MAX), 0);
+                } else {
+                    sleep(LOOK).await;
+                }
+            }
+            Preamble::Present { len, source } => {
+                let mut preamble = vec![0; len];
+                socket.read_exact(&mut preamble).await?;
+                proxied = source;
+                // Only one is taken.
+                socket.peek(&mut seen).await?;
+                break;
+            }
+        }
+    }
+    let is_tls = seen[0] == HANDSHAKE;
+    match tls.mode() {
+        Mode::Disabled if is_tls => {
+            Err(io::Error::other("a client wants TLS, which tls.server.mode=disabled refuses")
+                .into())
+        }
+        Mode::Enforcing if !is_tls => {
+            Err(io::Error::other("plain text, which tls.server.mode=enforcing refuses").into())
+        }
+        _ if is_tls => Ok((tls.accept(socket).await?, proxied)),
+        _ => Ok((Stream::plain(socket), proxied)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoints_are_written_as_clients_write_them() {
+        let two = endpoints("10.0.0.1:8081; 10.0.0.2:18081").expect("well-formed");
+        assert_eq!((two.scheme, two.addresses.len()), (AddressScheme::IPv4 as i32, 2));
+        assert_eq!(two.addresses[1].port, 18081);
+        assert_eq!(endpoints("[::1]:8081").expect("too").addresses[0].host, "::1");
+        let name = endpoints("mq.example.org:443").expect("too");
+        assert_eq!(name.scheme, AddressScheme::DomainName as i32);
+        for wrong in ["mq.example.org", "a:1;b:2", "10.0.0.1:x"] {
+            assert!(endpoints(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! The [`Shell`] of a real process, on tokio.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use skua_grpc::Shell;
+use skua_protocol::Millis;
+use skua_protocol::service::{BoxFuture, Outcome};
+use tokio::sync::Semaphore;
+
+use crate::clock;
+
+/// Threads for work that may wait for the disk, and calls that wait for one of them.
+const THREADS_MAX: usize = 16;
+const WAITING_MAX: usize = 4_096;
+
+/// The clock, tasks and threads of this process.
+pub struct Runtime {
+    threads: Arc<Semaphore>,
+    waiting: Arc<AtomicUsize>,
+}
+
+impl Runtime {
+    pub fn new() -> Self {
+        Self { threads: Arc::new(Semaphore::new(THREADS_MAX)), waiting: Arc::default() }
+    }
+}
+
+impl Shell for Runtime {
+    fn now(&self) -> Millis {
+        clock::now()
+    }
+
+    fn spawn(&self, task: BoxFuture<()>) {
+        tokio::spawn(task);
+    }
+
+    fn blocking(&self, work: Box<dyn FnOnce() -> Outcome + Send>) -> BoxFuture<Option<Outcome>> {
+        let (threads, place) = (self.threads.clone(), Open::new(&self.waiting));
+        Box::pin(async move {
+            if place.0.load(Relaxed) > WAITING_MAX {
+                return None;
+            }
+            let thread = threads.acquire_owned().await.ok()?;
+            let work = move || {
+                let outcome = work();
+                drop((thread, place));
+                outcome
+            };
+            tokio::task::spawn_blocking(work).await.ok()
+        })
+    }
+}
+
+/// A waiting call, counted.
+struct Open(Arc<AtomicUsize>);
+
+impl Open {
+    fn new(open: &Arc<AtomicUsize>) -> Self {
+        open.fetch_add(1, Relaxed);
+        Self(open.clone())
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}

@@ -1,0 +1,162 @@
+//! Finds servers that have gone silent, for example because their machine has lost its power.
+//!
+//! A call cannot find this out alone, because its client may give up first, and because long polls wait on
+//! purpose. So a late call starts a probe: a request that every server answers at once. A server that does
+//! not answer the probe is silent until it answers a later one.
+
+use std::collections::HashMap;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use skua_protocol::Command;
+use skua_protocol::sync::lock;
+use skua_remoting::{CallError, Client};
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+/// A call is late after this time. `LATE` and [`PROBE_MS`] together are shorter than the 3 s that clients
+/// wait, so that their next attempt avoids a silent server.
+const LATE: Duration = Duration::from_secs(1);
+/// A call also starts a probe if its client gives up after at least this time.
+const ABANDONED: Duration = Duration::from_millis(100);
+/// Time for the answer to a probe.
+const PROBE_MS: u64 = 1_000;
+/// Time between two probes of a silent server.
+const PROBE_PAUSE: Duration = Duration::from_millis(200);
+
+/// The time that a call gets.
+#[derive(Clone, Copy)]
+pub struct Wait {
+    /// How long the server may hold the request on purpose. 0 unless the request is a long poll.
+    pub poll_ms: u64,
+    /// Time for the answer after that.
+    pub answer_ms: u64,
+}
+
+/// Watches the servers of one kind.
+pub struct SilenceDetector {
+    client: Client,
+    probe: Command,
+    suspects: Arc<Suspects>,
+}
+
+/// The servers that are probed now, by address.
+type Suspects = Mutex<HashMap<String, Suspect>>;
+
+struct Suspect {
+    is_silent: bool,
+    probing: JoinHandle<()>,
+}
+
+impl Drop for Suspect {
+    fn drop(&mut self) {
+        self.probing.abort();
+    }
+}
+
+impl SilenceDetector {
+    /// `client` sends the probes. Any answer to `probe` counts, also a refusal.
+    pub fn new(client: Client, probe: Command) -> Self {
+        Self { client, probe, suspects: Arc::default() }
+    }
+
+    pub fn is_silent(&self, addr: &str) -> bool {
+        lock(&self.suspects).get(addr).is_some_and(|suspect| suspect.is_silent)
+    }
+
+    /// Stops the probes of servers that are no longer in use.
+    pub fn retain(&self, is_in_use: impl Fn(&str) -> bool) {
+        lock(&self.suspects).retain(|addr, _| is_in_use(addr));
+    }
+
+    /// Calls a server and watches the time. Runs `when_late` if the call is late and no long poll.
+    pub async fn call(
+        &self,
+        client: &Client,
+        addr: &str,
+        request: Command,
+        Wait { poll_ms, answer_ms }: Wait,
+        when_late: impl FnOnce(),
+    ) -> Result<Command, CallError> {
+        let poll = Duration::from_millis(poll_ms);
+        let probe_from = Some(Instant::now() + poll + ABANDONED);
+        let mut unanswered = Unanswered { detector: self, addr, probe_from };
+        let mut call = pin!(client.call(addr, request, poll_ms + answer_ms));
+        let answer = match timeout(poll + LATE, &mut call).await {
+            Ok(answer) => answer,
+            Err(_) => {
+                self.suspect(addr, false);
+                // RocketMQ's brokers end long polls up to 5 s late, so only the probe judges these.
+                if poll_ms == 0 {
+                    when_late();
+                }
+                call.await
+            }
+        };
+        unanswered.probe_from = None;
+        match answer {
+            Err(CallError::ConnectTimeout { .. }) => self.suspect(addr, true),
+            Err(CallError::Timeout { .. }) => self.suspect(addr, poll_ms == 0),
+            _ => {}
+        }
+        answer
+    }
+
+    /// Starts to probe a server. With `is_silent`, the server is avoided until it has answered.
+    fn suspect(&self, addr: &str, is_silent: bool) {
+        // A call can be dropped while the process stops.
+        let Ok(runtime) = Handle::try_current() else { return };
+        let mut suspects = lock(&self.suspects);
+        let suspect = suspects.entry(addr.to_owned()).or_insert_with(|| {
+            let (client, request) = (self.client.clone(), self.probe.clone());
+            let probes = probe(Arc::downgrade(&self.suspects), client, addr.to_owned(), request);
+            Suspect { is_silent: false, probing: runtime.spawn(probes) }
+        });
+        suspect.is_silent |= is_silent;
+    }
+}
+
+/// Starts a probe if a call is dropped before its answer, at `probe_from` or later.
+struct Unanswered<'a> {
+    detector: &'a SilenceDetector,
+    addr: &'a str,
+    probe_from: Option<Instant>,
+}
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if self.probe_from.is_some_and(|from| Instant::now() >= from) {
+            self.detector.suspect(self.addr, false);
+        }
+    }
+}
+
+/// Probes a server until it answers.
+async fn probe(suspects: Weak<Suspects>, client: Client, addr: String, request: Command) {
+    let mut is_logged = false;
+    loop {
+        let answer = client.call(&addr, request.clone(), PROBE_MS).await;
+        {
+            let Some(suspects) = suspects.upgrade() else { return };
+            let mut suspects = lock(&suspects);
+            let Some(suspect) = suspects.get_mut(&addr) else { return };
+            // Other errors cost a call no time. They do not end a silence, because the network reports
+            // a machine without power as unreachable from time to time.
+            suspect.is_silent |=
+                matches!(answer, Err(CallError::Timeout { .. } | CallError::ConnectTimeout { .. }));
+            if answer.is_ok() || !suspect.is_silent {
+                suspects.remove(&addr);
+                break;
+            }
+        }
+        if !std::mem::replace(&mut is_logged, true) {
+            tracing::warn!(%addr, "a server gets no requests of gRPC clients until it answers again");
+        }
+        sleep(PROBE_PAUSE).await;
+    }
+    if is_logged {
+        tracing::info!(%addr, "the server answers again");
+    }
+}

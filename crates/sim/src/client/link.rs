@@ -1,0 +1,67 @@
+//! A client's connections, and its route to the master.
+
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use skua_protocol::Command;
+
+use crate::machine::Site;
+use crate::network::Endpoint;
+use crate::process::{Host, Process};
+use crate::wire::{NoAnswer, Pool};
+use crate::world::channel::{Receiver, channel};
+
+/// The host of all clients, and the master as they know it.
+pub struct Route {
+    pub site: Site,
+    pub host: Rc<Host>,
+    pub master: Cell<SocketAddr>,
+}
+
+/// A client's end of its connections. It connects again if necessary.
+pub struct Link {
+    pub route: Rc<Route>,
+    pub pool: Pool,
+    notices: Receiver<Command>,
+}
+
+impl Link {
+    pub fn new(route: &Rc<Route>, process: &Rc<Process>) -> Self {
+        let latency_ms = if route.site.world.one_in(4) { 40 } else { 3 };
+        let endpoint = Endpoint { latency_ms, ..process.endpoint(None) };
+        let (sender, notices) = channel();
+        let pool =
+            Pool::new(&route.site.ports, process, endpoint, move |notice| sender.send(notice));
+        Self { route: route.clone(), pool, notices }
+    }
+
+    /// Calls the master.
+    pub async fn call(&self, request: Command, timeout_ms: i64) -> Result<Command, NoAnswer> {
+        self.call_at(self.route.master.get(), request, timeout_ms).await
+    }
+
+    pub async fn call_at(
+        &self,
+        to: SocketAddr,
+        request: Command,
+        timeout_ms: i64,
+    ) -> Result<Command, NoAnswer> {
+        let connection = self.pool.connection(to, timeout_ms).await?;
+        let answer = self.pool.call_on(&connection, request, timeout_ms).await;
+        // Java: `clientCloseSocketIfTimeout`.
+        answer.inspect_err(|_| self.pool.retire(&connection))
+    }
+
+    /// Sends a one-way request to the master.
+    pub fn tell(&self, request: Command) {
+        if let Ok(connection) = self.pool.connection_now(self.route.master.get()) {
+            connection.tell(request);
+        }
+    }
+
+    /// The next request from a broker to this client.
+    pub async fn notice(&self) -> Command {
+        self.notices.next().await.expect("the pool has the sender")
+    }
+}

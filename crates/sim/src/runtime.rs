@@ -1,0 +1,405 @@
+//! The [`Runtime`] of a simulated process. Each thread of the real process is one task here.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use send_wrapper::SendWrapper;
+use skua_config::{Settings, properties};
+use skua_node::runtime::{
+    Accepted, Borrowing, Caller, Connected, Executor, Instant, Listener, Network, Runtime, System,
+};
+use skua_protocol::service::BoxFuture;
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
+use skua_raft::GroupOptions;
+use skua_remoting::{CallError, DialError, SILENCE_LIMIT, ServerCheck};
+use skua_store::{Step, StoreOptions, TimerOptions};
+
+use crate::network::{ByteStream, Endpoint, Socket};
+use crate::planted::{Planted, PlantedDisk};
+use crate::process::{Exit, Process};
+use crate::wire::{Connection, NoAnswer, Pool, Ports, StreamPort};
+use crate::world::channel::{Receiver, Woken, channel};
+use crate::world::{START, World};
+
+/// A server's configuration file.
+pub struct ConfigFile {
+    pub text: RefCell<String>,
+    /// Called after the server has changed the file.
+    pub on_change: Box<dyn Fn(&str)>,
+}
+
+/// The state of one process's runtime.
+pub struct Simulated {
+    process: Rc<Process>,
+    ports: Ports,
+    file: Rc<ConfigFile>,
+    planted: Option<Planted>,
+    started: Millis,
+    /// A thread waits in [`Executor::block_on`]. Time stands still meanwhile.
+    is_blocked: Cell<bool>,
+    /// Milliseconds by which the running thread's clock is ahead, because of a planted mistake.
+    thread_ahead_ms: Cell<i64>,
+}
+
+/// The product's traits need `Send`, but the simulation has only one thread.
+#[derive(Clone)]
+struct Shared(SendWrapper<Rc<Simulated>>);
+
+impl std::ops::Deref for Shared {
+    type Target = Simulated;
+
+    fn deref(&self) -> &Simulated {
+        &self.0
+    }
+}
+
+impl Simulated {
+    pub fn runtime(
+        process: &Rc<Process>,
+        ports: &Ports,
+        file: &Rc<ConfigFile>,
+        planted: Option<Planted>,
+    ) -> Runtime {
+        let shared = Arc::new(Shared(SendWrapper::new(Rc::new(Self {
+            process: process.clone(),
+            ports: ports.clone(),
+            file: file.clone(),
+            planted,
+            started: process.world().now(),
+            is_blocked: Cell::new(false),
+            thread_ahead_ms: Cell::new(0),
+        }))));
+        let disk = Arc::new(PlantedDisk { disk: process.host.disk.clone(), planted });
+        Runtime::new(shared.clone(), shared.clone(), shared, disk)
+    }
+
+    fn world(&self) -> &World {
+        self.process.world()
+    }
+
+    /// For the connections that this process opens.
+    fn endpoint(&self, keeps_alive: bool) -> Endpoint {
+        let has_limit = self.planted != Some(Planted::SilentConnectionsStay);
+        let limited = self.process.endpoint(has_limit.then(|| millis(SILENCE_LIMIT)));
+        Endpoint { keeps_alive: keeps_alive && has_limit, ..limited }
+    }
+
+    /// Threads run only when the system lets them and when the disk has answered.
+    async fn wait_for_turn(&self, thread: &str) {
+        let world = self.world();
+        let lag = if world.one_in(4) { world.between(0, 5) } else { 0 };
+        world.yield_now().await;
+        world.sleep_until(self.process.hangs_until(thread).max(world.now().plus(lag))).await;
+    }
+
+    async fn run_thread(&self, name: &'static str, mut step: Step) {
+        let world = self.world();
+        let (signal, waker) = Woken::new();
+        let planted = self.planted.filter(|_| name == "due");
+        loop {
+            self.wait_for_turn(name).await;
+            if planted == Some(Planted::TimedWorkStops)
+                && world.now() > self.started.plus(world.paced(5000))
+            {
+                return;
+            }
+            self.thread_ahead_ms.set(if planted == Some(Planted::DeliversTooEarly) {
+                1500
+            } else {
+                0
+            });
+            let pause = step(&mut Context::from_waker(&waker));
+            self.thread_ahead_ms.set(0);
+            match pause {
+                None => return,
+                Some(Duration::ZERO) => {}
+                Some(pause) => drop(world.within(millis(pause), signal.wait()).await),
+            }
+        }
+    }
+}
+
+fn millis(time: Duration) -> i64 {
+    time.as_nanos().div_ceil(1_000_000).min(1 << 40) as i64
+}
+
+fn local<'a, T>(future: impl Future<Output = T> + 'a) -> Borrowing<'a, T> {
+    Box::pin(SendWrapper::new(future))
+}
+
+impl Executor for Shared {
+    fn now(&self) -> Millis {
+        self.process.host.now().plus(self.thread_ahead_ms.get())
+    }
+
+    fn instant(&self) -> Instant {
+        Instant(Duration::from_millis(self.world().now().since(START) as u64))
+    }
+
+    fn sleep_until(&self, at: Instant) -> BoxFuture<()> {
+        let at = if self.is_blocked.get() { START } else { START.plus(millis(at.0)) };
+        local(self.world().sleep_until(at))
+    }
+
+    fn yield_now(&self) -> BoxFuture<()> {
+        local(self.world().yield_now())
+    }
+
+    fn spawn(&self, task: BoxFuture<()>) {
+        self.process.spawn(task);
+    }
+
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        let own = self.clone();
+        self.process.spawn(async move {
+            own.wait_for_turn("blocking").await;
+            work();
+        });
+    }
+
+    fn spawn_thread(&self, name: &'static str, step: Step) -> io::Result<()> {
+        let own = self.clone();
+        self.process.spawn(async move { own.run_thread(name, step).await });
+        Ok(())
+    }
+
+    fn block_in_place(&self, work: &mut dyn FnMut()) {
+        work();
+    }
+
+    fn block_on(&self, mut future: Borrowing<'_, ()>) -> io::Result<()> {
+        let was_blocked = self.is_blocked.replace(true);
+        let mut poll = || future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        let has_ended = (0..100).any(|_| poll() == Poll::Ready(()));
+        self.is_blocked.set(was_blocked);
+        assert!(has_ended, "a blocked thread waits for another task");
+        Ok(())
+    }
+}
+
+fn parse(addr: &str) -> io::Result<SocketAddr> {
+    addr.parse().map_err(|_| io::ErrorKind::NotFound.into())
+}
+
+impl Network for Shared {
+    fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> Borrowing<'a, Connected> {
+        local(async move {
+            let (to, from) = (parse(addr).map_err(DialError::Lookup)?, self.endpoint(true));
+            let connected = self.world().within(millis(limit), self.ports.connect(&from, to)).await;
+            let socket = connected.ok_or(DialError::Late)?.map_err(DialError::Connect)?;
+            Ok((Box::new(ByteStream::new(socket)) as _, to))
+        })
+    }
+
+    fn listen(&self, _: &str, port: u16) -> anyhow::Result<Box<dyn Listener>> {
+        let (sender, sockets) = channel();
+        let endpoint = self.process.endpoint(None);
+        let accept = Box::new(move |socket| sender.send(accepted(socket)));
+        let port = self.ports.listen(port, StreamPort { endpoint, accept });
+        Ok(Box::new(PeerPort(SendWrapper::new((sockets, port)))))
+    }
+
+    fn lookup<'a>(&'a self, addr: &'a str) -> Borrowing<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(std::future::ready(parse(addr).map(|addr| vec![addr])))
+    }
+
+    fn http_get<'a>(
+        &'a self,
+        _: &'a str,
+        _: &'a str,
+        _: Duration,
+    ) -> Borrowing<'a, Option<String>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    fn caller(&self, check: Option<Arc<dyn ServerCheck>>) -> Arc<dyn Caller> {
+        let pool = Pool::new(&self.ports, &self.process, self.endpoint(false), drop);
+        let calls = Calls { shared: self.clone(), pool, check, registered: RefCell::default() };
+        Arc::new(SimCaller(SendWrapper::new(calls)))
+    }
+}
+
+/// A port for a server that takes connections by a function.
+pub fn listen(
+    ports: &Ports,
+    process: &Rc<Process>,
+    port: u16,
+    accept: impl Fn(Accepted) + 'static,
+) -> Rc<StreamPort> {
+    let accept = Box::new(move |socket| accept(accepted(socket)));
+    ports.listen(port, StreamPort { endpoint: process.endpoint(None), accept })
+}
+
+fn accepted(socket: Socket<bytes::Bytes>) -> Accepted {
+    let (remote, local) = (socket.remote, socket.local);
+    let stream = Box::pin(std::future::ready(Ok(Box::new(ByteStream::new(socket)) as _)));
+    Accepted { remote, local, stream }
+}
+
+struct PeerPort(SendWrapper<(Receiver<Accepted>, Rc<StreamPort>)>);
+
+impl Listener for PeerPort {
+    fn accept(&self) -> Borrowing<'_, io::Result<Accepted>> {
+        local(async { self.0.0.next().await.ok_or(io::ErrorKind::NotConnected.into()) })
+    }
+}
+
+struct SimCaller(SendWrapper<Calls>);
+
+struct Calls {
+    shared: Shared,
+    pool: Pool,
+    check: Option<Arc<dyn ServerCheck>>,
+    /// The name servers that have got a registration, for [`Planted::RegistersOnce`].
+    registered: RefCell<BTreeSet<SocketAddr>>,
+}
+
+impl Calls {
+    async fn connection(&self, to: SocketAddr, ms: i64) -> Result<Rc<Connection>, NoAnswer> {
+        let connection = self.pool.connection(to, ms).await?;
+        if let Some(check) = self.check.as_ref().filter(|_| !connection.is_checked.get()) {
+            let answer = self.pool.call_on(&connection, check.request(to), ms).await;
+            if !answer.is_ok_and(|answer| check.judge(&answer).is_ok()) {
+                self.pool.retire(&connection);
+                return Err(NoAnswer::Refused);
+            }
+            connection.is_checked.set(true);
+        }
+        Ok(connection)
+    }
+
+    async fn call(&self, addr: &str, request: Command, ms: i64) -> Result<Command, NoAnswer> {
+        let (to, world) = (parse(addr).map_err(|_| NoAnswer::Refused)?, self.shared.world());
+        if self.shared.is_blocked.get() {
+            return self.pool.call_at_once(to, request).ok_or(NoAnswer::Unreachable);
+        }
+        if self.shared.planted == Some(Planted::RegistersOnce)
+            && request.code == RequestCode::RegisterBroker as i32
+            && !self.registered.borrow_mut().insert(to)
+        {
+            return Ok(Command::success());
+        }
+        let due = world.now().plus(ms);
+        let connection = self.connection(to, ms).await?;
+        let answer = self.pool.call_on(&connection, request, due.since(world.now())).await?;
+        if answer.code == ResponseCode::GoAway as i32 {
+            self.pool.retire(&connection);
+        }
+        Ok(answer)
+    }
+}
+
+fn call_error(addr: &str, timeout_ms: u64, why: NoAnswer) -> CallError {
+    let addr = addr.to_owned();
+    match why {
+        NoAnswer::Refused => {
+            CallError::Connect { addr, source: io::ErrorKind::ConnectionRefused.into() }
+        }
+        NoAnswer::Unreachable => CallError::ConnectTimeout { addr, timeout_ms },
+        NoAnswer::Broken => CallError::Closed { addr, cause: "reset".into() },
+        NoAnswer::Timeout => CallError::Timeout { addr, timeout_ms },
+    }
+}
+
+impl Caller for SimCaller {
+    fn call<'a>(
+        &'a self,
+        addr: &'a str,
+        request: Command,
+        timeout_ms: u64,
+    ) -> Borrowing<'a, Result<Command, CallError>> {
+        local(async move {
+            let hides_attempts = self.0.shared.planted
+                == Some(Planted::RefusalUndoesEarlierAttempt)
+                && request.code == RequestCode::TakeOver as i32;
+            if hides_attempts {
+                for _ in 0..200 {
+                    match self.0.call(addr, request.clone(), timeout_ms as i64).await {
+                        Ok(answer) => return Ok(answer),
+                        Err(_) => self.0.shared.world().sleep(100).await,
+                    }
+                }
+            }
+            match self.0.call(addr, request, timeout_ms as i64).await {
+                Ok(answer) if answer.code == ResponseCode::GoAway as i32 => {
+                    Err(CallError::GoAway { addr: addr.to_owned() })
+                }
+                answer => answer.map_err(|why| call_error(addr, timeout_ms, why)),
+            }
+        })
+    }
+
+    fn one_way<'a>(
+        &'a self,
+        addr: &'a str,
+        request: Command,
+    ) -> Borrowing<'a, Result<(), CallError>> {
+        local(async move {
+            let to = parse(addr).map_err(|_| call_error(addr, 0, NoAnswer::Refused))?;
+            let connection = self.0.connection(to, 3000).await;
+            connection.map(|open| open.tell(request)).map_err(|why| call_error(addr, 3000, why))
+        })
+    }
+}
+
+impl System for Shared {
+    fn machine(&self) -> skua_broker::Machine {
+        skua_broker::Machine { physical_memory: 8 << 30, local_hour: |_| 12 }
+    }
+
+    fn cores(&self) -> usize {
+        4
+    }
+
+    fn boot_id(&self) -> [u8; 16] {
+        (u128::from(self.ports.network.boots(self.process.host.ip)) + 1).to_be_bytes()
+    }
+
+    fn process_id(&self) -> u32 {
+        7
+    }
+
+    fn random(&self) -> io::Result<[u8; 32]> {
+        Ok(std::array::from_fn(|_| self.world().below(256) as u8))
+    }
+
+    fn local_text(&self, at: Millis) -> String {
+        at.to_string()
+    }
+
+    fn save_settings(&self, settings: &Settings) -> io::Result<()> {
+        if !self.process.is_alive() {
+            return Err(io::Error::other("machine is down"));
+        }
+        let text = properties::edit(self.file.text.borrow().as_bytes(), settings.changes());
+        (self.file.on_change)(&text);
+        self.file.text.replace(text);
+        Ok(())
+    }
+
+    fn exit(&self) {
+        self.process.exit(Exit::Error);
+    }
+
+    /// Small files and windows, because the simulated disk keeps them in memory.
+    fn size_store(&self, options: &mut StoreOptions) {
+        options.window_bytes = 1 << 16;
+        options.timer =
+            options.timer.map(|timer| TimerOptions { slots: 1200, roll_window: 600, ..timer });
+        if !options.root.starts_with("/store") {
+            options.commit_log_file_size = skua_store::FileSize::Exactly(1 << 17);
+            options.consume_queue_file_size = skua_store::FileSize::Exactly(4000);
+        }
+    }
+
+    fn size_group(&self, options: &mut GroupOptions) {
+        options.index_file_slots = 1000;
+        options.abort_on_panic = false;
+    }
+}

@@ -1,0 +1,84 @@
+//! Faults of the state beside the log that are not mended yet. The simulation must find each of them.
+//!
+//! When one is mended, its test fails. Move its plan to `known_faults.rs` then.
+
+use skua_sim::checker::Violation;
+use skua_sim::history::Kind;
+use skua_sim::plan::{Brokers, ConsumeMode, Fault, Flush, Plan};
+use skua_sim::run::run;
+
+/// Each fault must be found within this many histories.
+const WITHIN: u64 = 60;
+
+const PREFERS_ONE: &str = "preferredLeaderId=n2\n";
+
+fn find(plan: impl Fn(u64) -> Plan, is_wanted: impl Fn(&Violation) -> bool) {
+    let shows = |seed: &u64| {
+        let mut plan = plan(*seed);
+        plan.promises.has_state_in_log = true;
+        run(&plan).violations.iter().any(&is_wanted)
+    };
+    let seed = (0..WITHIN).find(shows).expect("no history shows the fault");
+    println!("seed {seed} shows the fault");
+}
+
+fn plan(seed: u64, brokers: Brokers, fault: Fault) -> Plan {
+    Plan { brokers, faults: vec![fault], ..Plan::plain(seed, Flush::Sync) }
+}
+
+#[test]
+fn a_member_leads_without_the_newest_users() {
+    let conf = format!(
+        "{PREFERS_ONE}authenticationEnabled=true\n\
+         initAuthenticationUser={{\"username\":\"admin\",\"password\":\"the first one\"}}\n\
+         innerClientAuthenticationCredentials={{\"accessKey\":\"brokers\",\"secretKey\":\"their own\"}}\n"
+    );
+    find(
+        |seed| Plan { conf: conf.clone(), ..plan(seed, Brokers::Group, Fault::UserCreated) },
+        |violation| matches!(violation, Violation::Undone { .. }),
+    );
+}
+
+#[test]
+fn a_member_that_was_filled_again_repeats_old_delayed_messages() {
+    find(
+        |seed| Plan {
+            conf: PREFERS_ONE.to_owned(),
+            kinds: vec![Kind::Delayed(1000)],
+            fault_every_ms: 20_000,
+            faulty_ms: 50_000,
+            ..plan(seed, Brokers::Group, Fault::CopyLost)
+        },
+        |violation| matches!(violation, Violation::StoredAgain { .. }),
+    );
+}
+
+#[test]
+fn a_damaged_offset_at_a_follower_makes_the_group_skip_messages() {
+    find(
+        |seed| plan(seed, Brokers::Group, Fault::OffsetFlips),
+        |violation| matches!(violation, Violation::Missing { .. }),
+    );
+}
+
+#[test]
+fn a_planned_election_sends_consumers_with_their_own_offsets_back() {
+    let with_own_offsets = |seed| {
+        let mut plan = plan(seed, Brokers::Controlled, Fault::LeadMoves);
+        plan.groups[0].mode = ConsumeMode::OwnOffsets;
+        plan
+    };
+    find(with_own_offsets, |violation| matches!(violation, Violation::SentBackWithoutLoss { .. }));
+}
+
+#[test]
+fn a_master_with_a_lease_grants_locks_after_an_operator_had_another_one_elected() {
+    find(
+        |seed| Plan {
+            faults: vec![Fault::CutOff, Fault::LeadMoves],
+            fault_every_ms: 1000,
+            ..plan(seed, Brokers::Controlled, Fault::LeadMoves)
+        },
+        |violation| matches!(violation, Violation::TwoMasters { .. }),
+    );
+}

@@ -1,0 +1,51 @@
+//! The metrics of the port for gRPC clients. Names and labels are those of RocketMQ's proxy if it has the
+//! metric (Java: `ProxyMetricsConstant`, `RemotingMetricsConstant`).
+
+use skua_proxy::PortMetrics;
+
+use crate::http::Family;
+use crate::http::metric::{self, Metric};
+
+/// A port, with the labels that RocketMQ's proxy gives to all its metrics.
+pub struct WatchedPort {
+    pub metrics: PortMetrics,
+    pub cluster: String,
+    pub name: String,
+    /// `local` for the port of a broker, `cluster` for that of a proxy.
+    pub mode: &'static str,
+}
+
+impl WatchedPort {
+    pub fn figures(&self) -> Vec<Family> {
+        let Self { metrics, cluster, name, mode } = self;
+        let [cluster, node_type, node_id, mode] = [
+            ("cluster", cluster.as_str()),
+            ("node_type", "proxy"),
+            ("node_id", name.as_str()),
+            ("proxy_mode", mode),
+        ];
+        let mut latency = Family::of(metric::RPC_LATENCY);
+        for (method, code, times) in metrics.calls().all() {
+            let [protocol, method, code] =
+                [("protocol_type", "grpc"), ("request_code", method), ("response_code", code)];
+            let labels = [cluster, node_type, node_id, mode, protocol, method, code];
+            latency.add_times(labels, &times);
+        }
+        let [clients, connected] = metrics.clients();
+        let of_clients = |connected| [cluster, node_type, node_id, mode, ("connected", connected)];
+        let (calls, bytes) = metrics.in_use();
+        let gauge = |metric: Metric, value: u64| {
+            Family::of(metric).with([cluster, node_type, node_id, mode], value)
+        };
+        vec![
+            latency,
+            gauge(metric::PROXY_UP, 1),
+            Family::of(metric::GRPC_CLIENTS)
+                .with(of_clients("true"), connected)
+                .with(of_clients("false"), clients - connected),
+            gauge(metric::GRPC_CONNECTIONS, metrics.connections() as u64),
+            gauge(metric::GRPC_CALLS_IN_FLIGHT, calls),
+            gauge(metric::GRPC_BUFFERED_BYTES, bytes),
+        ]
+    }
+}

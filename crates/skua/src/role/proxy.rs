@@ -1,0 +1,73 @@
+//! A proxy in this process: the port for gRPC clients in front of all brokers of a cluster.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use skua_config::Settings;
+use skua_node::NameServers;
+use skua_proxy::Readiness;
+use tokio::task::JoinHandle;
+
+use super::grpc_metrics::WatchedPort;
+use super::{grpc_transport, server_options};
+use crate::http::{Family, Watched};
+use crate::runtime;
+use crate::security::Tls;
+
+pub struct Proxy {
+    proxy: skua_proxy::Proxy,
+    watched: Arc<WatchedProxy>,
+    /// The task that reads renewed certificates.
+    following: JoinHandle<()>,
+}
+
+impl Proxy {
+    /// Listens at once. Clients get an error that names the reason while there is no broker.
+    pub async fn start(settings: &Settings, tls: &Tls) -> anyhow::Result<Self> {
+        let config = &settings.proxy;
+        let name_servers = NameServers::of_proxy(&runtime::of_server(tls, None), config).await?;
+        let name_servers = Box::new(move || name_servers.now());
+        let account = tls.brokers.account.clone();
+        let (bind, _) = server_options(&settings.server, tls);
+        let transport = grpc_transport(&settings.server, tls);
+        let proxy =
+            skua_proxy::Proxy::start(settings, name_servers, account, &bind, &transport).await?;
+        let port = WatchedPort {
+            metrics: proxy.port().metrics(),
+            cluster: config.proxy_cluster_name.clone(),
+            name: config.proxy_name.clone(),
+            mode: "cluster",
+        };
+        let watched = Arc::new(WatchedProxy { readiness: proxy.readiness(), port });
+        Ok(Self { proxy, watched, following: tls.follow() })
+    }
+
+    pub fn addr(&self) -> SocketAddr {
+        self.proxy.port().addr()
+    }
+
+    /// The health and the metrics of this proxy, for the HTTP port.
+    pub fn watched(&self) -> Arc<dyn Watched> {
+        self.watched.clone()
+    }
+
+    pub async fn stop(self) {
+        self.following.abort();
+        self.proxy.stop().await;
+    }
+}
+
+struct WatchedProxy {
+    readiness: Readiness,
+    port: WatchedPort,
+}
+
+impl Watched for WatchedProxy {
+    fn why_not_ready(&self) -> Vec<String> {
+        self.readiness.why_not_ready()
+    }
+
+    fn figures(&self) -> Vec<Family> {
+        self.port.figures()
+    }
+}

@@ -1,0 +1,263 @@
+//! The [`Runtime`] of a real process: tokio, TCP with TLS, and the machine's file system.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use skua_broker::Machine;
+use skua_config::Settings;
+use skua_node::runtime::{
+    Accepted, Borrowing, Caller, Connected, Executor, Instant, Listener, Network, Runtime, System,
+};
+use skua_protocol::service::BoxFuture;
+use skua_protocol::{Command, Millis};
+use skua_remoting::tls::{ClientTls, ServerTls};
+use skua_remoting::{
+    BindOptions, CallError, Client, ClientOptions, DialError, Limits, ServerCheck, descriptors,
+    dial,
+};
+use skua_store::{RealDisk, Step, StoreOptions, run_steps};
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+
+use crate::security::{Tls, nonce};
+use crate::{clock, files};
+
+/// Longest answer that other servers may send. Slaves copy whole tables, which can be longer than the
+/// frames of clients.
+const TABLE_LEN_MAX: usize = 256 << 20;
+
+/// The runtime of a server. Changed keys are written to `config_file`.
+pub fn of_server(tls: &Tls, config_file: Option<PathBuf>) -> Runtime {
+    let peer_tls = tls.replication.clone().map(|client| (client, tls.server.clone()));
+    new(Tcp { calls: tls.signed_calls(), peer_tls }, config_file)
+}
+
+/// The runtime of a tool. It can only [block on](Runtime::block_on) calls.
+pub fn of_tool(calls: ClientOptions) -> Runtime {
+    new(Tcp { calls, peer_tls: None }, None)
+}
+
+fn new(network: Tcp, config_file: Option<PathBuf>) -> Runtime {
+    let executor = Tokio { handle: Handle::try_current().ok(), began: std::time::Instant::now() };
+    let system = Linux { config_file };
+    Runtime::new(Arc::new(executor), Arc::new(network), Arc::new(system), Arc::new(RealDisk))
+}
+
+struct Tokio {
+    /// `None` in a tool.
+    handle: Option<Handle>,
+    began: std::time::Instant,
+}
+
+impl Tokio {
+    fn handle(&self) -> &Handle {
+        self.handle.as_ref().expect("only servers start tasks")
+    }
+}
+
+impl Executor for Tokio {
+    fn now(&self) -> Millis {
+        clock::now()
+    }
+
+    fn instant(&self) -> Instant {
+        Instant(self.began.elapsed())
+    }
+
+    fn sleep_until(&self, at: Instant) -> BoxFuture<()> {
+        let Some(at) = self.began.checked_add(at.0) else {
+            return Box::pin(std::future::pending());
+        };
+        // A time limit must also end work that uses up the task's budget.
+        Box::pin(tokio::task::unconstrained(tokio::time::sleep_until(at.into())))
+    }
+
+    fn yield_now(&self) -> BoxFuture<()> {
+        Box::pin(tokio::task::yield_now())
+    }
+
+    fn spawn(&self, task: BoxFuture<()>) {
+        self.handle().spawn(task);
+    }
+
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        self.handle().spawn_blocking(work);
+    }
+
+    fn spawn_thread(&self, name: &'static str, step: Step) -> io::Result<()> {
+        thread::Builder::new().name(name.into()).spawn(move || run_steps(step)).map(drop)
+    }
+
+    fn block_in_place(&self, work: &mut dyn FnMut()) {
+        tokio::task::block_in_place(work);
+    }
+
+    /// The future gets its own thread and runtime, because the caller may be blocking a worker.
+    fn block_on(&self, future: Borrowing<'_, ()>) -> io::Result<()> {
+        let run = || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            runtime.block_on(future);
+            runtime.shutdown_background();
+            Ok(())
+        };
+        thread::scope(|scope| {
+            let thread = thread::Builder::new().name("heal".into()).spawn_scoped(scope, run)?;
+            thread.join().map_err(|_| io::Error::other("the call has panicked"))?
+        })
+    }
+}
+
+struct Tcp {
+    calls: ClientOptions,
+    /// Set if replication and the members of a group use TLS.
+    peer_tls: Option<(Arc<ClientTls>, Arc<ServerTls>)>,
+}
+
+impl Network for Tcp {
+    fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> Borrowing<'a, Connected> {
+        Box::pin(async move {
+            let socket = dial(addr, limit).await?;
+            let to = socket.peer_addr().map_err(DialError::Connect)?;
+            let Some((tls, _)) = &self.peer_tls else { return Ok((Box::new(socket) as _, to)) };
+            let connected = tokio::time::timeout(limit, tls.connect(socket, addr)).await;
+            let stream = connected.map_err(|_| DialError::Late)?.map_err(DialError::Connect)?;
+            Ok((Box::new(stream) as _, to))
+        })
+    }
+
+    fn listen(&self, host: &str, port: u16) -> anyhow::Result<Box<dyn Listener>> {
+        let socket = skua_remoting::Listener::bind(host, port, &BindOptions::default())?;
+        let tls = self.peer_tls.as_ref().map(|(_, server)| server.clone());
+        Ok(Box::new(PeerPort { socket: socket.into_socket(), tls }))
+    }
+
+    fn lookup<'a>(&'a self, addr: &'a str) -> Borrowing<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async move { Ok(tokio::net::lookup_host(addr).await?.collect()) })
+    }
+
+    fn http_get<'a>(
+        &'a self,
+        addr: &'a str,
+        path: &'a str,
+        limit: Duration,
+    ) -> Borrowing<'a, Option<String>> {
+        Box::pin(skua_admin::doctor::http_get(addr, path, limit))
+    }
+
+    fn caller(&self, check: Option<Arc<dyn ServerCheck>>) -> Arc<dyn Caller> {
+        let limits = Limits { frame_len_max: TABLE_LEN_MAX, ..Limits::default() };
+        Arc::new(Remoting(Client::new(ClientOptions { limits, check, ..self.calls.clone() })))
+    }
+}
+
+struct PeerPort {
+    socket: TcpListener,
+    tls: Option<Arc<ServerTls>>,
+}
+
+impl Listener for PeerPort {
+    fn accept(&self) -> Borrowing<'_, io::Result<Accepted>> {
+        Box::pin(async {
+            let (socket, remote) = descriptors::accept(&self.socket).await?;
+            let (local, tls) = (socket.local_addr()?, self.tls.clone());
+            let stream = Box::pin(async move {
+                socket.set_nodelay(true)?;
+                skua_remoting::keep_alive(&socket)?;
+                Ok(match tls {
+                    Some(tls) => Box::new(tls.accept(socket).await?) as _,
+                    None => Box::new(socket) as _,
+                })
+            });
+            Ok(Accepted { remote, local, stream })
+        })
+    }
+}
+
+struct Remoting(Client);
+
+impl Caller for Remoting {
+    fn call<'a>(
+        &'a self,
+        addr: &'a str,
+        request: Command,
+        timeout_ms: u64,
+    ) -> Borrowing<'a, Result<Command, CallError>> {
+        Box::pin(self.0.call(addr, request, timeout_ms))
+    }
+
+    fn one_way<'a>(
+        &'a self,
+        addr: &'a str,
+        request: Command,
+    ) -> Borrowing<'a, Result<(), CallError>> {
+        Box::pin(self.0.one_way(addr, request))
+    }
+}
+
+struct Linux {
+    config_file: Option<PathBuf>,
+}
+
+impl System for Linux {
+    fn machine(&self) -> Machine {
+        let info = rustix::system::sysinfo();
+        let physical_memory = info.totalram as u64 * u64::from(info.mem_unit.max(1));
+        Machine { physical_memory, local_hour: clock::local_hour }
+    }
+
+    fn cores(&self) -> usize {
+        thread::available_parallelism().map_or(1, usize::from)
+    }
+
+    fn boot_id(&self) -> [u8; 16] {
+        let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
+        let mut boot = [0; 16];
+        for (byte, pair) in boot.iter_mut().zip(digits.chunks(2)) {
+            *byte = std::str::from_utf8(pair)
+                .ok()
+                .and_then(|pair| u8::from_str_radix(pair, 16).ok())
+                .unwrap_or(0);
+        }
+        boot
+    }
+
+    fn process_id(&self) -> u32 {
+        std::process::id()
+    }
+
+    fn random(&self) -> io::Result<[u8; 32]> {
+        nonce().map_err(io::Error::other)
+    }
+
+    fn local_text(&self, at: Millis) -> String {
+        clock::local_text(at)
+    }
+
+    fn save_settings(&self, settings: &Settings) -> io::Result<()> {
+        match &self.config_file {
+            Some(path) => files::save_settings(path, settings)?,
+            None => tracing::warn!(
+                "started without a configuration file: changes last until the next start"
+            ),
+        }
+        if settings.changes().any(|(key, _)| key == "logLevel") {
+            crate::logging::set_levels(&settings.server.log_level);
+        }
+        Ok(())
+    }
+
+    fn exit(&self) {
+        std::process::exit(1)
+    }
+
+    fn size_store(&self, options: &mut StoreOptions) {
+        // The rest is for connections and other files.
+        let open_files_max = usize::try_from(descriptors::max() / 4);
+        options.open_files = options.open_files.min(open_files_max.unwrap_or(usize::MAX)).max(16);
+    }
+}

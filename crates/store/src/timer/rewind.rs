@@ -1,0 +1,94 @@
+//! Turns the wheel back after the clock was set back, so that new messages get their own slots.
+//!
+//! A master goes by its clock. A slave goes by the state of its master. Delivered slots are emptied
+//! first, so their messages do not come again. Waiting messages keep their times.
+
+use std::collections::HashSet;
+
+use skua_protocol::Millis;
+use skua_protocol::sync::lock;
+
+use super::layout::NONE;
+use super::rebuild::NotDelivered;
+use super::{Messages, Timer, Work};
+use crate::disk::DiskResult;
+
+/// How far the master's timer is.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MasterState {
+    /// The first slot that was not delivered.
+    pub read: i64,
+    pub queue_offset: u64,
+}
+
+impl Timer {
+    /// Turns the wheel back if it is ahead. Returns false if that must wait for a delivery. New
+    /// messages must wait then, too.
+    pub(super) fn rewind(
+        &self,
+        work: &mut Work,
+        messages: &dyn Messages,
+        now: Millis,
+    ) -> DiskResult<bool> {
+        let (read, delivers) = {
+            let shared = lock(&self.shared);
+            (shared.read, shared.delivers)
+        };
+        if delivers {
+            work.rewind_to = None;
+        }
+        let to = match work.rewind_to {
+            Some(master) => master.read,
+            // In the files, slot 0 means no slot.
+            None if delivers => self.options.tick(now.0).max(1),
+            None => return Ok(true),
+        };
+        if let Some(slot) = &work.slot {
+            // If the slot is not over any more, its remaining messages are stored again.
+            return Ok(slot.tick() < to);
+        }
+        if to < read {
+            if !self.settle_late(work, messages, now) {
+                return Ok(false);
+            }
+            self.turn_back(work, messages, to, now)?;
+        }
+        if let Some(master) = work.rewind_to.take() {
+            lock(&self.shared).master_queue_offset = master.queue_offset;
+        }
+        Ok(true)
+    }
+
+    fn turn_back(
+        &self,
+        work: &mut Work,
+        messages: &dyn Messages,
+        to: i64,
+        now: Millis,
+    ) -> DiskResult<()> {
+        // The deliveries must be durable before their slots are emptied.
+        self.flush(work, messages, now)?;
+        let mut shared = lock(&self.shared);
+        let read = shared.read;
+        // A message in such a slot may not fit on the wheel, or may expire before it rolls.
+        let too_far = read.max(to + self.options.window() * 3 / 2);
+        if shared.wheel.next_unread(too_far).is_none_or(|tick| tick - read >= shared.wheel.turn()) {
+            shared.wheel.reuse(to..read)?;
+            (shared.read, work.barrier) = (to, None);
+            drop(shared);
+            return self.flush(work, messages, now);
+        }
+        // The first slot may have messages whose own slot was delivered when they came.
+        let mut position = shared.wheel.get(read)?.last;
+        drop(shared);
+        let mut others = HashSet::new();
+        while position != NONE
+            && let Some(unit) = work.log.unit(position)?
+        {
+            others.insert(unit.physical_offset);
+            position = unit.before;
+        }
+        tracing::warn!("the timer was far ahead of the clock, so its files are rebuilt");
+        self.refill(work, messages, &NotDelivered { from: read, others }, to, now)
+    }
+}

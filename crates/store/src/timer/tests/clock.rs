@@ -1,0 +1,184 @@
+//! A clock that jumps, at a master and at its slave.
+
+use super::damage::pass;
+use super::*;
+
+/// Errors of the clock in seconds: within the roll window, beyond it, and beyond a turn of the
+/// wheel.
+const ERRORS: [i64; 4] = [3, 8, 100, 1_000_000];
+
+impl World {
+    fn send_in(&mut self, seconds: i64) -> String {
+        let (key, due) = (format!("{:08}", self.sent.len()), self.now + seconds * PRECISION);
+        let at = self.put(&key, due, None);
+        self.sent.insert(key.clone(), Sent { at, due, deleted: None });
+        key
+    }
+
+    fn deliveries(&self, key: &str) -> usize {
+        let log = self.fake.log.borrow();
+        let records = log.records.iter().map(|(at, _)| Record::parse(&log.bytes[*at as usize..]));
+        let is_it = |record: &Record<'_>| record.topic() == "T" && record.body() == key.as_bytes();
+        records.flatten().filter(is_it).count()
+    }
+
+    /// Does all work of the next seconds.
+    fn wait(&mut self, timer: &Timer, seconds: i64) {
+        let end = self.now + seconds * PRECISION;
+        pass(self, timer, seconds * PRECISION);
+        self.now = end;
+        pass(self, timer, 0);
+    }
+
+    /// Lets the clock be ahead for two seconds, in which one message is delivered and two wait.
+    fn jump_ahead_and_back(&mut self, timer: &Timer, error: i64, meanwhile: impl Fn(&Self)) {
+        self.now += error * PRECISION;
+        for seconds in [1, 4, 20] {
+            self.send_in(seconds);
+        }
+        self.wait(timer, 2);
+        meanwhile(self);
+        self.now -= error * PRECISION;
+    }
+
+    fn assert_on_time(&mut self, timer: &Timer) {
+        let key = self.send_in(1);
+        self.wait(timer, 1);
+        assert_eq!(self.deliveries(&key), 1);
+    }
+
+    /// Checks that each message comes once, and not early.
+    fn finish(&mut self, timer: &Timer, error: i64) {
+        self.wait(timer, 30);
+        self.now += error * PRECISION;
+        self.wait(timer, 30);
+        self.check();
+    }
+}
+
+#[test]
+fn new_messages_are_on_time_when_the_clock_is_right_again() {
+    for (error, restarts) in ERRORS.into_iter().flat_map(|error| (0..3).map(move |n| (error, n))) {
+        let mut world = World::new(1);
+        let mut timer = world.open().expect("nothing fails");
+        world.jump_ahead_and_back(&timer, error, |_| {});
+        for _ in 0..restarts {
+            timer.close(&world.fake, Millis(world.now)).expect("nothing fails");
+            timer = world.open().expect("nothing fails");
+            pass(&mut world, &timer, 0);
+        }
+        world.assert_on_time(&timer);
+        world.finish(&timer, error);
+    }
+}
+
+#[test]
+fn a_clock_that_was_behind_repeats_nothing_and_delivers_nothing_early() {
+    for error in ERRORS {
+        let mut world = World::new(1);
+        let timer = world.open().expect("nothing fails");
+        for seconds in [1, 7, 25] {
+            world.send_in(seconds);
+        }
+        world.wait(&timer, 2);
+        world.now -= error * PRECISION;
+        world.assert_on_time(&timer);
+        world.now += error * PRECISION;
+        world.wait(&timer, 4);
+        assert_eq!(world.deliveries("00000001"), 1);
+        world.finish(&timer, 0);
+    }
+}
+
+#[test]
+fn a_slave_that_has_copied_a_wrong_time_keeps_new_messages() {
+    for (error, restarts) in ERRORS.into_iter().flat_map(|error| [(error, false), (error, true)]) {
+        let mut world = World::new(1);
+        let master = world.open().expect("nothing fails");
+        let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(2));
+        let open = |world: &World| {
+            let root = Path::new("/store");
+            let files = ConfigFiles::new(disk.clone(), root.join("config"), Arc::new(|| Ok(())));
+            let options = TimerOptions { delivers: false, ..options() };
+            Timer::open(options, root, &disk, files, LastRun::Killed, &world.fake, Millis(NOW))
+                .expect("nothing fails")
+        };
+        let follow = |world: &World, slave: &Timer| {
+            let checkpoint = master.checkpoint(&world.fake, Millis(world.now));
+            slave.follow(checkpoint.expect("nothing fails"), Millis(NOW)).expect("nothing fails");
+        };
+        let work = |world: &World, slave: &Timer| {
+            while slave.step(&world.fake, Millis(NOW)).expect("nothing fails") == Step::Again {}
+        };
+        let mut slave = open(&world);
+        world.jump_ahead_and_back(&master, error, |world| {
+            follow(world, &slave);
+            work(world, &slave);
+        });
+        let key = world.send_in(1);
+        pass(&mut world, &master, 0);
+        follow(&world, &slave);
+        if restarts {
+            slave.close(&world.fake, Millis(NOW)).expect("nothing fails");
+            slave = open(&world);
+        }
+        work(&world, &slave);
+        slave.set_delivers(true);
+        world.wait(&slave, 1);
+        assert_eq!(world.deliveries(&key), 1);
+        world.finish(&slave, error);
+    }
+}
+
+#[test]
+fn a_crash_while_the_wheel_is_turned_back_loses_nothing() {
+    for (error, crash_in) in ERRORS.into_iter().flat_map(|error| (0..50).map(move |n| (error, n))) {
+        let mut world = World::new(crash_in);
+        let timer = world.open().expect("nothing fails");
+        world.jump_ahead_and_back(&timer, error, |_| {});
+        let key = world.send_in(2);
+        world.fake.make_durable().expect("nothing fails");
+        world.fake.disk.set_faults(Faults { crash_in: Some(crash_in), ..Faults::default() });
+        pass(&mut world, &timer, PRECISION);
+        drop(timer);
+        world.fake.disk.reboot(if crash_in % 2 == 0 { Crash::Power } else { Crash::Process });
+        (world.crashed, world.damaged) = (true, true);
+        let timer = world.open().expect("nothing fails");
+        world.wait(&timer, 2);
+        assert_eq!(world.deliveries(&key), 1);
+        world.finish(&timer, error);
+    }
+}
+
+#[test]
+fn a_slot_that_is_half_delivered_does_not_block_new_messages() {
+    for error in ERRORS {
+        let mut world = World::new(1);
+        let timer = world.open().expect("nothing fails");
+        world.now += error * PRECISION;
+        let keys: Vec<_> = (0..9).map(|_| world.send_in(1)).collect();
+        pass(&mut world, &timer, 0);
+        world.now += PRECISION;
+        while world.deliveries(&keys[0]) == 0 {
+            timer.step(&world.fake, Millis(world.now)).expect("nothing fails");
+        }
+        world.now -= error * PRECISION;
+        world.assert_on_time(&timer);
+        assert_eq!(world.deliveries(&keys[8]), 0);
+        world.finish(&timer, error);
+    }
+}
+
+/// Older versions put all new messages into the first slot that was not delivered.
+#[test]
+fn messages_that_wait_in_a_later_slot_than_their_own_are_kept() {
+    let mut world = World::new(1);
+    world.now += 1000 * PRECISION;
+    let timer = world.open().expect("nothing fails");
+    world.now = NOW;
+    let key = world.send_in(1);
+    timer.enqueue(&mut lock(&timer.work), &world.fake, Millis(NOW)).expect("nothing fails");
+    world.wait(&timer, 1);
+    assert_eq!(world.deliveries(&key), 1);
+    world.finish(&timer, 1000);
+}

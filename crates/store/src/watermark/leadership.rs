@@ -1,0 +1,107 @@
+//! Checks that this broker is still the leader of its group. A reader needs this check for data
+//! outside the log, which may be out of date after another broker became leader. One round of
+//! heartbeats answers many checks.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use skua_protocol::sync::{Wait, Wakers, lock};
+
+use super::{Epoch, Watermark};
+use crate::Store;
+use crate::error::Unconfirmed;
+
+/// All checks that were requested. Their numbers continue over all epochs.
+#[derive(Debug, Default)]
+pub(super) struct LeadershipChecks {
+    asked: u64,
+    /// Checks up to this number were successful, if their epoch still lasts.
+    answered: u64,
+    waiting: Wakers<u64>,
+}
+
+impl LeadershipChecks {
+    /// Returns everyone who waits, because an epoch begins or ends and their checks fail.
+    pub fn take_waiting(&mut self) -> impl Iterator<Item = Waker> + use<> {
+        self.waiting.take_all()
+    }
+}
+
+/// Future that is ready when a majority of the group has confirmed, after this check was requested,
+/// that it knows no later leader. See [`Store::confirm_leadership`].
+#[derive(Debug)]
+#[must_use = "futures do nothing unless polled"]
+pub struct LeadershipCheck {
+    watermark: Arc<Watermark>,
+    epoch: Epoch,
+    wait: Wait<u64>,
+}
+
+impl Future for LeadershipCheck {
+    type Output = Result<(), Unconfirmed>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.get_mut();
+        if !this.watermark.is_on() {
+            return Poll::Ready(Ok(()));
+        }
+        let mut state = lock(&this.watermark.state);
+        // Check this first, because `answered` belongs to the current epoch only.
+        if state.epoch != this.epoch {
+            return Poll::Ready(Err(Unconfirmed));
+        }
+        if state.checks.answered >= this.wait.mark {
+            return Poll::Ready(Ok(()));
+        }
+        if state.ended_at.is_some() {
+            return Poll::Ready(Err(Unconfirmed));
+        }
+        state.checks.waiting.register(&mut this.wait, context.waker());
+        Poll::Pending
+    }
+}
+
+impl Drop for LeadershipCheck {
+    fn drop(&mut self) {
+        lock(&self.watermark.state).checks.waiting.remove(&self.wait);
+    }
+}
+
+impl Store {
+    /// Asks the group whether this broker is still its leader in `epoch`. Success means that no
+    /// later leader has answered a request before this call. Returns an error if this broker is no
+    /// longer leader or loses its leadership first. Without a watermark the future is ready at once.
+    pub fn confirm_leadership(&self, epoch: Epoch) -> LeadershipCheck {
+        let number = {
+            let mut state = lock(&self.watermark.state);
+            state.checks.asked += 1;
+            state.checks.asked
+        };
+        if self.watermark.is_on()
+            && let Some(tell) = self.end.on_round.get()
+        {
+            tell();
+        }
+        LeadershipCheck { watermark: Arc::clone(&self.watermark), epoch, wait: Wait::until(number) }
+    }
+
+    /// Returns how many checks were requested, for the code that asks the group.
+    pub fn leadership_checks(&self) -> u64 {
+        lock(&self.watermark.state).checks.asked
+    }
+
+    /// Completes the first `number` checks: this broker was leader after they were requested. Does
+    /// nothing if the epoch has ended.
+    pub fn complete_leadership_checks(&self, number: u64) {
+        let mut state = lock(&self.watermark.state);
+        if state.ended_at.is_some() || number <= state.checks.answered {
+            return;
+        }
+        state.checks.answered = number;
+        let served = state.checks.waiting.take_until(number);
+        drop(state);
+        served.for_each(Waker::wake);
+    }
+}
