@@ -6,8 +6,8 @@ use std::{fs, io};
 
 use serde::Serialize;
 
-use crate::figures::Competitor::{self, Floor, Java, SecondFloor, Skua};
-use crate::figures::{FIRST, Figures, IDLE_MEMORY, Row};
+use crate::metrics::Competitor::{self, Floor, Java, SecondFloor, Skua};
+use crate::metrics::{FIRST, IDLE_MEMORY, Metrics, Row};
 use crate::numbers::{number, precise};
 use crate::work::{Setup, WORKS};
 
@@ -141,15 +141,15 @@ pub struct Outcome {
 
 /// Writes the figures together with the outcomes of the aims. The file is replaced in one step,
 /// because the program may be stopped at any time.
-pub fn write(figures: &Figures, file: &Path) -> io::Result<()> {
+pub fn write(metrics: &Metrics, file: &Path) -> io::Result<()> {
     #[derive(Serialize)]
     struct Written<'a> {
         #[serde(flatten)]
-        figures: &'a Figures,
+        metrics: &'a Metrics,
         aims: Vec<Outcome>,
     }
     let new = file.with_extension("json.new");
-    let written = Written { figures, aims: outcomes(figures) };
+    let written = Written { metrics, aims: outcomes(metrics) };
     fs::write(&new, serde_json::to_string_pretty(&written)?)?;
     fs::rename(new, file)
 }
@@ -163,17 +163,17 @@ pub fn needs(work: &str) -> bool {
 }
 
 /// The outcomes of all aims for which there are figures.
-pub fn outcomes(figures: &Figures) -> Vec<Outcome> {
-    let mut outcomes: Vec<Outcome> = AIMS.iter().filter_map(|aim| aim.result(figures)).collect();
+pub fn outcomes(metrics: &Metrics) -> Vec<Outcome> {
+    let mut outcomes: Vec<Outcome> = AIMS.iter().filter_map(|aim| aim.result(metrics)).collect();
     outcomes.dedup_by(|a, b| (a.work, a.measure, &a.brief) == (b.work, b.measure, &b.brief));
     outcomes
 }
 
 impl Aim {
     /// Skua's outcome for this aim, or for the one that replaces it.
-    fn result(&self, figures: &Figures) -> Option<Outcome> {
-        let own = self.outcome(figures, Skua)?;
-        if own.met || self.outcome(figures, SecondFloor).is_none_or(|of_floor| of_floor.met) {
+    fn result(&self, metrics: &Metrics) -> Option<Outcome> {
+        let own = self.outcome(metrics, Skua)?;
+        if own.met || self.outcome(metrics, SecondFloor).is_none_or(|of_floor| of_floor.met) {
             return Some(own);
         }
         let need = match self.need {
@@ -185,20 +185,20 @@ impl Aim {
             // The second floor says nothing about the ratio of two works of Skua.
             Need::LeastOf(..) | Need::MostOf(..) => return Some(own),
         };
-        let mut instead = Self { need, ..*self }.outcome(figures, Skua)?;
+        let mut instead = Self { need, ..*self }.outcome(metrics, Skua)?;
         instead.aim = format!("{}, instead of {} ({})", instead.aim, own.aim, own.verdict());
         Some(instead)
     }
 
     /// The outcome for `server`. The field `skua` has its figure.
-    fn outcome(&self, figures: &Figures, server: Competitor) -> Option<Outcome> {
-        let of = |competitor| self.measure.of(figures, self.work, competitor);
+    fn outcome(&self, metrics: &Metrics, server: Competitor) -> Option<Outcome> {
+        let of = |competitor| self.measure.of(metrics, self.work, competitor);
         let (floor, java, skua) = (of(Floor), of(Java), of(server)?);
         let unit = self.unit();
         let (compared, needed, at_least) = match self.need {
             Need::Least(times, other) => (of(other)?, times, true),
-            Need::LeastOf(share, work, _) => (self.measure.of(figures, work, Skua)?, share, true),
-            Need::MostOf(times, work, _) => (self.measure.of(figures, work, Skua)?, times, false),
+            Need::LeastOf(share, work, _) => (self.measure.of(metrics, work, Skua)?, share, true),
+            Need::MostOf(times, work, _) => (self.measure.of(metrics, work, Skua)?, times, false),
             Need::Most(times, other) => (of(other)?, times, false),
             Need::Within(most) => (1.0, most, false),
         };
@@ -270,8 +270,8 @@ impl Measure {
         }
     }
 
-    fn of(self, figures: &Figures, work: &str, competitor: Competitor) -> Option<f64> {
-        let row = figures.of(work, competitor);
+    fn of(self, metrics: &Metrics, work: &str, competitor: Competitor) -> Option<f64> {
+        let row = metrics.of(work, competitor);
         let above_zero = |value: f64| (value > 0.0).then_some(value);
         match self {
             Self::Rate => above_zero(row?.median(|run| run.per_second)),
@@ -280,19 +280,19 @@ impl Measure {
             Self::Longest => above_zero(row?.median(|run| run.longest_ms)),
             Self::Cpu => row?.median_of(|run| run.cpu_per_million),
             Self::Value => row?.value(),
-            Self::Once => figures.once_of(work, competitor).map(|once| once.value),
-            Self::LoadedMemory => loaded(figures, competitor),
+            Self::Once => metrics.once_of(work, competitor).map(|once| once.value),
+            Self::LoadedMemory => loaded(metrics, competitor),
         }
     }
 }
 
 /// The largest memory of a single broker after any work.
-fn loaded(figures: &Figures, competitor: Competitor) -> Option<f64> {
+fn loaded(metrics: &Metrics, competitor: Competitor) -> Option<f64> {
     let plain = |row: &&Row| {
         let of = |work: &&crate::work::Work| work.name == row.work && work.setup == Setup::Plain;
         row.competitor == competitor && !competitor.is_floor() && WORKS.iter().any(|work| of(&work))
     };
-    let rows = figures.rows.iter().filter(plain);
+    let rows = metrics.rows.iter().filter(plain);
     rows.filter_map(|row| row.median_of(|run| run.anonymous_mib)).max_by(f64::total_cmp)
 }
 
@@ -326,7 +326,7 @@ impl Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::figures::Run;
+    use crate::metrics::Run;
 
     #[test]
     fn every_aim_is_of_something_that_is_measured() {
@@ -345,30 +345,30 @@ mod tests {
 
     #[test]
     fn an_aim_is_met_or_says_how_far_it_is() {
-        let mut figures = Figures::default();
+        let mut metrics = Metrics::default();
         let run =
             |per_second, cpu| Run { per_second, cpu_per_million: Some(cpu), ..Run::default() };
-        figures.add((ONE_TOPIC, None), Java, run(100.0, 30.0));
-        assert!(outcomes(&figures).is_empty());
-        figures.add((ONE_TOPIC, None), Skua, run(380.0, 2.5));
-        let found = outcomes(&figures);
+        metrics.add((ONE_TOPIC, None), Java, run(100.0, 30.0));
+        assert!(outcomes(&metrics).is_empty());
+        metrics.add((ONE_TOPIC, None), Skua, run(380.0, 2.5));
+        let found = outcomes(&metrics);
         let verdicts: Vec<String> = found.iter().map(Outcome::verdict).collect();
         assert_eq!(verdicts, ["3.8 of 8", "met: 2.5 of ≤ 2.5"]);
         assert_eq!([found[0].met, found[1].met], [false, true]);
-        figures.add((ONE_TOPIC, None), SecondFloor, run(950.0, 1.0));
-        assert_eq!(outcomes(&figures)[1].verdict(), "0.4 of 0.6");
+        metrics.add((ONE_TOPIC, None), SecondFloor, run(950.0, 1.0));
+        assert_eq!(outcomes(&metrics)[1].verdict(), "0.4 of 0.6");
     }
 
     #[test]
     fn an_aim_that_the_second_floor_misses_is_replaced() {
         let briefs = |second_floor| {
-            let mut figures = Figures::default();
+            let mut metrics = Metrics::default();
             for (competitor, per_second) in [(SecondFloor, second_floor), (Java, 1.0), (Skua, 3.0)]
             {
                 let run = Run { per_second, ..Run::default() };
-                figures.add(("send 4 KiB, 256 in flight", None), competitor, run);
+                metrics.add(("send 4 KiB, 256 in flight", None), competitor, run);
             }
-            outcomes(&figures).into_iter().map(|outcome| outcome.brief).collect::<Vec<_>>()
+            outcomes(&metrics).into_iter().map(|outcome| outcome.brief).collect::<Vec<_>>()
         };
         assert_eq!(briefs(5.0), ["≥ 5 × Java"]);
         assert_eq!(briefs(4.9), ["≥ 0.6 × second floor"]);
@@ -376,18 +376,18 @@ mod tests {
 
     #[test]
     fn what_is_written_can_be_read() {
-        let mut figures = Figures::default();
+        let mut metrics = Metrics::default();
         let work = "send 4 KiB, 256 in flight";
         for (competitor, per_second) in [(Competitor::Java, 10.0), (Competitor::Skua, 60.0)] {
             let run = Run { per_second, generator_busy: Some(0.5), ..Run::default() };
-            figures.add((work, None), competitor, run);
+            metrics.add((work, None), competitor, run);
         }
-        figures.set_once("first", Competitor::Skua, 12.0, "ms");
-        figures.fail("another", Some(Competitor::Java));
+        metrics.set_once("first", Competitor::Skua, 12.0, "ms");
+        metrics.fail("another", Some(Competitor::Java));
         let file = std::env::temp_dir().join(format!("skua-bench-{}.json", std::process::id()));
-        write(&figures, &file).expect("a file");
+        write(&metrics, &file).expect("a file");
         let text = fs::read_to_string(&file).expect("a file");
-        let read = Figures::read(&file).expect("figures");
+        let read = Metrics::read(&file).expect("figures");
         fs::remove_file(&file).expect("a file");
         assert!(text.contains("\"met\": true") && text.contains("\"way\": 1.2"), "{text}");
         assert_eq!(read.runs(work, Competitor::Skua), 1);

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FallocateFlags, fallocate};
 use skua_load::meter::Meter;
 
-use crate::figures::Run;
+use crate::metrics::Run;
 
 const CHUNK: usize = 256 * 1024;
 /// Length of the file that is written. Its blocks are reserved, like those of a commit log.

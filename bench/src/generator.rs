@@ -7,7 +7,7 @@ use serde_json::Value;
 use skua_interop::skua;
 
 use crate::args::Args;
-use crate::figures::Run;
+use crate::metrics::Run;
 
 /// Options of `skua bench produce`.
 #[derive(Clone, Copy, Debug)]

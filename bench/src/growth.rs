@@ -11,8 +11,8 @@ use skua_interop::Kind;
 use skua_load::memory;
 
 use crate::args::Args;
-use crate::figures::{Figures, Run};
 use crate::generator::Sends;
+use crate::metrics::{Metrics, Run};
 use crate::picture;
 use crate::runs::Held;
 use crate::servers::Group;
@@ -87,7 +87,7 @@ pub fn run(args: &Args) -> io::Result<()> {
     for of in Of::ALL.into_iter().filter(|of| args.wants(of.name())) {
         for at in of.points() {
             // Each point has a new store, because the measured sends fill it too.
-            let group = Group::start(Kind::Skua, Setup::Fresh, &mut Figures::default());
+            let group = Group::start(Kind::Skua, Setup::Fresh, &mut Metrics::default());
             if of == Of::Store {
                 store(&group, u64::from(*at) << 20);
             }

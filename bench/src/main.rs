@@ -6,12 +6,12 @@
 
 mod aims;
 mod args;
-mod figures;
 mod floor;
 mod generator;
 mod growth;
 mod machine;
 mod measure;
+mod metrics;
 mod numbers;
 mod picture;
 mod plan;
@@ -30,14 +30,14 @@ use std::{fs, io};
 use clap::Parser;
 
 use args::Args;
-use figures::{Competitor, Figures};
 use machine::Machine;
+use metrics::{Competitor, Metrics};
 use work::{WORKS, Work};
 
 fn main() -> io::Result<ExitCode> {
     let mut args = Args::parse();
     if let Some(file) = &args.from {
-        return show(&Figures::read(file)?, &args).map(|()| ExitCode::SUCCESS);
+        return show(&Metrics::read(file)?, &args).map(|()| ExitCode::SUCCESS);
     }
     args.without_java |= args.gate;
     if args.list {
@@ -75,49 +75,49 @@ fn run(args: &Args) -> io::Result<ExitCode> {
         eprintln!("written to {}", args.out.display());
         return Ok(ExitCode::SUCCESS);
     }
-    let mut figures = Figures { machine: Machine::here(args), ..Figures::default() };
+    let mut metrics = Metrics { machine: Machine::here(args), ..Metrics::default() };
     if args.resume {
-        figures = resumed(&figures.machine, args)?;
+        metrics = resumed(&metrics.machine, args)?;
     }
-    measure::all(&mut figures, args)?;
-    show(&figures, args)?;
-    let missed = WORKS.iter().filter(|work| args.gate && !passes(work, &figures)).count();
-    Ok(ExitCode::from(u8::from(missed > 0 || !figures.failed.is_empty())))
+    measure::all(&mut metrics, args)?;
+    show(&metrics, args)?;
+    let missed = WORKS.iter().filter(|work| args.gate && !passes(work, &metrics)).count();
+    Ok(ExitCode::from(u8::from(missed > 0 || !metrics.failed.is_empty())))
 }
 
 /// The figures of an earlier run, if they can be combined with those of this run.
-fn resumed(now: &Machine, args: &Args) -> io::Result<Figures> {
+fn resumed(now: &Machine, args: &Args) -> io::Result<Metrics> {
     let file = args.results();
-    let mut figures = Figures::read(&file)?;
-    if let Some(what) = now.differs(&figures.machine) {
+    let mut metrics = Metrics::read(&file)?;
+    if let Some(what) = now.differs(&metrics.machine) {
         let text = format!("{} comes from a different kind of run: {what}", file.display());
         return Err(io::Error::other(text));
     }
-    figures.machine.rounds = figures.machine.rounds.max(args.rounds);
+    metrics.machine.rounds = metrics.machine.rounds.max(args.rounds);
     // Failed works are tried again.
-    figures.failed.clear();
-    Ok(figures)
+    metrics.failed.clear();
+    Ok(metrics)
 }
 
 /// Writes the tables and pictures.
-fn show(figures: &Figures, args: &Args) -> io::Result<()> {
+fn show(metrics: &Metrics, args: &Args) -> io::Result<()> {
     fs::create_dir_all(&args.out)?;
-    let text = table::markdown(figures);
+    let text = table::markdown(metrics);
     print!("{text}");
     fs::write(args.out.join("results.md"), &text)?;
     let picture = args.svg.clone().unwrap_or_else(|| args.out.join("results.svg"));
-    picture::draw_aims(figures, &picture).map_err(io::Error::other)?;
+    picture::draw_aims(metrics, &picture).map_err(io::Error::other)?;
     let works = args.out.join("works.svg");
-    picture::draw_works(figures, &works).map_err(io::Error::other)?;
+    picture::draw_works(metrics, &works).map_err(io::Error::other)?;
     eprintln!("written to {} and {}", args.out.display(), picture.display());
     Ok(())
 }
 
 /// True if Skua reaches its share of the floor's rate. If not, prints both.
-fn passes(work: &Work, figures: &Figures) -> bool {
+fn passes(work: &Work, metrics: &Metrics) -> bool {
     let Some(least) = work.gate else { return true };
     let rate = |competitor| {
-        figures.of(work.name, competitor).map_or(0.0, |row| row.median(|run| run.per_second))
+        metrics.of(work.name, competitor).map_or(0.0, |row| row.median(|run| run.per_second))
     };
     let share = rate(Competitor::Skua) / rate(Competitor::Floor);
     let passed = share >= least;

@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use crate::args::Args;
-use crate::figures::{Competitor, Figures};
+use crate::metrics::{Competitor, Metrics};
 use crate::plan::{self, Job};
 use crate::servers::Servers;
 use crate::work::Setup;
@@ -39,13 +39,13 @@ impl Progress {
     }
 }
 
-pub fn all(figures: &mut Figures, args: &Args) -> io::Result<()> {
-    let count = |setup| plan::jobs(setup, args, figures).len();
+pub fn all(metrics: &mut Metrics, args: &Args) -> io::Result<()> {
+    let count = |setup| plan::jobs(setup, args, metrics).len();
     let all = Setup::ALL.into_iter().map(count).sum();
     let mut progress = Progress { all, ..Progress::default() };
-    eprintln!("{all} runs, about {}", plan::minutes(plan::left(args, figures)));
+    eprintln!("{all} runs, about {}", plan::minutes(plan::left(args, metrics)));
     for setup in Setup::ALL {
-        one_setup(setup, &mut progress, figures, args)?;
+        one_setup(setup, &mut progress, metrics, args)?;
     }
     Ok(())
 }
@@ -53,23 +53,23 @@ pub fn all(figures: &mut Figures, args: &Args) -> io::Result<()> {
 fn one_setup(
     setup: Setup,
     progress: &mut Progress,
-    figures: &mut Figures,
+    metrics: &mut Metrics,
     args: &Args,
 ) -> io::Result<()> {
     let mut servers: Option<Servers> = None;
-    for job in plan::jobs(setup, args, figures) {
+    for job in plan::jobs(setup, args, metrics) {
         let Job { work, competitor, round } = job;
         // A work that failed once is not tried again.
-        if figures.has_failed(work.name, competitor) {
+        if metrics.has_failed(work.name, competitor) {
             continue;
         }
         let ready = match servers.take() {
             Some(ready) => ready,
             None => {
                 let since = Instant::now();
-                let Ok(started) = caught(|| Servers::start(setup, args, figures)) else {
-                    figures.fail(setup.name(), None);
-                    aims::write(figures, &args.results())?;
+                let Ok(started) = caught(|| Servers::start(setup, args, metrics)) else {
+                    metrics.fail(setup.name(), None);
+                    aims::write(metrics, &args.results())?;
                     return Ok(());
                 };
                 progress.took(plan::start(setup, args), since);
@@ -82,13 +82,13 @@ fn one_setup(
             Ok(Some(run)) => {
                 progress.took(job.estimate(args), since);
                 progress.done += 1;
-                figures.add((work.name, work.unit), competitor, run);
-                aims::write(figures, &args.results())?;
+                metrics.add((work.name, work.unit), competitor, run);
+                aims::write(metrics, &args.results())?;
                 eprintln!(
                     "{}/{}, {} left: {}, round {}, {competitor:?}: {}",
                     progress.done,
                     progress.all,
-                    plan::minutes(progress.corrected(plan::left(args, figures))),
+                    plan::minutes(progress.corrected(plan::left(args, metrics))),
                     work.name,
                     round + 1,
                     table::brief(&run, work.unit)
@@ -99,8 +99,8 @@ fn one_setup(
             }
             Ok(None) => {}
             Err(()) => {
-                figures.fail(work.name, Some(competitor));
-                aims::write(figures, &args.results())?;
+                metrics.fail(work.name, Some(competitor));
+                aims::write(metrics, &args.results())?;
                 // Start new servers, because the state of these is unknown.
                 servers = None;
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::aims;
 use crate::args::Args;
-use crate::figures::{Competitor, Figures};
+use crate::metrics::{Competitor, Metrics};
 use crate::work::{Load, Rate, Setup, WORKS, Work};
 
 /// One round of a work for one server.
@@ -16,12 +16,12 @@ pub struct Job {
 }
 
 /// The remaining jobs of one setup, ordered by round, work and server.
-pub fn jobs(setup: Setup, args: &Args, figures: &Figures) -> Vec<Job> {
+pub fn jobs(setup: Setup, args: &Args, metrics: &Metrics) -> Vec<Job> {
     let mut jobs = Vec::new();
     for round in 0..args.rounds {
         for work in WORKS.iter().filter(|work| work.setup == setup && is_wanted(work, args)) {
             for competitor in Competitor::ALL {
-                let done = figures.runs(work.name, competitor) > round as usize;
+                let done = metrics.runs(work.name, competitor) > round as usize;
                 let again = !work.once || round == 0;
                 if !done && again && takes_part(competitor, work, args) {
                     jobs.push(Job { work, competitor, round });
@@ -111,9 +111,9 @@ impl Job {
 }
 
 /// The expected time for all remaining jobs.
-pub fn left(args: &Args, figures: &Figures) -> Duration {
+pub fn left(args: &Args, metrics: &Metrics) -> Duration {
     let of_setup = |setup| {
-        let jobs = jobs(setup, args, figures);
+        let jobs = jobs(setup, args, metrics);
         let start = if jobs.is_empty() { Duration::ZERO } else { start(setup, args) };
         start + jobs.iter().map(|job| job.estimate(args)).sum::<Duration>()
     };
@@ -122,7 +122,7 @@ pub fn left(args: &Args, figures: &Figures) -> Duration {
 
 /// Prints the works of a run and their expected time.
 pub fn list(args: &Args) {
-    let nothing = Figures::default();
+    let nothing = Metrics::default();
     for setup in Setup::ALL {
         let jobs = jobs(setup, args, &nothing);
         if !jobs.is_empty() {
@@ -150,24 +150,24 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::figures::Run;
+    use crate::metrics::Run;
 
     #[test]
     fn the_whole_table_takes_about_seventy_minutes() {
-        let time = left(&Args::parse_from(["skua-bench"]), &Figures::default());
+        let time = left(&Args::parse_from(["skua-bench"]), &Metrics::default());
         assert!((60..=80).contains(&(time.as_secs() / 60)), "{}", minutes(time));
     }
 
     #[test]
     fn what_was_done_is_not_done_again() {
         let args = Args::parse_from(["skua-bench", "--rounds", "2", "--only", "16 in flight"]);
-        let mut figures = Figures::default();
-        let all = jobs(Setup::SyncFlush, &args, &figures);
+        let mut metrics = Metrics::default();
+        let all = jobs(Setup::SyncFlush, &args, &metrics);
         assert_eq!(all.len(), 8);
         let first = all[0].work.name;
-        figures.add((first, None), Competitor::Floor, Run::default());
-        figures.add((first, None), Competitor::Java, Run::default());
-        let left: Vec<_> = jobs(Setup::SyncFlush, &args, &figures)
+        metrics.add((first, None), Competitor::Floor, Run::default());
+        metrics.add((first, None), Competitor::Java, Run::default());
+        let left: Vec<_> = jobs(Setup::SyncFlush, &args, &metrics)
             .iter()
             .map(|job| (job.round, job.competitor))
             .collect();

@@ -13,8 +13,8 @@ use skua_load::memory;
 use skua_load::usage::status_kib;
 
 use crate::args::Args;
-use crate::figures::{Competitor, Figures, IDLE_MEMORY, Run};
 use crate::generator::{self, Sends};
+use crate::metrics::{Competitor, IDLE_MEMORY, Metrics, Run};
 use crate::profile;
 use crate::setup::{Ground, JAVA_OPTIONS, PATIENCE};
 use crate::work::{Setup, Work};
@@ -77,13 +77,13 @@ impl Drop for Group {
 }
 
 impl Servers {
-    pub fn start(setup: Setup, args: &Args, figures: &mut Figures) -> Self {
+    pub fn start(setup: Setup, args: &Args, metrics: &mut Metrics) -> Self {
         let kinds: &[Kind] =
             if !args.wants_java(setup) { &[Kind::Skua] } else { &[Kind::Java, Kind::Skua] };
         let mut groups: Vec<Group> = Vec::new();
         for kind in kinds {
             eprintln!("{}: {kind:?} starts", setup.name());
-            let group = Group::start(*kind, setup, figures);
+            let group = Group::start(*kind, setup, metrics);
             group.warm_up(args.java_warm_up);
             group.freeze();
             groups.push(group);
@@ -144,7 +144,7 @@ fn touch(work: &Work, args: &Args) {
 }
 
 impl Group {
-    pub fn start(kind: Kind, setup: Setup, figures: &mut Figures) -> Self {
+    pub fn start(kind: Kind, setup: Setup, metrics: &mut Metrics) -> Self {
         let scene = Scene::new();
         let tuning = match setup {
             Setup::NameServer => Tuning { java_options: Some(JAVA_OPTIONS), ..Tuning::default() },
@@ -152,15 +152,15 @@ impl Group {
         };
         let namesrv = Namesrv::start_tuned(&scene, kind, &tuning);
         let mut ground = Ground { scene: &scene, kind, namesrv: &namesrv.addr, relays: Vec::new() };
-        let brokers = ground.start(setup, figures);
+        let brokers = ground.start(setup, metrics);
         let _relays = ground.relays;
         let group = Self { kind, setup, namesrv, brokers, capacity: None, _relays, _scene: scene };
         group.wait_ready();
         if setup == Setup::Plain {
             let competitor = Competitor::of(kind);
             let pids = group.pids();
-            figures.set_once("memory, idle", competitor, mib(&pids, RESIDENT), "MiB");
-            figures.set_once(IDLE_MEMORY, competitor, mib(&pids, ANONYMOUS), "MiB");
+            metrics.set_once("memory, idle", competitor, mib(&pids, RESIDENT), "MiB");
+            metrics.set_once(IDLE_MEMORY, competitor, mib(&pids, ANONYMOUS), "MiB");
         }
         group
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use skua_interop::{Broker, Kind, Relay, Scene, Tuning, free_port, grpc_of, wait_until, wire};
 
-use crate::figures::{Competitor, FIRST, Figures};
+use crate::metrics::{Competitor, FIRST, Metrics};
 use crate::work::{Link, Setup};
 
 /// Longest wait for servers to be ready.
@@ -48,16 +48,16 @@ impl Ground<'_> {
         addr
     }
 
-    pub fn start(&mut self, setup: Setup, figures: &mut Figures) -> Vec<Broker> {
+    pub fn start(&mut self, setup: Setup, metrics: &mut Metrics) -> Vec<Broker> {
         match setup {
             Setup::Raft(_) => self.raft(setup),
             Setup::NameServer => Vec::new(),
             Setup::AsyncReplication(_) | Setup::DoubleWrite(_) => self.pair(setup),
-            _ => vec![self.single(setup, figures)],
+            _ => vec![self.single(setup, metrics)],
         }
     }
 
-    fn single(&self, setup: Setup, figures: &mut Figures) -> Broker {
+    fn single(&self, setup: Setup, metrics: &mut Metrics) -> Broker {
         let mut settings = common(setup);
         if setup == Setup::SyncFlush {
             settings.push("flushDiskType=SYNC_FLUSH");
@@ -70,7 +70,7 @@ impl Ground<'_> {
         if setup == Setup::Plain {
             let ms = first_acknowledgement(&broker.addr, started).as_secs_f64() * 1e3;
             let competitor = Competitor::of(self.kind);
-            figures.set_once(FIRST, competitor, ms, "ms");
+            metrics.set_once(FIRST, competitor, ms, "ms");
         }
         broker.wait_registered();
         if setup == Setup::Grpc {

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use crate::aims;
-use crate::figures::{Competitor, Figures, Row, Run};
+use crate::metrics::{Competitor, Metrics, Row, Run};
 use crate::numbers::{number, precise};
 
 /// From this share of a core on, the load generator limits the rate as much as the server does.
@@ -12,25 +12,25 @@ const BUSY: f64 = 0.9;
 /// not counted over exactly the same seconds.
 const KEPT_UP: f64 = 0.97;
 
-pub fn markdown(figures: &Figures) -> String {
-    let machine = &figures.machine;
+pub fn markdown(metrics: &Metrics) -> String {
+    let machine = &metrics.machine;
     let mut text = format!("{}\n\n{}\n\n", machine.line(), machine.versions());
-    aims_table(figures, &mut text);
-    rates(figures, &mut text);
-    times(figures, &mut text);
-    costs(figures, &mut text);
-    if !figures.failed.is_empty() {
+    aims_table(metrics, &mut text);
+    rates(metrics, &mut text);
+    times(metrics, &mut text);
+    costs(metrics, &mut text);
+    if !metrics.failed.is_empty() {
         say(&mut text, "\n## Came to no end\n");
     }
-    for failed in &figures.failed {
+    for failed in &metrics.failed {
         let by = failed.competitor.map_or_else(String::new, |by| format!(" ({})", by.name()));
         say(&mut text, &format!("- {}{by}", failed.what));
     }
     text
 }
 
-fn aims_table(figures: &Figures, text: &mut String) {
-    let outcomes = aims::outcomes(figures);
+fn aims_table(metrics: &Metrics, text: &mut String) {
+    let outcomes = aims::outcomes(metrics);
     if outcomes.is_empty() {
         return;
     }
@@ -53,7 +53,7 @@ fn aims_table(figures: &Figures, text: &mut String) {
 
 /// The rates or other figures, and the load of the generator, which shows whether it limited the
 /// rate.
-fn rates(figures: &Figures, text: &mut String) {
+fn rates(metrics: &Metrics, text: &mut String) {
     say(text, "\n## Figures\n");
     head(
         text,
@@ -69,8 +69,8 @@ fn rates(figures: &Figures, text: &mut String) {
         ],
     );
     let mut limiting: Vec<&str> = Vec::new();
-    for work in figures.works() {
-        let row = |competitor| figures.of(work, competitor);
+    for work in metrics.works() {
+        let row = |competitor| metrics.of(work, competitor);
         let cell = |competitor| row(competitor).map_or_else(none, figure);
         let ratio = |other| match (row(Competitor::Skua), row(other)) {
             (Some(skua), Some(other)) => compare(work, skua, other),
@@ -94,13 +94,13 @@ fn rates(figures: &Figures, text: &mut String) {
         line(text, &cells);
     }
     let mut names: Vec<&str> = Vec::new();
-    for once in &figures.once {
+    for once in &metrics.once {
         if !names.contains(&once.name.as_str()) {
             names.push(&once.name);
         }
     }
     for name in names {
-        let value = |competitor| figures.once_of(name, competitor);
+        let value = |competitor| metrics.once_of(name, competitor);
         let cell = |competitor| {
             value(competitor)
                 .map_or_else(none, |once| format!("{} {}", number(once.value), once.unit))
@@ -125,8 +125,8 @@ fn rates(figures: &Figures, text: &mut String) {
 }
 
 /// The highest CPU load of the generator in a run with Java or Skua, and the work.
-pub fn most_busy(figures: &Figures) -> Option<(f64, &str)> {
-    let rows = figures.rows.iter().filter(|row| !row.competitor.is_floor());
+pub fn most_busy(metrics: &Metrics) -> Option<(f64, &str)> {
+    let rows = metrics.rows.iter().filter(|row| !row.competitor.is_floor());
     rows.filter_map(|row| Some((generator(row)?, row.work.as_str())))
         .max_by(|(one, _), (other, _)| one.total_cmp(other))
 }
@@ -142,7 +142,7 @@ fn bottleneck(limiting: &[&str]) -> String {
     }
 }
 
-fn times(figures: &Figures, text: &mut String) {
+fn times(metrics: &Metrics, text: &mut String) {
     let timed = |row: &Row| row.median(|run| run.p50_ms) > 0.0;
     let cell = |row: &Row| {
         let at = |of: fn(&Run) -> f64| precise(row.median(of));
@@ -155,10 +155,10 @@ fn times(figures: &Figures, text: &mut String) {
         .join(" / ")
     };
     let title = "\n## Times in milliseconds: p50 / p99 / p99.9 / longest\n";
-    of_each(figures, text, title, |row| timed(row).then(|| cell(row)));
+    of_each(metrics, text, title, |row| timed(row).then(|| cell(row)));
 }
 
-fn costs(figures: &Figures, text: &mut String) {
+fn costs(metrics: &Metrics, text: &mut String) {
     let cell = |row: &Row| {
         let mut parts = Vec::new();
         if let Some(cpu) = row.median_of(|run| run.cpu_per_million) {
@@ -175,20 +175,20 @@ fn costs(figures: &Figures, text: &mut String) {
         (!parts.is_empty()).then(|| parts.join(", "))
     };
     let title = "\n## CPU seconds of the servers, and their resident memory after the work (without files)\n";
-    of_each(figures, text, title, cell);
+    of_each(metrics, text, title, cell);
 }
 
 /// A table of the works for which at least one server has a cell.
 fn of_each(
-    figures: &Figures,
+    metrics: &Metrics,
     text: &mut String,
     title: &str,
     tell: impl Fn(&Row) -> Option<String>,
 ) {
     say(text, title);
     head(text, &["work", "floor", "second floor", "Java 5.5.0", "Skua"]);
-    for work in figures.works() {
-        let cells = Competitor::ALL.map(|competitor| figures.of(work, competitor).and_then(&tell));
+    for work in metrics.works() {
+        let cells = Competitor::ALL.map(|competitor| metrics.of(work, competitor).and_then(&tell));
         if cells.iter().any(Option::is_some) {
             let mut all = vec![work.to_owned()];
             all.extend(cells.map(|cell| cell.unwrap_or_else(none)));
@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn a_row_has_medians_ranges_and_ratios() {
-        let mut figures = Figures::default();
+        let mut metrics = Metrics::default();
         let run = |per_second| Run {
             per_second,
             p50_ms: 1.0,
@@ -310,20 +310,20 @@ mod tests {
             ..Run::default()
         };
         for rate in [300.0, 100.0, 200.0] {
-            figures.add(("send", None), Competitor::Skua, run(rate));
+            metrics.add(("send", None), Competitor::Skua, run(rate));
         }
-        figures.add(("send", None), Competitor::Java, run(50.0));
-        let text = markdown(&figures);
+        metrics.add(("send", None), Competitor::Java, run(50.0));
+        let text = markdown(&metrics);
         assert!(text.contains("| 200/s (100–300) | 4.00 | – | –, –, 25 %, 25 % |"), "{text}");
         assert!(text.contains("| send | – | – | 1 / 0 / 0 / 0 |"), "{text}");
         assert!(text.contains("| 4 s a million, 54.0 MiB (11.0) |"), "{text}");
         assert!(text.contains("less than 90 % of a core beside every server"), "{text}");
-        figures.add(("send", None), Competitor::Floor, Run { generator_busy: None, ..run(400.0) });
+        metrics.add(("send", None), Competitor::Floor, Run { generator_busy: None, ..run(400.0) });
         for (competitor, ms) in [(Competitor::Java, 50.0), (Competitor::Skua, 5.0)] {
             let started = Run { value: Some(ms), generator_busy: Some(0.99), ..Run::default() };
-            figures.add(("start", Some("ms")), competitor, started);
+            metrics.add(("start", Some("ms")), competitor, started);
         }
-        let text = markdown(&figures);
+        let text = markdown(&metrics);
         assert!(text.contains("| 50.0 ms | 5.0 ms | ms 0.10 | – |"), "{text}");
         assert!(text.contains("as the server's: start."), "{text}");
     }

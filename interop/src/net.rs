@@ -16,28 +16,9 @@ use crate::{files, process};
 /// A MAC address that no interface has, so that packets to this address are lost without an error.
 const NOBODY: &str = "02:00:00:00:00:fe";
 
-/// C source of a library for `LD_PRELOAD`. It moves the wall clock of a process ahead.
-const CLOCK: &str = r#"
-#define _GNU_SOURCE
-#include <stdlib.h>
-#include <sys/syscall.h>
-#include <time.h>
-#include <unistd.h>
-
-int clock_gettime(clockid_t clock, struct timespec *at) {
-    int failed = (int)syscall(SYS_clock_gettime, clock, at);
-    const char *ahead = getenv("AHEAD_MS");
-    if (!failed && ahead && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE)) {
-        long long ms = atoll(ahead);
-        at->tv_sec += ms / 1000;
-    }
-    return failed;
-}
-"#;
-
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// The place of a server: this machine or a namespace, with its host names and its clock.
+/// The place of a server: this machine or a namespace, with its host names.
 #[derive(Clone, Debug)]
 pub struct Host {
     pub ip: Ipv4Addr,
@@ -45,15 +26,13 @@ pub struct Host {
     net: Option<String>,
     /// Replaces `/etc/hosts`.
     names: Option<PathBuf>,
-    /// The library that changes the clock, and by how many milliseconds the clock is ahead.
-    clock: Option<(PathBuf, i64)>,
     has_broker_ip: bool,
 }
 
 impl Default for Host {
     fn default() -> Self {
         let ip = Ipv4Addr::LOCALHOST;
-        Self { ip, net: None, names: None, clock: None, has_broker_ip: true }
+        Self { ip, net: None, names: None, has_broker_ip: true }
     }
 }
 
@@ -75,19 +54,6 @@ impl Host {
     #[must_use]
     pub fn with_other_names(self, names: &Path) -> Self {
         Self { names: Some(names.to_owned()), ..self }
-    }
-
-    /// This machine with a clock that is ahead by some milliseconds. File times still come from the
-    /// kernel's clock. The library is written into `folder`.
-    pub fn with_clock(folder: &Path, ahead_ms: i64) -> Self {
-        let (source, library) = (folder.join("clock.c"), folder.join("clock.so"));
-        fs::write(&source, CLOCK).expect("a file");
-        let mut make = Command::new("cc");
-        make.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source);
-        if !make.status().is_ok_and(|status| status.success()) {
-            unavailable("a C compiler");
-        }
-        Self { clock: Some((library, ahead_ms)), ..Self::default() }
     }
 
     /// The same host, but brokers get no `brokerIP1` and find their address themselves.
@@ -122,9 +88,6 @@ impl Host {
     pub fn command(&self, command: &Command) -> Command {
         let mut inside = Command::new(command.get_program());
         copy(command, &mut inside);
-        if let Some((library, ahead_ms)) = &self.clock {
-            inside.env("LD_PRELOAD", library).env("AHEAD_MS", ahead_ms.to_string());
-        }
         if let Some(names) = &self.names {
             let mut outer = process::command("unshare");
             let script = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";

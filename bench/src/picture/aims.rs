@@ -6,7 +6,7 @@ use plotters::prelude::*;
 
 use super::{FAINT, GOOD, INK, MUTED, Outcome, PAPER, SHORT, centred, right, text};
 use crate::aims::outcomes;
-use crate::figures::Figures;
+use crate::metrics::Metrics;
 use crate::table::most_busy;
 
 const WIDTH: i32 = 1110;
@@ -27,8 +27,8 @@ const VERDICT: i32 = WAY + WAY_LEN + 10;
 /// The right end of the bars. The aim is at 1.
 const FULL: f64 = 1.5;
 
-pub fn draw(figures: &Figures, file: &Path) -> Outcome {
-    let outcomes = outcomes(figures);
+pub fn draw(metrics: &Metrics, file: &Path) -> Outcome {
+    let outcomes = outcomes(metrics);
     let met = outcomes.iter().filter(|outcome| outcome.met).count();
     let below = HEAD + ROW * outcomes.len() as i32;
     let size = (WIDTH as u32, (below + FOOT) as u32);
@@ -40,9 +40,9 @@ pub fn draw(figures: &Figures, file: &Path) -> Outcome {
             outcomes.len()
         );
         area.draw(&Text::new(title, (16, 14), text(17, INK)))?;
-        let machine = &figures.machine;
+        let machine = &metrics.machine;
         area.draw(&Text::new(machine.line(), (16, 38), text(12, MUTED)))?;
-        let generator = most_busy(figures).map_or_else(String::new, |(share, work)| {
+        let generator = most_busy(metrics).map_or_else(String::new, |(share, work)| {
             format!("; generator at most {:.0} % of a core ({work})", share * 100.0)
         });
         let versions = format!("{}{generator}", machine.versions());
@@ -97,18 +97,18 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::figures::Competitor;
-    use crate::figures::Run;
+    use crate::metrics::Competitor;
+    use crate::metrics::Run;
 
     #[test]
     fn each_aim_has_its_verdict_and_dark_colours() {
-        let mut figures = Figures::default();
+        let mut metrics = Metrics::default();
         let run = |per_second| Run { per_second, ..Run::default() };
         let work = "send 4 KiB, 256 in flight";
-        figures.add((work, None), Competitor::Java, run(100.0));
-        figures.add((work, None), Competitor::Skua, run(620.0));
+        metrics.add((work, None), Competitor::Java, run(100.0));
+        metrics.add((work, None), Competitor::Skua, run(620.0));
         let file = std::env::temp_dir().join(format!("skua-aims-{}.svg", std::process::id()));
-        draw(&figures, &file).expect("a picture");
+        draw(&metrics, &file).expect("a picture");
         let drawn = fs::read_to_string(&file).expect("a file");
         fs::remove_file(&file).expect("a file");
         assert!(drawn.contains("1 of 1 aims met") && drawn.contains("met: 6.2 of 5"), "{drawn}");

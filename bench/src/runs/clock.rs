@@ -2,8 +2,8 @@
 
 use super::{Held, counted};
 use crate::args::Args;
-use crate::figures::Run;
 use crate::generator::{QUEUES, Sends, bench, number, run_of, with_times};
+use crate::metrics::Run;
 use crate::servers::Group;
 use crate::setup::PATIENCE;
 use crate::work::Rate;

@@ -9,8 +9,8 @@ use rustix::fs::{Advice, fadvise};
 
 use super::counted;
 use crate::args::Args;
-use crate::figures::Run;
 use crate::generator::{Sends, bench, number, report};
+use crate::metrics::Run;
 use crate::servers::Group;
 
 const TOPIC: &str = "cold";

@@ -11,8 +11,8 @@ use skua_interop::{grpc_of, skua, wait_until, wire};
 use skua_load::usage::{cpu_seconds, status_kib};
 
 use crate::args::Args;
-use crate::figures::Run;
 use crate::generator::{Sends, number, pace, run_of, with_cpu};
+use crate::metrics::Run;
 use crate::servers::Group;
 use crate::setup::{PATIENCE, first_acknowledgement};
 use crate::work::Setup;

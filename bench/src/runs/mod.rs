@@ -11,9 +11,9 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::args::Args;
-use crate::figures::Run;
 use crate::floor;
 use crate::generator::{self, QUEUES, Sends, cpu_of, pace, run_of, with_cpu};
+use crate::metrics::Run;
 use crate::servers::{Echo, Group};
 use crate::work::{Load, Rate, Setup, Work};
 

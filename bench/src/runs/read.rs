@@ -4,8 +4,8 @@ use serde_json::json;
 use skua_interop::wire;
 
 use super::{AROUND_A_BODY, counted};
-use crate::figures::Run;
 use crate::generator::{Sends, number};
+use crate::metrics::Run;
 use crate::servers::Group;
 use crate::work::FilterBy;
 

@@ -7,8 +7,8 @@ use skua_load::usage::cpu_seconds;
 
 use super::{Held, counted};
 use crate::args::Args;
-use crate::figures::Run;
 use crate::generator::{Sends, bench, number, pace, run_of, with_cpu, with_times};
+use crate::metrics::Run;
 use crate::servers::Group;
 use crate::work::Setup;
 

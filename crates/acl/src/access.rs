@@ -72,10 +72,7 @@ impl Access {
 
     /// A topic. For a retry topic, its group.
     pub(crate) fn topic_or_group(name: &str, actions: &'static [Action]) -> Self {
-        match is_retry(name) {
-            true => Self::group(name, actions),
-            false => Self::topic(name, actions),
-        }
+        if is_retry(name) { Self::group(name, actions) } else { Self::topic(name, actions) }
     }
 
     /// Returns true if the resource is a system topic with messages of all users. Rules for all
@@ -141,9 +138,10 @@ pub fn accesses(request: &Command, cluster: &str) -> Result<Vec<Access>, Unreada
         },
         Right::Consume(actions) => consume(named("topic"), named("consumerGroup"), actions),
         Right::Acknowledge => acknowledge(named("topic"), named("consumerGroup")),
-        Right::Route(topic) => vec![match is_retry(named(topic)) {
-            true => Access::group(named(topic), &[Sub, Get]),
-            false => Access::topic(named(topic), &[Pub, Sub, Get]),
+        Right::Route(topic) => vec![if is_retry(named(topic)) {
+            Access::group(named(topic), &[Sub, Get])
+        } else {
+            Access::topic(named(topic), &[Pub, Sub, Get])
         }],
         Right::Body(body) => return in_body(body, &request.body),
     })
@@ -249,17 +247,15 @@ fn in_body(body: Body, bytes: &[u8]) -> Result<Vec<Access>, Unreadable> {
 }
 
 fn send(topic: &str) -> Access {
-    match is_retry(topic) {
-        true => Access::group(topic, &[Sub]),
-        false => Access::topic(topic, &[Pub]),
-    }
+    if is_retry(topic) { Access::group(topic, &[Sub]) } else { Access::topic(topic, &[Pub]) }
 }
 
 fn consume(topic: &str, group: &str, actions: &'static [Action]) -> Vec<Access> {
-    let topic = match is_retry(topic) {
+    let topic = if is_retry(topic) {
         // Java checks only the named group, but the topic may belong to another group.
-        true => Access::group(topic, actions),
-        false => Access::topic(topic, actions),
+        Access::group(topic, actions)
+    } else {
+        Access::topic(topic, actions)
     };
     let group = Access::own_group(group, actions);
     if topic == group { vec![group] } else { vec![topic, group] }

@@ -490,9 +490,10 @@ impl Authorizer {
     fn is_of_brokers_alone(&self, name: &str) -> bool {
         let rules = &self.rules;
         rules.brokers.as_ref().is_some_and(|brokers| brokers.access_key() == name)
-            && match rules.plain {
-                true => self.plain.load().has_other_administrator(name),
-                false => !rules.brokers_administer,
+            && if rules.plain {
+                self.plain.load().has_other_administrator(name)
+            } else {
+                !rules.brokers_administer
             }
     }
 

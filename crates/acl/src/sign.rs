@@ -110,9 +110,12 @@ impl SigningKey {
             .map(|(name, value)| (Cow::Borrowed(name), value))
             .collect();
         // Java compares names by UTF-16 units. For ASCII names this is the same as comparing bytes.
-        fields.sort_by(|(a, _), (b, _)| match a.is_ascii() && b.is_ascii() {
-            true => a.cmp(b),
-            false => a.encode_utf16().cmp(b.encode_utf16()),
+        fields.sort_by(|(a, _), (b, _)| {
+            if a.is_ascii() && b.is_ascii() {
+                a.cmp(b)
+            } else {
+                a.encode_utf16().cmp(b.encode_utf16())
+            }
         });
         let mut content = hmac::Context::with_key(&self.signature);
         // The rest of the mark that the text must still contain; `None` if the text starts

@@ -48,9 +48,10 @@ pub fn block_on<T, E: From<Failure>>(work: impl Future<Output = Result<T, E>>) -
 /// ends with status 0.
 pub fn say(text: &str) {
     let mut out = std::io::stdout().lock();
-    let written = match out.is_terminal() {
-        true => Harmless(&mut out).write_all(text.as_bytes()),
-        false => out.write_all(text.as_bytes()),
+    let written = if out.is_terminal() {
+        Harmless(&mut out).write_all(text.as_bytes())
+    } else {
+        out.write_all(text.as_bytes())
     };
     match written.and_then(|()| out.flush()) {
         Ok(()) => {}
@@ -65,9 +66,10 @@ pub fn say(text: &str) {
 /// Prints one line on the error output and returns `status`.
 pub fn fail(what: &str, cause: &str, status: u8) -> ExitCode {
     // Servers use RocketMQ's words for a request without a signature.
-    match cause.contains("username cannot be null") {
-        true => eprintln!("skua {what}: {cause}; {}", failure::ACCOUNT_ADVICE),
-        false => eprintln!("skua {what}: {cause}"),
+    if cause.contains("username cannot be null") {
+        eprintln!("skua {what}: {cause}; {}", failure::ACCOUNT_ADVICE)
+    } else {
+        eprintln!("skua {what}: {cause}")
     }
     ExitCode::from(status)
 }

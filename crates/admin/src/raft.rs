@@ -24,7 +24,7 @@ pub enum What {
     /// Make another member the leader; no send fails
     Transfer {
         #[command(flatten)]
-        place: GroupArgs,
+        group_args: GroupArgs,
         /// The member, as n1
         #[arg(value_parser = number)]
         member: i64,
@@ -32,7 +32,7 @@ pub enum What {
     /// Add a member; it votes after it has received the log
     Add {
         #[command(flatten)]
-        place: GroupArgs,
+        group_args: GroupArgs,
         /// The member, as n3
         #[arg(value_parser = number)]
         member: i64,
@@ -42,7 +42,7 @@ pub enum What {
     /// Remove a member from the group
     Remove {
         #[command(flatten)]
-        place: GroupArgs,
+        group_args: GroupArgs,
         /// The member, as n2
         #[arg(value_parser = number)]
         member: i64,
@@ -71,14 +71,14 @@ fn number(text: &str) -> Result<i64, String> {
 }
 
 pub fn run(what: &What) -> ExitCode {
-    let place = match what {
-        What::Status(place)
-        | What::Transfer { place, .. }
-        | What::Add { place, .. }
-        | What::Remove { place, .. } => place,
+    let group_args = match what {
+        What::Status(group_args)
+        | What::Transfer { group_args, .. }
+        | What::Add { group_args, .. }
+        | What::Remove { group_args, .. } => group_args,
     };
-    match crate::block_on(ask(what, place)) {
-        Ok(status) if place.json => {
+    match crate::block_on(ask(what, group_args)) {
+        Ok(status) if group_args.json => {
             crate::say(&format!("{status}\n"));
             ExitCode::SUCCESS
         }
@@ -90,9 +90,9 @@ pub fn run(what: &What) -> ExitCode {
     }
 }
 
-async fn ask(what: &What, place: &GroupArgs) -> Result<Value, Failure> {
-    let cluster = Cluster::new(split_addresses(&place.namesrv), CALL_TIMEOUT);
-    let addrs: Vec<String> = match (&place.address_of_broker, &place.broker) {
+async fn ask(what: &What, group_args: &GroupArgs) -> Result<Value, Failure> {
+    let cluster = Cluster::new(split_addresses(&group_args.namesrv), CALL_TIMEOUT);
+    let addrs: Vec<String> = match (&group_args.address_of_broker, &group_args.broker) {
         (Some(addr), _) => vec![addr.clone()],
         (None, Some(name)) => {
             let info = cluster.info().await?;
@@ -111,7 +111,7 @@ async fn ask(what: &What, place: &GroupArgs) -> Result<Value, Failure> {
         What::Remove { member, .. } => ("remove", Some(*member), None, CALL_TIMEOUT * 3),
     };
     let (addr, status) = look(&cluster, &addrs).await?;
-    if !leads(&status) && place.address_of_broker.is_none() {
+    if !leads(&status) && group_args.address_of_broker.is_none() {
         let member = |id: &Value| id.as_str().unwrap_or("nobody").to_owned();
         return Err(Failure::other(format!(
             "no member that leads has answered: {} at {addr} says that {} leads; nothing was changed",

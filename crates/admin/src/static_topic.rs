@@ -102,7 +102,7 @@ pub enum PlanError {
     BehindStart(String, i64),
 }
 
-fn place(item: &LogicQueueMappingItem) -> String {
+fn physical_queue(item: &LogicQueueMappingItem) -> String {
     format!("{}-{}", item.bname, item.queue_id)
 }
 
@@ -177,8 +177,8 @@ fn queues(parts: &Parts) -> Result<Queues, PlanError> {
     }
     let mut owners = BTreeMap::new();
     for (&queue, item) in queues.iter().flat_map(|(q, items)| items.iter().map(move |i| (q, i))) {
-        if let Some(other) = owners.insert(place(item), queue) {
-            return Err(PlanError::Shared(queue, other, place(item)));
+        if let Some(other) = owners.insert(physical_queue(item), queue) {
+            return Err(PlanError::Shared(queue, other, physical_queue(item)));
         }
     }
     Ok(queues)
@@ -198,7 +198,7 @@ fn check_physical(parts: &Parts) -> Result<(), PlanError> {
             let there =
                 parts.get(&item.bname).ok_or_else(|| PlanError::NoBroker(item.bname.clone()))?;
             if item.queue_id >= there.config.write_queue_nums.get() {
-                return Err(PlanError::NoPhysicalQueue(place(item)));
+                return Err(PlanError::NoPhysicalQueue(physical_queue(item)));
             }
         }
     }
@@ -424,9 +424,9 @@ impl Plan {
             if new.logic_offset > 0 {
                 continue;
             }
-            let end = end(old).ok_or_else(|| PlanError::NoOffset(place(old)))?;
+            let end = end(old).ok_or_else(|| PlanError::NoOffset(physical_queue(old)))?;
             if end < old.start_offset {
-                return Err(PlanError::BehindStart(place(old), end));
+                return Err(PlanError::BehindStart(physical_queue(old), end));
             }
             let mut items = items.clone();
             let to = new.bname.clone();

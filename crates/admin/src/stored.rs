@@ -171,9 +171,10 @@ pub async fn retries(
         cluster.readers(addr, topic).await.is_ok_and(|all| all.iter().any(|of| of == group))
     };
     let config = cluster.broker_config(addr).await?;
-    let popped = match config.get("enableRetryTopicV2").is_some_and(|on| on == "true") {
-        true => format!("{usual}+{topic}"),
-        false => format!("{usual}_{topic}"),
+    let popped = if config.get("enableRetryTopicV2").is_some_and(|on| on == "true") {
+        format!("{usual}+{topic}")
+    } else {
+        format!("{usual}_{topic}")
     };
     // The name alone could be that of another group's retries.
     let is_read = reads(&popped).await;

@@ -29,9 +29,10 @@ impl Columns {
                 None => &title as &dyn Display,
                 Some(cells) => cells.get(index).copied().unwrap_or(&""),
             };
-            match form.starts_with('>') {
-                true => write!(f, "{cell:>width$}{gap}")?,
-                false => write!(f, "{cell:<width$}{gap}")?,
+            if form.starts_with('>') {
+                write!(f, "{cell:>width$}{gap}")?
+            } else {
+                write!(f, "{cell:<width$}{gap}")?
             }
         }
         writeln!(f)
@@ -155,15 +156,15 @@ pub fn version_name(version: i32) -> String {
     const V4_0_0_SNAPSHOT: i32 = 212;
     const PER_MINOR: i32 = 20;
     const PER_MAJOR: i32 = 10 * PER_MINOR;
-    let Some(place) = version.checked_sub(V4_0_0_SNAPSHOT).filter(|place| *place >= 0) else {
+    let Some(ordinal) = version.checked_sub(V4_0_0_SNAPSHOT).filter(|ordinal| *ordinal >= 0) else {
         return format!("version {version}");
     };
-    if place >= 2 * PER_MAJOR {
+    if ordinal >= 2 * PER_MAJOR {
         return "HIGHER_VERSION".to_owned();
     }
     let (major, minor, patch) =
-        (4 + place / PER_MAJOR, place % PER_MAJOR / PER_MINOR, place % PER_MINOR / 2);
-    let snapshot = if place % 2 == 0 { "_SNAPSHOT" } else { "" };
+        (4 + ordinal / PER_MAJOR, ordinal % PER_MAJOR / PER_MINOR, ordinal % PER_MINOR / 2);
+    let snapshot = if ordinal % 2 == 0 { "_SNAPSHOT" } else { "" };
     format!("V{major}_{minor}_{patch}{snapshot}")
 }
 

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use skua_protocol::service::ConnectionId;
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, PhysicalOffset, json};
+use skua_protocol::{Millis, PhysicalOffset, TopicQueue, json};
 
 use crate::files::{ConfigFile, LoadError};
 use crate::group_queue::GroupQueue;
@@ -50,7 +50,7 @@ pub struct OldOffsets {
 struct KnownOffsets {
     count: usize,
     /// By connection, then by topic and queue.
-    offsets: HashMap<ConnectionId, HashMap<(Box<str>, i32), i64>>,
+    offsets: HashMap<ConnectionId, HashMap<TopicQueue<Box<str>, i32>, i64>>,
 }
 
 impl OldOffsets {
@@ -138,7 +138,8 @@ impl OldOffsets {
         let mut known = lock(&self.known);
         if known.count < KNOWN_OFFSETS_MAX {
             let offsets = known.offsets.entry(connection).or_default();
-            let is_new = offsets.insert((topic.into(), queue), offset).is_none();
+            let is_new =
+                offsets.insert(TopicQueue { topic: topic.into(), queue }, offset).is_none();
             known.count += usize::from(is_new);
         }
     }
@@ -174,7 +175,8 @@ impl OldOffsets {
 
     pub fn knows(&self, connection: ConnectionId, topic: &str, queue: i32, offset: i64) -> bool {
         let known = lock(&self.known);
-        let known = known.offsets.get(&connection).and_then(|of| of.get(&(topic.into(), queue)));
+        let key = TopicQueue { topic: topic.into(), queue };
+        let known = known.offsets.get(&connection).and_then(|of| of.get(&key));
         known.is_some_and(|&known| offset <= known)
     }
 }

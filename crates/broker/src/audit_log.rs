@@ -3,11 +3,11 @@
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Condvar, Mutex};
 
 use skua_protocol::body::Change;
 use skua_protocol::json;
-use skua_protocol::sync::lock;
+use skua_protocol::sync::{lock, lock_when};
 use skua_store::ConfigFiles;
 use skua_store::disk::DiskResult;
 
@@ -52,8 +52,7 @@ impl AuditLog {
     pub fn lock_targets(&self, targets: &[impl Hash]) -> LockedTargets<'_> {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let wanted: HashSet<u64> = targets.iter().map(|target| hasher.hash_one(target)).collect();
-        let free = self.freed.wait_while(lock(&self.targets), |busy| !busy.is_disjoint(&wanted));
-        free.unwrap_or_else(PoisonError::into_inner).extend(&wanted);
+        lock_when(&self.targets, &self.freed, |busy| busy.is_disjoint(&wanted)).extend(&wanted);
         LockedTargets(self, wanted)
     }
 

@@ -52,9 +52,10 @@ use crate::filters::Filters;
 use crate::identity::Identity;
 use crate::limits::Limits;
 use crate::lite::Lite;
-use crate::outside::Outside;
 use crate::pop::{PopState, modes};
+use crate::replica_set::{ReplicaSetOptions, ReplicaSetRules};
 use crate::role::{Role, RoleState, role_at_start};
+use crate::runtime::BrokerRuntime;
 use crate::settings::LiveSettings;
 use crate::sql92::bloom::Bloom;
 use crate::sql92::consumer_filters;
@@ -79,10 +80,11 @@ pub struct Broker {
     pub(crate) settings: LiveSettings,
     pub(crate) round_robin: RoundRobin,
     stopping: AtomicBool,
-    pub(crate) outside: Arc<dyn Outside>,
+    pub(crate) runtime: Arc<dyn BrokerRuntime>,
 
     pub(crate) store: Arc<Store>,
     pub(crate) role: Arc<RoleState>,
+    pub(crate) replica_set: ReplicaSetRules,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) slave_state: SlaveState,
     pub(crate) controlled: ControlledState,
@@ -117,19 +119,20 @@ impl Broker {
         let BrokerOptions {
             settings,
             store,
-            outside,
+            runtime,
             address,
             broker_addr,
+            replica_set: ReplicaSetOptions { rules: replica_set, tables_are_logged },
             replicas,
             ha_address,
             process_id,
             salt,
         } = options;
-        let file = |name| options::config_file(&store, name);
+        let file = |name| options::config_file(&store, tables_are_logged, name);
         let (broker, stored) = (&settings.broker, &settings.store);
 
         let trace_topic = broker.trace_topic_enable.then_some(broker.msg_trace_topic_name.as_str());
-        let tables = Tables::open(&settings, trace_topic, &store, file, now)?;
+        let tables = Tables::open(&settings, trace_topic, tables_are_logged, file, now)?;
         let role = role_at_start(&settings, &store);
         if role != Role::Master {
             tables.offsets.keep_local_commits();
@@ -177,7 +180,7 @@ impl Broker {
         let is_complete = !broker.enable_slave_acting_master || broker.skip_pre_online;
         let escaped = Arc::new(Escaped::open(store.config_files(), is_complete, now));
         let asked = escaped.clone();
-        let clock = Arc::downgrade(&outside);
+        let clock = Arc::downgrade(&runtime);
         store.set_clock(Box::new(move || clock.upgrade().map_or(Millis(i64::MAX), |it| it.now())));
         store.decide_due(Box::new(move |record, now| asked.due_action(record, now)));
         let broker = Self {
@@ -188,13 +191,14 @@ impl Broker {
             ),
             identity,
             waiting: Waiting::new(),
-            clock: Clock::new(outside.clone(), now),
+            clock: Clock::new(runtime.clone(), now),
             round_robin: RoundRobin::default(),
             stopping: AtomicBool::new(false),
-            outside,
+            runtime,
             audit_log: AuditLog::new(store.config_files()),
             store,
             role: Arc::new(RoleState::new(role)),
+            replica_set,
             replicas,
             slave_state: SlaveState::new(&settings),
             controlled: ControlledState::default(),

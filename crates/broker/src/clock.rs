@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use skua_protocol::Millis;
 use skua_protocol::sync::{Wait, Wakers, lock};
 
-use crate::outside::Outside;
+use crate::runtime::BrokerRuntime;
 
 /// The earlier deadline; `None` if neither exists.
 pub(crate) fn earlier(a: Option<Millis>, b: Option<Millis>) -> Option<Millis> {
@@ -51,14 +51,14 @@ pub struct Clock {
     pub deadlines: Arc<Deadlines>,
     /// Held while timed work runs.
     pub running: Mutex<()>,
-    outside: Arc<dyn Outside>,
+    runtime: Arc<dyn BrokerRuntime>,
 }
 
 /// No sample is due.
 pub const NO_TICK: u64 = u64::MAX;
 
 impl Clock {
-    pub fn new(outside: Arc<dyn Outside>, now: Millis) -> Self {
+    pub fn new(runtime: Arc<dyn BrokerRuntime>, now: Millis) -> Self {
         Self {
             started: now,
             latest: AtomicI64::new(now.0),
@@ -70,7 +70,7 @@ impl Clock {
             last_counted: AtomicI64::new(now.0),
             deadlines: Arc::default(),
             running: Mutex::default(),
-            outside,
+            runtime,
         }
     }
 
@@ -85,7 +85,7 @@ impl Clock {
 
     /// Asks for the time, because an idle broker may not have got one for many seconds.
     pub fn catch_up(&self) -> Millis {
-        let now = self.outside.now().max(self.now());
+        let now = self.runtime.now().max(self.now());
         self.set(now);
         now
     }
@@ -93,7 +93,7 @@ impl Clock {
     /// Runs the timed work at `at` or earlier.
     pub fn wake_at(&self, at: Millis) {
         if self.next_run.set(at) {
-            self.outside.wake(at);
+            self.runtime.wake(at);
         }
     }
 

@@ -22,6 +22,7 @@ use skua_protocol::{Millis, PhysicalOffset, json};
 use skua_store::is_lmq;
 
 use crate::files::{ConfigFile, LoadError};
+use crate::group_queue::GroupQueue;
 use journal::Journal;
 use popped::Popped;
 use room::{Charge, Room};
@@ -265,15 +266,16 @@ impl ConsumerOffsets {
     }
 
     /// Commits the offset if it is larger than the committed one.
-    pub fn commit_forward(&self, group: &str, topic: &str, queue: i32, offset: i64, now: Millis) {
+    pub fn commit_forward(&self, key: GroupQueue<&str>, offset: i64, now: Millis) {
+        let GroupQueue { topic, group, queue } = key;
         let marks = self.with(group, topic, |progress| progress.marks(queue)).unwrap_or_default();
         let is_further = marks.committed.is_none_or(|committed| committed < offset);
         // The offset was just set back, and that is newer.
         if is_further && !marks.back {
-            self.commit(group, topic, queue, offset, now);
+            self.commit(key, offset, now);
         }
         // Write the offset to the group's log, because the follower forgets it after this answer.
-        self.log_committed(group, topic, queue);
+        self.log_committed(key);
     }
 
     fn shard(&self, group: &str, topic: &str) -> &Mutex<Shard> {
@@ -301,7 +303,8 @@ impl ConsumerOffsets {
     }
 
     /// Commits an offset. It may be smaller than the one before.
-    pub fn commit(&self, group: &str, topic: &str, queue: i32, offset: i64, now: Millis) {
+    pub fn commit(&self, key: GroupQueue<&str>, offset: i64, now: Millis) {
+        let GroupQueue { topic, group, queue } = key;
         let local = self.keeps_local.load(Ordering::Relaxed);
         let journals = self.journal.is_kept();
         let (before, is_new) = self.with_mut(group, topic, |progress| {
@@ -313,7 +316,7 @@ impl ConsumerOffsets {
             (before, journals && !has_it && marks.is_for_log())
         });
         if is_new {
-            self.journal.push(topic, group, queue);
+            self.journal.push(key);
         }
         if before.is_some_and(|before| offset < before) {
             tracing::debug!(group, topic, queue, offset, before, "consumer offset goes back");
@@ -326,7 +329,7 @@ impl ConsumerOffsets {
 
     /// The next offset that the group wants: the reset offset if there is one, else the committed
     /// offset.
-    pub fn committed(&self, group: &str, topic: &str, queue: i32) -> Option<i64> {
+    pub fn committed(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> Option<i64> {
         self.with(group, topic, |progress| {
             let marks = progress.marks(queue);
             marks.reset.or(marks.committed)
@@ -335,14 +338,18 @@ impl ConsumerOffsets {
     }
 
     /// The offset up to which messages were handed out, else like [`committed`](Self::committed).
-    pub fn pulled(&self, group: &str, topic: &str, queue: i32) -> Option<i64> {
+    pub fn pulled(&self, key: GroupQueue<&str>) -> Option<i64> {
+        let GroupQueue { topic, group, queue } = key;
         let pulled = self.with(group, topic, |progress| progress.marks(queue).pulled).flatten();
-        pulled.or_else(|| self.committed(group, topic, queue))
+        pulled.or_else(|| self.committed(key))
     }
 
     /// The connection of the group that pulled the queue last since the start or
     /// [`forget_pulls`](Self::forget_pulls).
-    pub fn last_puller(&self, group: &str, topic: &str, queue: i32) -> Option<ConnectionId> {
+    pub fn last_puller(
+        &self,
+        GroupQueue { topic, group, queue }: GroupQueue<&str>,
+    ) -> Option<ConnectionId> {
         self.with(group, topic, |progress| progress.marks(queue).puller).flatten()
     }
 
@@ -371,7 +378,8 @@ impl ConsumerOffsets {
     }
 
     /// Makes the group's next pull of the queue go back to `offset`.
-    pub fn reset(&self, group: &str, topic: &str, queue: i32, offset: i64) {
+    pub fn reset(&self, key: GroupQueue<&str>, offset: i64) {
+        let GroupQueue { topic, group, queue } = key;
         let journals = self.journal.is_kept();
         let is_new = self.with_mut(group, topic, |progress| {
             let marks = progress.marks_mut(queue);
@@ -380,18 +388,19 @@ impl ConsumerOffsets {
             journals && marks.is_for_log()
         });
         if is_new {
-            self.journal.push(topic, group, queue);
+            self.journal.push(key);
         }
         self.note_change();
     }
 
-    pub fn is_reset(&self, group: &str, topic: &str, queue: i32) -> bool {
+    pub fn is_reset(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> bool {
         self.with(group, topic, |progress| progress.marks(queue).reset.is_some()).unwrap_or(false)
     }
 
     /// Removes and returns the reset offset.
-    pub fn take_reset(&self, group: &str, topic: &str, queue: i32) -> Option<i64> {
-        if !self.is_reset(group, topic, queue) {
+    pub fn take_reset(&self, key: GroupQueue<&str>) -> Option<i64> {
+        let GroupQueue { topic, group, queue } = key;
+        if !self.is_reset(key) {
             return None;
         }
         self.with_mut(group, topic, |progress| progress.marks_mut(queue).reset.take())
@@ -418,7 +427,7 @@ impl ConsumerOffsets {
                 journals && marks.is_for_log()
             });
             if is_new {
-                self.journal.push(topic, to, queue);
+                self.journal.push(GroupQueue { topic, group: to, queue });
             }
         }
         self.note_change();

@@ -18,7 +18,7 @@ use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{
-    AppendError, DiskError, DueAction, Epoch, ReadError, ReadLimits, ReadStatus, Store,
+    AppendError, DiskError, DueAction, Entry, Epoch, ReadError, ReadLimits, ReadStatus, Store,
     UncheckedRecord,
 };
 
@@ -429,13 +429,14 @@ impl DelayLevels {
 pub struct Waiting {
     pub queue_offset: i64,
     pub physical_offset: PhysicalOffset,
-    size: u32,
     pub deliver_at: i64,
+    queue: QueueId,
+    entry: Entry,
 }
 
 impl Waiting {
     fn store_time(&self, store: &Store) -> Option<Millis> {
-        let bytes = store.record_at(self.physical_offset, Some(self.size)).ok()??;
+        let bytes = store.record_of(SCHEDULE_TOPIC, self.queue, &self.entry).ok()??;
         Some(Record::parse(&UncheckedRecord::for_broker(bytes)).ok()?.store_timestamp())
     }
 }
@@ -448,8 +449,9 @@ pub fn waiting(store: &Store, queue: QueueId, next: &mut i64) -> Vec<Waiting> {
         entries.push(Waiting {
             queue_offset: entry.queue_offset.0 as i64,
             physical_offset: entry.physical_offset,
-            size: entry.size,
             deliver_at: entry.tags_code,
+            queue,
+            entry: *entry,
         });
         false
     });
@@ -500,7 +502,7 @@ fn store_again(
 ) -> Result<(), Refused> {
     let unreadable = |error: &dyn std::fmt::Display| Refused::Unreadable(error.to_string());
     let bytes = store
-        .record_at(entry.physical_offset, Some(entry.size))
+        .record_of(SCHEDULE_TOPIC, entry.queue, &entry.entry)
         .map_err(|error| match error {
             ReadError::Disk(ref cause) if cause.is_temporary() => Refused::Damaged(error),
             error => unreadable(&error),

@@ -32,8 +32,8 @@ impl TruncationSearch {
     pub fn begin(store: &Store, master: Span) -> Result<SearchStep, ReadError> {
         let min = store.min_physical_offset().0.max(master.min);
         let own = Span { min, end: store.appended().0 };
-        let places = starts(store, own.min, own.end.min(master.end))?;
-        Ok(match DivergenceSearch::new(own, places) {
+        let record_starts = starts(store, own.min, own.end.min(master.end))?;
+        Ok(match DivergenceSearch::new(own, record_starts) {
             Some(divergence) => SearchStep::Ask(Self { divergence, end: own.end }),
             None => SearchStep::Refused(NOTHING_COMMON.into()),
         })

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use skua_protocol::service::{ConnectionId, Peer};
 use skua_protocol::share::{Holder, Part, give_way, room};
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, QueueId};
+use skua_protocol::{Millis, QueueId, TopicQueue};
 
 const SHARDS: usize = 32;
 
@@ -78,7 +78,7 @@ struct Shard<W> {
     /// The pulls of a queue are in the order of their ids.
     topics: HashMap<Arc<str>, HashMap<QueueId, Vec<Parked<W>>>>,
     /// The queue of each ticket, by deadline.
-    tickets: BTreeMap<Ticket, (Arc<str>, QueueId)>,
+    tickets: BTreeMap<Ticket, TopicQueue<Arc<str>>>,
     /// The number of parked pulls of each connection.
     connections: HashMap<ConnectionId, usize>,
     next_id: u64,
@@ -154,7 +154,7 @@ impl<W: LongPoll> LongPolls<W> {
     }
 
     fn shard_of(&self, topic: &str, queue: QueueId) -> usize {
-        self.hasher.hash_one((topic, queue)) as usize % SHARDS
+        self.hasher.hash_one(TopicQueue { topic, queue }) as usize % SHARDS
     }
 
     /// Parks a pull until `deadline`. It waits for a message at `from` or after. Returns `wanted`
@@ -177,7 +177,7 @@ impl<W: LongPoll> LongPolls<W> {
         shard.next_id += 1;
         let name = shard.topics.get_key_value(topic).map(|(name, _)| Arc::clone(name));
         let name = name.unwrap_or_else(|| topic.into());
-        shard.tickets.insert(ticket, (Arc::clone(&name), queue));
+        shard.tickets.insert(ticket, TopicQueue { topic: Arc::clone(&name), queue });
         *shard.connections.entry(by.connection).or_default() += 1;
         let parked = Parked { ticket, by, from, wanted };
         shard.topics.entry(name).or_default().entry(queue).or_default().push(parked);
@@ -191,7 +191,7 @@ impl<W: LongPoll> LongPolls<W> {
     /// Removes a parked pull and returns it; `None` if it was woken meanwhile.
     pub fn take(&self, ticket: Ticket) -> Option<W> {
         let mut shard = lock(&self.shards[ticket.shard]);
-        let (topic, queue) = shard.tickets.remove(&ticket)?;
+        let TopicQueue { topic, queue } = shard.tickets.remove(&ticket)?;
         let queues = shard.topics.get_mut(&topic)?;
         let parked = queues.get_mut(&queue)?;
         let at = parked.binary_search_by_key(&ticket.id, |parked| parked.ticket.id).ok()?;
@@ -261,16 +261,16 @@ impl<W: LongPoll> LongPolls<W> {
             let mut out = Vec::new();
             {
                 let mut shard = lock(shard);
-                let mut places = HashSet::new();
+                let mut keys = HashSet::new();
                 while let Some((&ticket, _)) = shard.tickets.first_key_value() {
                     if ticket.deadline > now {
                         next = crate::clock::earlier(next, Some(ticket.deadline));
                         break;
                     }
-                    places.extend(shard.tickets.remove(&ticket));
+                    keys.extend(shard.tickets.remove(&ticket));
                 }
                 // Visit each queue once, however many of its pulls are due.
-                for (topic, queue) in places {
+                for TopicQueue { topic, queue } in keys {
                     shard.drain(&topic, queue, |parked| parked.ticket.deadline <= now, &mut out);
                 }
             }
@@ -306,17 +306,17 @@ impl<W: LongPoll> LongPolls<W> {
                 if only.is_some_and(|only| !shard.connections.contains_key(&only)) {
                     continue;
                 }
-                let places: Vec<_> = shard
+                let keys: Vec<_> = shard
                     .topics
                     .iter()
                     .flat_map(|(topic, queues)| {
                         queues
                             .iter()
                             .filter(|(_, parked)| parked.iter().any(&leaves))
-                            .map(|(queue, _)| (topic.clone(), *queue))
+                            .map(|(queue, _)| TopicQueue { topic: topic.clone(), queue: *queue })
                     })
                     .collect();
-                for (topic, queue) in places {
+                for TopicQueue { topic, queue } in keys {
                     shard.drain(&topic, queue, |parked| leaves(parked), &mut out);
                 }
             }

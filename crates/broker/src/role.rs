@@ -3,10 +3,11 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
+use arc_swap::ArcSwap;
 use skua_config::{BrokerRole, Settings};
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::sync::{Wait, Wakers, lock};
@@ -34,24 +35,44 @@ impl Role {
     }
 }
 
-/// The lowest bits of a packed role, which have its kind.
-const KIND_BITS: u32 = 2;
-
-fn pack(role: Role) -> u64 {
-    let kind = match role {
-        Role::Master => 0,
-        Role::Slave(_) => 1,
-        Role::Neither(_) => 2,
-    };
-    (role.id() as u64) << KIND_BITS | kind
+/// The addresses of a master, as far as they are known.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MasterAddresses {
+    /// The master's replication address.
+    pub ha: Option<String>,
+    /// The master's address for requests.
+    pub address: Option<String>,
 }
 
-fn unpack(packed: u64) -> Role {
-    let id = (packed >> KIND_BITS) as i64;
-    match packed & ((1 << KIND_BITS) - 1) {
-        0 => Role::Master,
-        1 => Role::Slave(id),
-        _ => Role::Neither(id),
+/// Who is master, as this broker knows it. Each change publishes a new value, so that no reader
+/// sees the role of one moment with the epoch or the master of another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Leadership {
+    pub role: Role,
+    /// The last Raft term in which this broker led, or the controller's epoch of the last master
+    /// that it was or followed. 0 if an operator decides.
+    pub epoch: i64,
+    /// The master that a slave follows and forwards to.
+    pub master: MasterAddresses,
+    /// This broker is the master of `epoch`, or is handing that role over.
+    pub(crate) holds_epoch: bool,
+    /// This master started without a part of its store, and has not got that part back yet.
+    is_incomplete: bool,
+    /// Requests that only a master can serve are forwarded to the master.
+    pub(crate) forwards_to_master: bool,
+}
+
+impl Leadership {
+    /// The epoch in which this broker is master, or is handing that role over.
+    pub fn led_epoch(&self) -> Option<i64> {
+        self.holds_epoch.then_some(self.epoch)
+    }
+
+    /// # Panics
+    /// If `epoch` is earlier than the present one. Electors never name such an epoch.
+    pub(crate) fn advance_epoch(&mut self, epoch: i64) {
+        assert!(epoch >= self.epoch, "epoch {epoch} follows epoch {}", self.epoch);
+        self.epoch = epoch;
     }
 }
 
@@ -76,16 +97,12 @@ pub enum LeadError {
 }
 
 pub(crate) struct RoleState {
-    packed: AtomicU64,
+    current: ArcSwap<Leadership>,
     /// How often this broker lost the role of master without a complete handover.
     losses: AtomicU64,
-    /// This master started without a part of its store, and has not got that part back yet.
-    is_incomplete: AtomicBool,
-    /// Requests that only a master can serve are forwarded to the master.
-    pub forwards_to_master: AtomicBool,
     /// When the last request was forwarded, in milliseconds; 0: never.
     pub forwarded_at: AtomicI64,
-    /// Counts all changes, and wakes the tasks that wait for the next.
+    /// Counts all changes, and wakes the tasks that wait for the next. Held while one is published.
     changes: Mutex<Changes>,
     /// Held while the role changes.
     pub changing: Mutex<()>,
@@ -114,11 +131,17 @@ struct Changes {
 
 impl RoleState {
     pub fn new(role: Role) -> Self {
+        let leadership = Leadership {
+            role,
+            epoch: 0,
+            master: MasterAddresses::default(),
+            holds_epoch: role == Role::Master,
+            is_incomplete: role == Role::Neither(MASTER_ID),
+            forwards_to_master: false,
+        };
         Self {
-            packed: AtomicU64::new(pack(role)),
+            current: ArcSwap::from_pointee(leadership),
             losses: AtomicU64::new(0),
-            is_incomplete: AtomicBool::new(role == Role::Neither(MASTER_ID)),
-            forwards_to_master: AtomicBool::new(false),
             forwarded_at: AtomicI64::new(0),
             changes: Mutex::default(),
             changing: Mutex::default(),
@@ -156,8 +179,12 @@ impl RoleState {
         self.in_flight.iter().all(|count| count.0.load(Ordering::SeqCst) == 0)
     }
 
+    pub fn leadership(&self) -> Arc<Leadership> {
+        self.current.load_full()
+    }
+
     pub fn get(&self) -> Role {
-        unpack(self.packed.load(Ordering::SeqCst))
+        self.current.load().role
     }
 
     /// Whether this broker accepts messages.
@@ -173,23 +200,40 @@ impl RoleState {
     /// Whether this broker's tables may lack entries that its slaves have, so that slaves must not
     /// copy them.
     pub fn is_incomplete(&self) -> bool {
-        self.is_incomplete.load(Ordering::SeqCst)
+        self.current.load().is_incomplete
     }
 
-    pub fn set(&self, role: Role) {
-        self.is_incomplete.store(false, Ordering::SeqCst);
-        self.packed.store(pack(role), Ordering::SeqCst);
-        self.notify();
+    /// Whether this broker forwards requests that only a master can serve.
+    pub fn forwards_to_master(&self) -> bool {
+        self.current.load().forwards_to_master
     }
 
-    /// Wakes the tasks that wait for a change of the role or of the master's address.
-    pub fn notify(&self) {
+    /// Publishes the role together with the other changes that `change` makes.
+    pub fn set(&self, role: Role, change: impl FnOnce(&mut Leadership)) {
+        self.publish(|next| {
+            (next.role, next.is_incomplete) = (role, false);
+            change(next);
+        });
+    }
+
+    /// Publishes a changed value, and wakes the tasks that wait for it. Returns false if `change`
+    /// has changed nothing.
+    pub fn publish(&self, change: impl FnOnce(&mut Leadership)) -> bool {
         let waiting = {
             let mut changes = lock(&self.changes);
+            let before = self.leadership();
+            let mut next = Leadership::clone(&before);
+            change(&mut next);
+            if next == *before {
+                return false;
+            }
+            assert!(next.holds_epoch || next.role != Role::Master, "a master has no epoch");
+            self.current.store(Arc::new(next));
             changes.number += 1;
             changes.waiting.take_all()
         };
         waiting.for_each(Waker::wake);
+        true
     }
 
     /// A future that ends with the next change.
@@ -230,7 +274,7 @@ impl Drop for OwnedMasterRequest {
     }
 }
 
-/// Ends with the next change of the role or of the master's address.
+/// Ends with the next change of the [`Leadership`].
 #[must_use = "futures do nothing unless polled"]
 pub struct Changed {
     state: Arc<RoleState>,

@@ -12,8 +12,8 @@ use skua_store::Store;
 use crate::cold_data;
 use crate::error::SettingsError;
 use crate::group_table::AutoCreateGroups;
-use crate::outside::Outside;
 use crate::retention::retention_rules;
+use crate::runtime::BrokerRuntime;
 
 pub struct LiveSettings {
     current: ArcSwap<Settings>,
@@ -45,12 +45,12 @@ impl LiveSettings {
         changes: &Properties,
         by: Editor,
         store: &Store,
-        outside: &dyn Outside,
+        runtime: &dyn BrokerRuntime,
         now: Millis,
     ) -> Result<(), SettingsError> {
         let mut version = lock(&self.version);
         let settings = self.current.load().updated(changes, by)?;
-        outside.save_settings(&settings)?;
+        runtime.save_settings(&settings)?;
         store.set_retention(retention_rules(&settings.store));
         store.set_read_ahead(settings.store.data_read_ahead_enable);
         self.current.store(Arc::new(settings));

@@ -138,7 +138,7 @@ impl SlaveTables {
     /// Notes whether the master may have deleted topics that it has not named. Java names none.
     /// Members of a group know that from the group's log.
     fn note_old_queues(&self, are_old: bool) {
-        if !self.broker.store.is_raft() {
+        if !self.broker.tables.are_logged() {
             self.broker.slave_state.set_old_queues(are_old);
         }
     }
@@ -237,7 +237,7 @@ impl SlaveTables {
             let (table, at) = self.topics(addr).await?;
             // A topic in this table may be a new one with an old name. So its old messages are hidden
             // before consumers can find the topic here.
-            if versions.is_some() && !broker.store.is_raft() {
+            if versions.is_some() && !broker.tables.are_logged() {
                 let mut request = Command::raw_request(RequestCode::GetAllHeld, Fields::new());
                 request.fields.push(ONLY_DELETIONS, "true");
                 let body = self.call(addr, request).await?.body;
@@ -400,7 +400,7 @@ impl SlaveTables {
 
     async fn end_of_log(&self, addr: &str) -> Result<u64, CopyError> {
         let of_log = "the end of the master's log";
-        if self.broker.outside.epochs().is_some() {
+        if self.broker.runtime.epochs().is_some() {
             // The master has epochs, too. They cost Java much less than its runtime information.
             let body = self.body(addr, RequestCode::GetBrokerEpochCache).await?;
             let epochs: EpochCache = json::from_trusted(&body).map_err(with(of_log))?;
@@ -431,7 +431,7 @@ impl SlaveTables {
 
     async fn ask(&self, addr: &str, request: Command) -> Result<Command, CopyError> {
         let code = request.code;
-        let answer = self.broker.outside.call(addr, request, CALL_MS).await;
+        let answer = self.broker.runtime.call(addr, request, CALL_MS).await;
         answer.map_err(|cause| CopyError::NoAnswer { code, cause: cause.to_string() })
     }
 

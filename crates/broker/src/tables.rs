@@ -20,6 +20,7 @@ use crate::after_loss::sent_back::{self, SentBack};
 use crate::after_loss::{self, OldOffsets};
 use crate::consumer_offsets::{self, ConsumerOffsets};
 use crate::files::{ConfigFile, LoadError, SaveError};
+use crate::group_queue::GroupQueue;
 use crate::group_table::GroupTable;
 use crate::pop::order::{self, Orders};
 use crate::queue_locks::{Holders, QueueLocks};
@@ -66,6 +67,7 @@ pub struct Tables {
     pub followed: AtomicU64,
     /// The greatest [`SET_BACK_AT`] that this follower was told.
     pub must_follow: AtomicU64,
+    are_logged: bool,
     file: ConfigFile,
     saved: Mutex<Saved>,
     offsets_file: ConfigFile,
@@ -78,7 +80,7 @@ impl Tables {
     pub fn open(
         settings: &Settings,
         trace_topic: Option<&str>,
-        store: &Store,
+        are_logged: bool,
         file: impl Fn(&'static str) -> ConfigFile,
         now: Millis,
     ) -> Result<Self, LoadError> {
@@ -115,7 +117,7 @@ impl Tables {
         }
         let saved = file(FILE).load(json::from_trusted::<Saved>)?.unwrap_or_default();
         let locks = QueueLocks::default();
-        if store.is_raft() {
+        if are_logged {
             offsets.mark_loaded_local();
             locks.copy_from_master(&saved.locks);
         }
@@ -131,11 +133,18 @@ impl Tables {
             mastered: AtomicU64::new(0),
             followed: AtomicU64::new(0),
             must_follow: AtomicU64::new(0),
+            are_logged,
             file: file(FILE),
             saved: Mutex::new(saved),
             offsets_file,
             light_offsets_file,
         })
+    }
+
+    /// Whether changes of the tables are records in the log, which every replica applies in order.
+    /// Otherwise slaves copy the tables by requests. All code that differs between the two asks here.
+    pub fn are_logged(&self) -> bool {
+        self.are_logged
     }
 
     /// The tables that a group agrees on, in the order in which a record is applied.
@@ -193,14 +202,14 @@ impl Tables {
         let next = lock(&self.log).kept();
         self.save_offsets(store)?;
         // In a group only the leader decides which entries are removed.
-        if self.orders.is_changed() && (role.get() == Role::Master || !store.is_raft()) {
+        if self.orders.is_changed() && (role.get() == Role::Master || !self.are_logged) {
             let lives = |topic: &str, group: &str| {
                 self.topics.contains(topic) && self.groups.contains(group)
             };
             self.orders.tidy(lives, now);
         }
         self.orders.save()?;
-        if store.is_raft() {
+        if self.are_logged {
             let content = Saved { next, locks: self.locks.snapshot() };
             let mut saved = lock(&self.saved);
             if *saved != content {
@@ -241,6 +250,8 @@ impl Tables {
         let name = topic.strip_prefix(RETRY_PREFIX).filter(|_| self.topics.contains(topic));
         let name = name.unwrap_or_default();
         let groups = name.match_indices('_').map(|(end, _)| &name[..end]);
-        groups.filter(move |group| self.offsets.committed(group, topic, 0).is_some())
+        groups.filter(move |group| {
+            self.offsets.committed(GroupQueue { topic, group, queue: 0 }).is_some()
+        })
     }
 }

@@ -27,7 +27,7 @@ use skua_store::{Store, StoreOptions};
 use crate::broker::{Broker, BrokerOptions};
 use crate::delay;
 use crate::oneshot::{Sender, oneshot};
-use crate::outside::{CallFailed, Outside};
+use crate::runtime::{BrokerRuntime, CallFailed};
 use crate::store_options::found_deletions;
 use crate::test_peer::TestPeer;
 
@@ -40,7 +40,7 @@ pub const LOSES_POWER: &str = "# loses power\n";
 pub type Other = (Arc<Broker>, Arc<TestPeer>);
 
 /// Stands for the process around the broker, and counts its calls.
-pub struct TestOutside {
+pub struct TestRuntime {
     pub registrations: AtomicU64,
     /// If set, name servers do not answer. The calls that wait are answered when it is removed.
     pub hanging: Mutex<Option<Vec<Sender<()>>>>,
@@ -51,8 +51,6 @@ pub struct TestOutside {
     pub saved: Mutex<Vec<(String, String)>>,
     /// Other brokers of the cluster, by name or address.
     pub others: Arc<Mutex<HashMap<String, Other>>>,
-    /// The address of the master.
-    pub master: Mutex<Option<String>>,
     /// The routes at the name servers, by topic.
     pub routes: Mutex<HashMap<String, RouteData>>,
     /// Requests that this broker has sent to others with its own account.
@@ -62,7 +60,7 @@ pub struct TestOutside {
 /// A region that cannot be written to the test's configuration file.
 pub const DISK_FULL: &str = "disk-full";
 
-impl TestOutside {
+impl TestRuntime {
     /// From now on name servers do not answer.
     pub fn hang_name_servers(&self) {
         *lock(&self.hanging) = Some(Vec::new());
@@ -75,7 +73,7 @@ impl TestOutside {
     }
 }
 
-impl Outside for TestOutside {
+impl BrokerRuntime for TestRuntime {
     fn has_lease(&self) -> bool {
         !self.lacks_lease.load(Ordering::SeqCst)
     }
@@ -108,13 +106,7 @@ impl Outside for TestOutside {
         self.wake.fetch_min(at.0, Ordering::SeqCst);
     }
 
-    fn master_is_at(&self, _ha: &str, address: Option<&str>) {
-        *lock(&self.master) = address.map(str::to_owned);
-    }
-
-    fn master(&self) -> Option<String> {
-        lock(&self.master).clone()
-    }
+    fn master_is_at(&self, _: &str, _: Option<&str>) {}
 
     fn call(
         &self,
@@ -192,7 +184,7 @@ pub struct TestBroker {
     pub store: Arc<Store>,
     pub disk: SimDisk,
     pub peer: Arc<TestPeer>,
-    pub asked: Arc<TestOutside>,
+    pub asked: Arc<TestRuntime>,
     pub now: Millis,
     conf: String,
 }
@@ -254,7 +246,7 @@ impl TestBroker {
             }
         }));
         let store = Arc::new(store);
-        let asked = Arc::new(TestOutside {
+        let asked = Arc::new(TestRuntime {
             registrations: AtomicU64::new(0),
             lacks_lease: AtomicBool::new(false),
             hanging: Mutex::default(),
@@ -262,16 +254,16 @@ impl TestBroker {
             now: AtomicI64::new(now.0),
             saved: Mutex::default(),
             others: Arc::default(),
-            master: Mutex::default(),
             routes: Mutex::default(),
             in_own_name: Mutex::default(),
         });
         let gap_max = u64::try_from(settings.store.ha_max_gap_not_in_sync).expect("not negative");
         let broker = Broker::new(
             BrokerOptions {
+                replica_set: crate::ReplicaSetOptions::of(&settings),
                 settings: Arc::new(settings),
                 store: store.clone(),
-                outside: asked.clone(),
+                runtime: asked.clone(),
                 replicas: skua_ha::Replicas::new(gap_max),
                 address: ([127, 0, 0, 1], 12_911).into(),
                 broker_addr: "127.0.0.1:12911".to_owned(),

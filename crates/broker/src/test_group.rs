@@ -313,8 +313,7 @@ impl TestGroup {
             broker.follow(id, now);
         }
         let leader = member.leader.filter(|of| !self.members[nth].leads && self.is_up(*of));
-        *lock(&self.at(nth).asked.master) = leader.map(address);
-        broker.master_has_moved();
+        broker.set_master(None, |master| master.address = leader.map(address));
     }
 
     /// Lets every member reach the others that are up.

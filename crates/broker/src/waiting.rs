@@ -7,6 +7,7 @@ use skua_store::Arrival;
 
 use crate::clock::{Clock, earlier};
 use crate::filter::Filter;
+use crate::group_queue::GroupQueue;
 use crate::long_poll::{LongPoll, LongPolls, PARKED_MAX, Woken};
 use crate::oneshot::Sender;
 use crate::pop::polls::{ANY_QUEUE, Polls};
@@ -71,10 +72,11 @@ impl Waiting {
     }
 
     /// Wakes pops and notifications of a group, because the queue may have a message for them.
-    pub fn wake_pops(&self, topic: &str, group: &str, queue: i32) {
+    pub fn wake_pops(&self, key: GroupQueue<&str>) {
+        let GroupQueue { topic, group, .. } = key;
         for waiting in [&self.pops, &self.notifications] {
-            waiting.more(topic, group, ANY_QUEUE);
-            waiting.more(topic, group, queue);
+            waiting.more(GroupQueue { topic, group, queue: ANY_QUEUE });
+            waiting.more(key);
         }
     }
 

@@ -70,23 +70,20 @@ pub(crate) fn networks(text: &str) -> Result<(), String> {
         };
         prefix.is_none_or(|len| len.parse::<u8>().is_ok_and(|len| len <= widest))
     };
-    match text.split(',').map(str::trim).filter(|part| !part.is_empty()).all(is_network) {
-        true => Ok(()),
-        false => {
-            Err("IP addresses or networks separated by commas, for example 192.0.2.1,10.0.0.0/8"
-                .into())
-        }
+    if text.split(',').map(str::trim).filter(|part| !part.is_empty()).all(is_network) {
+        Ok(())
+    } else {
+        Err("IP addresses or networks separated by commas, for example 192.0.2.1,10.0.0.0/8".into())
     }
 }
 
 /// IP addresses with ports, separated by `,`.
 pub(crate) fn sockets(text: &str) -> Result<(), String> {
     let mut parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
-    match parts.all(|part| part.parse::<SocketAddr>().is_ok()) {
-        true => Ok(()),
-        false => {
-            Err("IP addresses with ports, for example 203.0.113.5:10911,[2001:db8::1]:10911".into())
-        }
+    if parts.all(|part| part.parse::<SocketAddr>().is_ok()) {
+        Ok(())
+    } else {
+        Err("IP addresses with ports, for example 203.0.113.5:10911,[2001:db8::1]:10911".into())
     }
 }
 
@@ -96,9 +93,10 @@ pub(crate) fn host(text: &str) -> Result<(), String> {
         // Text with only digits and dots must be an address.
         text.bytes().all(part) && text.bytes().any(|byte| byte.is_ascii_alphabetic())
     };
-    match text.parse::<IpAddr>().is_ok() || is_name(text) {
-        true => Ok(()),
-        false => Err("an IP address or a host name, for example 192.168.0.1".into()),
+    if text.parse::<IpAddr>().is_ok() || is_name(text) {
+        Ok(())
+    } else {
+        Err("an IP address or a host name, for example 192.168.0.1".into())
     }
 }
 

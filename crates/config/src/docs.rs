@@ -60,10 +60,8 @@ pub fn page() -> String {
 }
 
 fn row(out: &mut String, key: &Key) {
-    let name = match key.important {
-        true => format!("**`{}`**", key.name),
-        false => format!("`{}`", key.name),
-    };
+    let name =
+        if key.important { format!("**`{}`**", key.name) } else { format!("`{}`", key.name) };
     let default = match key.default_text().as_str() {
         "" => "empty".to_owned(),
         "null" => "none".to_owned(),

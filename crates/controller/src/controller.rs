@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use skua_protocol::Millis;
 use skua_protocol::body::SyncStateSet;
 use skua_protocol::request::BrokerHeartbeat;
 use skua_protocol::service::ConnectionId;
+use skua_protocol::{Millis, ReplicaSetId};
 
 use crate::election::{Ballot, Election};
 use crate::error::Refusal;
@@ -42,6 +42,9 @@ pub struct Controller {
 impl Controller {
     /// Starts to decide, with the table from the whole log.
     pub fn lead(&mut self, table: Table, now: Millis) {
+        for (name, set) in &table {
+            self.liveness.forget_strangers(name, set.replica_set_id);
+        }
         self.table = Some(table);
         (self.liveness.listens_since, self.ran_at) = (now, now);
     }
@@ -69,6 +72,16 @@ impl Controller {
         self.liveness.alive(name, id, now).is_some()
     }
 
+    /// Refuses a broker that names another replica set than the table. `id` is the text from its
+    /// request. Brokers of RocketMQ, new brokers and tools name none.
+    pub fn check_replica_set(&self, name: &str, id: Option<&str>) -> Result<(), Refusal> {
+        let recorded = self.get(name).ok().and_then(|set| set.replica_set_id);
+        match ReplicaSetId::conflict(id.and_then(|id| id.parse().ok()), recorded) {
+            Some((broker, recorded)) => Err(Refusal::OtherReplicaSet { broker, recorded }),
+            None => Ok(()),
+        }
+    }
+
     pub fn heartbeat(
         &mut self,
         on: ConnectionId,
@@ -82,6 +95,7 @@ impl Controller {
         if let Some(set) = set.filter(|set| *set.cluster != *beat.cluster_name) {
             return Err(Refusal::OtherCluster(set.cluster.clone()));
         }
+        self.check_replica_set(&beat.broker_name, beat.replica_set_id.as_deref())?;
         match set.and_then(|set| set.replicas.get(&id)) {
             Some(known) if *known.address == *beat.broker_addr => {}
             Some(known) => return Err(Refusal::IdInUse(known.address.clone())),
@@ -107,11 +121,12 @@ impl Controller {
             let election = self.election(name, now);
             let master = election.choose(set, Ballot::Automatic).ok();
             if election.is_outdated(set) {
-                let BrokerSet { cluster, replicas, last_id, .. } = set.clone();
+                let BrokerSet { cluster, replicas, last_id, replica_set_id, .. } = set.clone();
                 let adopted = BrokerSet {
                     cluster,
                     replicas,
                     last_id,
+                    replica_set_id,
                     is_adopted: true,
                     ..BrokerSet::default()
                 };
@@ -122,9 +137,12 @@ impl Controller {
                 changed.push((name.clone(), set));
             } else if let Some(set) = self.with_adopted(name, set, now) {
                 changed.push((name.clone(), set));
+            } else if let Some(set) = self.with_id_of_master(name, set, now) {
+                changed.push((name.clone(), set));
             }
         }
         for (name, set) in changed {
+            self.liveness.forget_strangers(&name, set.replica_set_id);
             self.put(&name, set, now);
         }
     }
@@ -134,6 +152,13 @@ impl Controller {
         if now.since(std::mem::replace(&mut self.ran_at, now)) > PAUSE_MS {
             self.liveness.listens_since = now;
         }
+    }
+
+    /// Records the replica set id. Only the master counts, because any other broker may be a stranger.
+    fn with_id_of_master(&self, name: &str, set: &BrokerSet, now: Millis) -> Option<BrokerSet> {
+        let master = set.master.filter(|_| set.replica_set_id.is_none())?;
+        let id = self.liveness.alive(name, master, now)?.replica_set_id?;
+        Some(BrokerSet { replica_set_id: Some(id), ..set.clone() })
     }
 
     /// Adds a running broker to an adopted set. Such a broker only sends heartbeats, because it has

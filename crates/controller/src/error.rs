@@ -2,7 +2,7 @@
 
 use skua_protocol::header::DecodeFieldsError;
 use skua_protocol::json::JsonError;
-use skua_protocol::{Command, ResponseCode};
+use skua_protocol::{Command, ReplicaSetId, ResponseCode};
 
 /// The reason why a request is refused.
 #[derive(Debug, thiserror::Error)]
@@ -27,6 +27,13 @@ pub enum Refusal {
     UnknownName,
     #[error("this broker name belongs to the cluster {0}")]
     OtherCluster(String),
+    #[error(
+        "the broker belongs to replica set {broker}, but its broker name to replica set {recorded}. \
+         If these are the wrong controllers, correct controllerAddr or DNS. If they are the right \
+         ones, stop the broker, run `skua store set-aside` there, delete its file brokerIdentity, \
+         and start it to have it filled again"
+    )]
+    OtherReplicaSet { broker: ReplicaSetId, recorded: ReplicaSetId },
     #[error("the broker id {0} is not free")]
     IdNotFree(i64),
     #[error(
@@ -71,6 +78,7 @@ impl Refusal {
             Self::Missing(_) | Self::BadText { .. } | Self::Full { .. } | Self::OtherCluster(_) => {
                 ResponseCode::ControllerInvalidRequest
             }
+            Self::OtherReplicaSet { .. } => ResponseCode::ControllerInvalidRequest,
             Self::NotLeader => ResponseCode::ControllerNotLeader,
             Self::UnknownName => ResponseCode::ControllerBrokerMetadataNotExist,
             Self::IdNotFree(_) | Self::IdInUse(_) | Self::IdsUnknown => {

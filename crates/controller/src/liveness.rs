@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use skua_protocol::Millis;
 use skua_protocol::request::BrokerHeartbeat;
 use skua_protocol::service::ConnectionId;
+use skua_protocol::{Millis, ReplicaSetId};
 
 use crate::error::Refusal;
 use crate::table::{BrokerId, NAMES_MAX, REPLICAS_MAX};
@@ -28,6 +28,7 @@ pub(crate) struct Contact {
     pub epoch: i32,
     pub max_offset: i64,
     pub priority: i32,
+    pub replica_set_id: Option<ReplicaSetId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +49,7 @@ impl Contact {
             epoch: -1,
             max_offset: -1,
             priority: i32::MAX,
+            replica_set_id: None,
         }
     }
 
@@ -99,6 +101,14 @@ impl Liveness {
         contact.priority = beat.election_priority.unwrap_or(i32::MAX);
         contact.epoch = beat.epoch.unwrap_or(-1);
         contact.max_offset = beat.max_offset.unwrap_or(-1);
+        contact.replica_set_id = beat.replica_set_id.as_ref().and_then(|id| id.parse().ok());
+    }
+
+    /// Forgets the brokers of other replica sets, which were heard before `id` was known here.
+    pub fn forget_strangers(&mut self, name: &str, id: Option<ReplicaSetId>) {
+        if let Some(contacts) = self.contacts.get_mut(name) {
+            contacts.retain(|_, one| ReplicaSetId::conflict(one.replica_set_id, id).is_none());
+        }
     }
 
     /// Forgets the heartbeats from before a broker's start, and waits for new ones.

@@ -12,7 +12,7 @@ use skua_protocol::request::{
     ControllerGetNextBrokerIdResponse, ControllerGetReplicaInfo, ControllerGetReplicaInfoResponse,
     ControllerRegisterBroker, ControllerRegisterBrokerResponse, NotifyBrokerRoleChanged,
 };
-use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
+use skua_protocol::{Command, Millis, ReplicaSetId, RequestCode, ResponseCode, json};
 
 use crate::{Ballot, BrokerSet, Controller, Refusal};
 
@@ -95,6 +95,12 @@ fn required<T>(field: &'static str, value: Option<T>) -> Result<T, Refusal> {
     value.ok_or(Refusal::Missing(field))
 }
 
+/// Refuses a request from a broker of another replica set.
+fn check_sender(controller: &Controller, request: &Command) -> Result<(), Refusal> {
+    let name = request.fields.get("brokerName").unwrap_or_default();
+    controller.check_replica_set(name, request.fields.get(ReplicaSetId::FIELD))
+}
+
 fn next_id(controller: &mut Controller, request: &Command, _: Millis) -> Answer {
     let ControllerGetNextBrokerId { cluster_name, broker_name } = request.header()?;
     let next_broker_id = Some(controller.next_id(required("brokerName", broker_name.as_deref())?)?);
@@ -103,6 +109,7 @@ fn next_id(controller: &mut Controller, request: &Command, _: Millis) -> Answer 
 }
 
 fn apply_id(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+    check_sender(controller, request)?;
     let asked: ControllerApplyBrokerId = request.header()?;
     controller.apply_id(
         required("clusterName", asked.cluster_name.as_deref())?,
@@ -117,6 +124,7 @@ fn apply_id(controller: &mut Controller, request: &Command, now: Millis) -> Answ
 }
 
 fn register(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+    check_sender(controller, request)?;
     let asked: ControllerRegisterBroker = request.header()?;
     let name = required("brokerName", asked.broker_name.as_deref())?;
     controller.register(
@@ -139,10 +147,12 @@ fn register(controller: &mut Controller, request: &Command, now: Millis) -> Answ
 }
 
 fn elect(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+    check_sender(controller, request)?;
     let asked: ControllerElectMaster = request.header()?;
-    let ballot = match asked.designate_elect {
-        true => Ballot::Designated(asked.broker_id),
-        false => Ballot::AskedBy(asked.broker_id),
+    let ballot = if asked.designate_elect {
+        Ballot::Designated(asked.broker_id)
+    } else {
+        Ballot::AskedBy(asked.broker_id)
     };
     let is_new = controller.elect(&asked.broker_name, ballot, now)?;
     let set = controller.get(&asked.broker_name)?;
@@ -158,15 +168,17 @@ fn elect(controller: &mut Controller, request: &Command, now: Millis) -> Answer 
         cluster: set.cluster.clone(),
     });
     let body = ElectMasterBody { broker_member_group, sync_state_set: set.in_sync.clone() };
-    let answer = match is_new {
-        true => Command::success(),
+    let answer = if is_new {
+        Command::success()
+    } else {
         // Java: brokers read header and body of this refusal as those of a success.
-        false => Command::error(ResponseCode::ControllerMasterStillExist, "the master stays"),
+        Command::error(ResponseCode::ControllerMasterStillExist, "the master stays")
     };
     Ok(answer.with_header(&header).with_body(json::to_vec(&body)))
 }
 
 fn replica_info(controller: &mut Controller, request: &Command, _: Millis) -> Answer {
+    check_sender(controller, request)?;
     let ControllerGetReplicaInfo { broker_name } = request.header()?;
     let set = controller.get(&required("brokerName", broker_name)?)?;
     let header = ControllerGetReplicaInfoResponse {
@@ -174,10 +186,15 @@ fn replica_info(controller: &mut Controller, request: &Command, _: Millis) -> An
         master_address: set.master_address().map(Into::into),
         master_epoch: Some(set.master_epoch),
     };
-    Ok(Command::success().with_header(&header).with_body(members_of(set)))
+    let mut answer = Command::success().with_header(&header).with_body(members_of(set));
+    if let Some(id) = set.replica_set_id {
+        answer.fields.push(ReplicaSetId::FIELD, id.to_string());
+    }
+    Ok(answer)
 }
 
 fn alter(controller: &mut Controller, request: &Command, now: Millis) -> Answer {
+    check_sender(controller, request)?;
     let asked: ControllerAlterSyncStateSet = request.header()?;
     let name = required("brokerName", asked.broker_name)?;
     let master = required("masterBrokerId", asked.master_broker_id)?;

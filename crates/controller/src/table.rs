@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use skua_protocol::ReplicaSetId;
 use skua_protocol::body::SyncStateSet;
 
 use crate::error::Refusal;
@@ -39,6 +40,9 @@ pub struct BrokerSet {
     pub restarted: BTreeSet<BrokerId>,
     /// The brokers got their ids from other controllers, whose table is not known here.
     pub is_adopted: bool,
+    /// The id that the first master with an id has named. Brokers with another id are refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica_set_id: Option<ReplicaSetId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, PeerError, Service};
 use skua_protocol::{Command, Millis, ResponseCode, json};
 
-use crate::shell::{Shell, finish};
+use crate::runtime::{GrpcRuntime, finish};
 
 /// The field of an answer that names the broker that has stored a message. Only answers to requests for
 /// [`To::WriterOf`] have it.
@@ -106,7 +106,7 @@ pub trait Brokers: Send + Sync + 'static {
 pub struct OneBroker {
     name: Arc<str>,
     service: Arc<dyn Service>,
-    shell: Arc<dyn Shell>,
+    runtime: Arc<dyn GrpcRuntime>,
     /// Queues of a topic that its first message creates; `None` if messages create no topics.
     queues_of_new_topics: Option<i32>,
     own: Arc<dyn Peer>,
@@ -119,14 +119,14 @@ impl OneBroker {
     pub fn new(
         name: &str,
         service: Arc<dyn Service>,
-        shell: Arc<dyn Shell>,
+        runtime: Arc<dyn GrpcRuntime>,
         queues_of_new_topics: Option<i32>,
     ) -> Self {
         let own = Arc::new(OwnPeer(ConnectionId::next()));
         Self {
             name: name.into(),
             service,
-            shell,
+            runtime,
             queues_of_new_topics,
             own,
             is_remote: Box::new(|| false),
@@ -179,11 +179,11 @@ impl Brokers for OneBroker {
     }
 
     fn topic(&self, _: &str, question: Command) -> BoxFuture<Result<Option<FoundTopic>, Command>> {
-        let outcome = self.ask(To::Any, question, self.shell.now());
-        let (shell, broker) = (self.shell.clone(), self.name.clone());
+        let outcome = self.ask(To::Any, question, self.runtime.now());
+        let (runtime, broker) = (self.runtime.clone(), self.name.clone());
         let new = self.queues_of_new_topics;
         Box::pin(async move {
-            let answer = finish(&*shell, outcome).await;
+            let answer = finish(&*runtime, outcome).await;
             if answer.code == ResponseCode::TopicNotExist as i32 {
                 return Ok(new.map(|queues| FoundTopic {
                     queues: vec![Queues::new(broker, (queues, queues), PERM_READ | PERM_WRITE)],

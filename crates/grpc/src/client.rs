@@ -34,14 +34,14 @@ use crate::proto::{
     RecoverOrphanedTransactionCommand, Resource, Settings, Status, TelemetryCommand,
     VerifyMessageCommand, settings,
 };
-use crate::shell::Shell;
+use crate::runtime::GrpcRuntime;
 use crate::subscriptions::subscriptions;
 
 /// Calls to one client that wait for its answer.
 const CALLS_MAX: usize = 64;
 /// Messages of one push consumer that come back as soon as it is gone. Further messages come
 /// back when their invisible time is over.
-pub const HELD_MAX: usize = 65_536;
+pub const IN_FLIGHT_MAX: usize = 65_536;
 
 /// The caller, from the headers and the connection.
 #[derive(Clone, Debug)]
@@ -74,7 +74,7 @@ pub struct Signed {
 
 /// A popped message that a push consumer works on.
 #[derive(Clone, Debug)]
-pub struct Held {
+pub struct InFlight {
     pub group: String,
     pub topic: String,
     /// The newest receipt; the client goes on using the first.
@@ -95,7 +95,7 @@ pub struct Client {
     local_addr: SocketAddr,
     /// Longest body of a message.
     body_max: usize,
-    shell: Arc<dyn Shell>,
+    runtime: Arc<dyn GrpcRuntime>,
     seen: AtomicI64,
     state: Mutex<State>,
 }
@@ -113,7 +113,7 @@ struct State {
     stream_gone: Option<Millis>,
     calls: HashMap<u64, Call>,
     next_call: u64,
-    held: HashMap<Box<str>, Held>,
+    in_flight: HashMap<Box<str>, InFlight>,
 }
 
 /// A call that waits for the client's answer.
@@ -125,7 +125,7 @@ struct Call {
 }
 
 impl Client {
-    pub fn new(caller: &Caller, body_max: usize, shell: Arc<dyn Shell>) -> Self {
+    pub fn new(caller: &Caller, body_max: usize, runtime: Arc<dyn GrpcRuntime>) -> Self {
         Self {
             id: ConnectionId::next(),
             client_id: caller.client_id.clone(),
@@ -134,8 +134,8 @@ impl Client {
             addr: caller.addr,
             local_addr: caller.local_addr,
             body_max,
-            seen: AtomicI64::new(shell.now().0),
-            shell,
+            seen: AtomicI64::new(runtime.now().0),
+            runtime,
             state: Mutex::new(State { signed: caller.signed.clone(), ..State::default() }),
         }
     }
@@ -238,48 +238,50 @@ impl Client {
     }
 
     /// The client has these messages in hand until it acknowledges them.
-    pub fn hold(&self, messages: impl IntoIterator<Item = (String, Held)>) {
+    pub fn hold(&self, messages: impl IntoIterator<Item = (String, InFlight)>) {
         let mut state = self.state();
-        for (first, held) in messages {
-            if state.held.len() < HELD_MAX {
-                state.held.insert(first.into(), held);
+        for (first, in_flight) in messages {
+            if state.in_flight.len() < IN_FLIGHT_MAX {
+                state.in_flight.insert(first.into(), in_flight);
             }
         }
     }
 
     /// A message with its newest receipt, by the receipt that the client knows.
-    pub fn held(&self, first: &str) -> Option<Held> {
-        self.state().held.get(first).cloned()
+    pub fn in_flight(&self, first: &str) -> Option<InFlight> {
+        self.state().in_flight.get(first).cloned()
     }
 
     pub fn release(&self, first: &str) {
-        self.state().held.remove(first);
+        self.state().in_flight.remove(first);
     }
 
     /// Takes the messages that an earlier call with this `attempt_id` got.
-    pub fn release_attempt(&self, attempt: &str) -> Vec<Held> {
+    pub fn release_attempt(&self, attempt: &str) -> Vec<InFlight> {
         let mut state = self.state();
-        let lost = state.held.extract_if(|_, held| held.attempt.as_deref() == Some(attempt));
-        lost.map(|(_, held)| held).collect()
+        let lost = state
+            .in_flight
+            .extract_if(|_, in_flight| in_flight.attempt.as_deref() == Some(attempt));
+        lost.map(|(_, in_flight)| in_flight).collect()
     }
 
-    pub fn release_all(&self) -> Vec<Held> {
-        std::mem::take(&mut self.state().held).into_values().collect()
+    pub fn release_all(&self) -> Vec<InFlight> {
+        std::mem::take(&mut self.state().in_flight).into_values().collect()
     }
 
     /// Messages whose invisible time ends within `ahead_ms`, to be prolonged. Forgets messages
     /// that the client has had for too long.
-    pub fn ending(&self, now: Millis, ahead_ms: i64) -> Vec<(Box<str>, Held)> {
+    pub fn ending(&self, now: Millis, ahead_ms: i64) -> Vec<(Box<str>, InFlight)> {
         let mut state = self.state();
-        state.held.retain(|_, held| held.until > now);
-        let ends = |held: &Held| held.handle.visible_at() - now.0 < ahead_ms;
-        let ending = state.held.iter().filter(|(_, held)| ends(held));
-        ending.map(|(first, held)| (first.clone(), held.clone())).collect()
+        state.in_flight.retain(|_, in_flight| in_flight.until > now);
+        let ends = |in_flight: &InFlight| in_flight.handle.visible_at() - now.0 < ahead_ms;
+        let ending = state.in_flight.iter().filter(|(_, in_flight)| ends(in_flight));
+        ending.map(|(first, in_flight)| (first.clone(), in_flight.clone())).collect()
     }
 
     pub fn prolonged(&self, first: &str, handle: Handle) {
-        if let Some(held) = self.state().held.get_mut(first) {
-            held.handle = handle;
+        if let Some(in_flight) = self.state().in_flight.get_mut(first) {
+            in_flight.handle = handle;
         }
     }
 
@@ -371,16 +373,16 @@ impl Client {
             ("PROP_CONSUME_TYPE".to_owned(), kind.to_owned()),
             ("PROP_CONSUMER_START_TIMESTAMP".to_owned(), since.to_string()),
         ]);
-        for held in self.state().held.values() {
+        for in_flight in self.state().in_flight.values() {
             let queue = MessageQueue {
-                topic: held.topic.clone(),
-                broker_name: held.handle.broker.clone(),
-                queue_id: held.handle.queue,
+                topic: in_flight.topic.clone(),
+                broker_name: in_flight.handle.broker.clone(),
+                queue_id: in_flight.handle.queue,
             };
             let PopProcessQueueInfo { wait_ack_count, last_pop_timestamp, .. } =
                 info.mq_pop_table.entry(queue).or_default();
             *wait_ack_count += 1;
-            *last_pop_timestamp = held.handle.pop_time.max(*last_pop_timestamp);
+            *last_pop_timestamp = in_flight.handle.pop_time.max(*last_pop_timestamp);
         }
         info
     }
@@ -482,10 +484,8 @@ fn body_of_answer(info: Option<ConsumerRunningInfo>, answer: TelemetryCommand) -
         };
         return ConsumerRunningInfo { jstack, ..info }.to_json();
     }
-    let consume_result = match status.code == Code::Ok as i32 {
-        true => ConsumeResult::Success,
-        false => ConsumeResult::Later,
-    };
+    let consume_result =
+        if status.code == Code::Ok as i32 { ConsumeResult::Success } else { ConsumeResult::Later };
     let remark = Some("from gRPC client".to_owned());
     json::to_vec(&ConsumeDirectlyResult { consume_result, remark, ..Default::default() })
 }

@@ -10,7 +10,7 @@ use tonic::codegen::http::{self, HeaderMap};
 use crate::bodies::write_one;
 use crate::client::Signed;
 use crate::codec::method_at;
-use crate::front::{Front, Gate};
+use crate::endpoint::{Endpoint, Gate};
 use crate::proto::{HeartbeatResponse, SERVICE_NAME};
 use crate::refusal::Refusal;
 
@@ -25,7 +25,7 @@ pub struct Ends {
     pub local: SocketAddr,
 }
 
-/// The proof that [`Front::admit`] has checked a call. No call is served without it.
+/// The proof that [`Endpoint::admit`] has checked a call. No call is served without it.
 #[derive(Debug)]
 pub struct Admitted {
     pub(crate) ends: Ends,
@@ -36,7 +36,7 @@ pub(crate) fn service_of<B>(call: &http::Request<B>) -> &str {
     call.uri().path().split('/').nth(1).unwrap_or_default()
 }
 
-impl Front {
+impl Endpoint {
     /// The gate that checks this call.
     fn gate_of<B>(&self, call: &http::Request<B>) -> Option<&Arc<dyn Gate>> {
         self.gate.as_ref().filter(|_| service_of(call) != HEALTH)

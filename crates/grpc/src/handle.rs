@@ -131,12 +131,13 @@ impl TransactionId {
         };
         found().ok_or_else(|| {
             let shown: String = text.chars().take(200).collect();
-            let message = match text.is_empty() {
-                true => "transaction id cannot be empty".to_owned(),
-                false => format!(
+            let message = if text.is_empty() {
+                "transaction id cannot be empty".to_owned()
+            } else {
+                format!(
                     "transaction id `{shown}` is unknown; accepted: the transaction_id in the \
                      answer to SendMessage"
-                ),
+                )
             };
             Refusal::new(Code::InvalidTransactionId, message)
         })

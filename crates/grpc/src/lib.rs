@@ -2,9 +2,9 @@
 //!
 //! Each call is translated into the requests that a remoting client would send. [`Brokers`] serves these
 //! requests: the broker of the same process ([`OneBroker`]), or all brokers of a cluster. This crate has no
-//! sockets, clock or runtime. It gets them through [`Shell`].
+//! sockets, clock or runtime. It gets them through [`GrpcRuntime`].
 //!
-//! Start at [`service`](crate::service) for the methods, at [`front`](crate::front) for what they
+//! Start at [`service`](crate::service) for the methods, at [`endpoint`](crate::endpoint) for what they
 //! share, and at [`client`](crate::client) for what is kept of each client.
 
 mod bodies;
@@ -12,9 +12,9 @@ mod brokers;
 mod calls;
 mod client;
 mod codec;
+mod endpoint;
 mod entry;
 mod facts;
-mod front;
 mod handle;
 mod lite;
 mod message;
@@ -24,11 +24,11 @@ mod pull;
 mod receive;
 mod refusal;
 mod route;
+mod runtime;
 mod send;
 mod service;
 mod services;
 mod settle;
-mod shell;
 #[cfg(test)]
 mod simulation;
 mod subscriptions;
@@ -39,9 +39,9 @@ pub use bodies::Incoming;
 pub use brokers::{Brokers, DENIED, FoundTopic, OneBroker, Queues, STORED_BY, To};
 pub use calls::Calls;
 pub use client::Signed;
+pub use endpoint::{Endpoint, Gate, Options};
 pub use entry::{Admitted, Ends};
-pub use front::{Front, Gate, Options};
 pub use message::MessageLimits;
 pub use refusal::Refusal;
+pub use runtime::GrpcRuntime;
 pub use services::{Kept, Services, is_long_lived, request_max};
-pub use shell::Shell;

@@ -8,7 +8,7 @@ use skua_protocol::header::Fields;
 use skua_protocol::{Command, RequestCode, json};
 
 use crate::client::Caller;
-use crate::front::Front;
+use crate::endpoint::Endpoint;
 use crate::message::check_lite_topic;
 use crate::proto::offset_option::OffsetType;
 use crate::proto::{
@@ -16,7 +16,7 @@ use crate::proto::{
 };
 use crate::refusal::{Refusal, ok};
 
-impl Front {
+impl Endpoint {
     pub async fn sync_lite(
         &self,
         caller: &Caller,

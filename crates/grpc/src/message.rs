@@ -129,9 +129,10 @@ impl Default for MessageLimits {
 /// The name that a topic or group has in the broker: with its name space as remoting clients write it.
 pub fn full_name(resource: Option<&Resource>) -> String {
     let Some(Resource { resource_namespace, name }) = resource else { return String::new() };
-    match resource_namespace.is_empty() {
-        true => name.clone(),
-        false => format!("{resource_namespace}%{name}"),
+    if resource_namespace.is_empty() {
+        name.clone()
+    } else {
+        format!("{resource_namespace}%{name}")
     }
 }
 

@@ -10,7 +10,7 @@ use skua_protocol::service::Outcome;
 use tokio::sync::oneshot;
 use tonic::Status;
 
-use crate::front::Front;
+use crate::endpoint::Endpoint;
 use crate::handle::Handle;
 use crate::message::deliver;
 use crate::proto::{Message, Resource};
@@ -21,7 +21,7 @@ const SHORT: usize = 64 << 10;
 /// The contents of a long answer.
 pub type Contents<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-impl Front {
+impl Endpoint {
     /// An answer with messages. Each is opened when the connection takes it, so that an answer that
     /// nobody reads needs no more memory than the stored messages.
     pub(crate) fn open_each<T: Send + 'static>(
@@ -31,10 +31,10 @@ impl Front {
         topic: Resource,
         content: fn(Message) -> T,
     ) -> Contents<T> {
-        let front = self.clone();
+        let endpoint = self.clone();
         let opened = stream::iter(messages).then(move |(stored, handle)| {
-            let (front, topic) = (front.clone(), topic.clone());
-            async move { front.open(stored, topic, handle).await.map(content) }
+            let (endpoint, topic) = (endpoint.clone(), topic.clone());
+            async move { endpoint.open(stored, topic, handle).await.map(content) }
         });
         Box::pin(stream::iter([Ok(first)]).chain(opened).chain(stream::iter([Ok(last)])))
     }
@@ -49,15 +49,15 @@ impl Front {
         if stored.sys_flag & FLAG_COMPRESSED == 0 && stored.body.len() <= SHORT {
             return Ok(deliver(&stored, topic, handle.as_ref(), body_max));
         }
-        let place = self.opening.clone().acquire_owned().await;
+        let permit = self.opening.clone().acquire_owned().await;
         let (send, opened) = oneshot::channel();
         let work = move || {
             // The call may have ended.
             let _ = send.send(deliver(&stored, topic, handle.as_ref(), body_max));
-            drop(place);
+            drop(permit);
             Outcome::Reply(Command::success())
         };
-        self.shell.blocking(Box::new(work)).await;
+        self.runtime.blocking(Box::new(work)).await;
         opened.await.map_err(|_| Status::resource_exhausted("too many requests wait for the disk"))
     }
 }

@@ -10,11 +10,11 @@ use skua_protocol::request::{
     QueryConsumerOffsetResponse, Request, SearchOffsetByTimestamp, SearchOffsetByTimestampResponse,
     UpdateConsumerOffset,
 };
-use skua_protocol::{Command, ResponseCode};
+use skua_protocol::{Command, ResponseCode, TopicQueue};
 
 use crate::brokers::To;
 use crate::client::{Caller, Client};
-use crate::front::Front;
+use crate::endpoint::Endpoint;
 use crate::message::{duration_ms, millis};
 use crate::open::Contents;
 use crate::proto::pull_message_response::Content;
@@ -29,16 +29,16 @@ use crate::subscriptions::filter;
 const LONG_POLL_MS: i64 = 20_000;
 const BATCH_MAX: i32 = 32;
 
-impl Front {
+impl Endpoint {
     /// The topic and id of a queue, and its broker.
     fn queue<'a>(
         &'a self,
         queue: Option<&'a MessageQueue>,
-    ) -> Result<(String, i32, To<'a>), Refusal> {
+    ) -> Result<(TopicQueue<String, i32>, To<'a>), Refusal> {
         let id = queue.map_or(-1, |queue| queue.id);
         let topic = self.topic_name(queue.and_then(|queue| queue.topic.as_ref()))?;
         match id {
-            0.. => Ok((topic, id, To::Named(self.broker_of(queue)?))),
+            0.. => Ok((TopicQueue { topic, queue: id }, To::Named(self.broker_of(queue)?))),
             _ => {
                 let text = format!("queue id {id} of topic {topic}: accepted is a number from 0");
                 Err(Refusal::new(Code::BadRequest, text))
@@ -66,12 +66,13 @@ impl Front {
         request: PullMessageRequest,
     ) -> Result<(Contents<Pulled>, usize, i32), Refusal> {
         let client = self.client(caller)?;
-        let (topic, queue_id, to) = self.queue(request.message_queue.as_ref())?;
+        let (TopicQueue { topic, queue: queue_id }, to) =
+            self.queue(request.message_queue.as_ref())?;
         let group = self.group_name(request.group.as_ref())?;
         let (kind, expression) = filter(request.filter_expression.as_ref());
         let poll = request.long_polling_timeout.as_ref().map_or(0, duration_ms);
         let poll = poll.clamp(0, LONG_POLL_MS);
-        let now = self.shell.now();
+        let now = self.runtime.now();
         let pull = PullMessage {
             consumer_group: group.into(),
             topic: topic.into(),
@@ -121,7 +122,8 @@ impl Front {
         request: UpdateOffsetRequest,
     ) -> Result<UpdateOffsetResponse, Refusal> {
         let client = self.client(caller)?;
-        let (topic, queue_id, to) = self.queue(request.message_queue.as_ref())?;
+        let (TopicQueue { topic, queue: queue_id }, to) =
+            self.queue(request.message_queue.as_ref())?;
         if request.offset < 0 {
             let text = format!("offset {}: accepted is a number from 0", request.offset);
             return Err(Refusal::new(Code::IllegalOffset, text));
@@ -143,7 +145,8 @@ impl Front {
         request: GetOffsetRequest,
     ) -> Result<GetOffsetResponse, Refusal> {
         let client = self.client(caller)?;
-        let (topic, queue_id, to) = self.queue(request.message_queue.as_ref())?;
+        let (TopicQueue { topic, queue: queue_id }, to) =
+            self.queue(request.message_queue.as_ref())?;
         let query = QueryConsumerOffset {
             consumer_group: self.group_name(request.group.as_ref())?.into(),
             topic: topic.into(),
@@ -161,7 +164,8 @@ impl Front {
         request: QueryOffsetRequest,
     ) -> Result<QueryOffsetResponse, Refusal> {
         let client = self.client(caller)?;
-        let (topic, queue_id, to) = self.queue(request.message_queue.as_ref())?;
+        let (TopicQueue { topic, queue: queue_id }, to) =
+            self.queue(request.message_queue.as_ref())?;
         let topic = topic.into();
         let offset = match QueryOffsetPolicy::try_from(request.query_offset_policy) {
             Ok(QueryOffsetPolicy::Beginning) => {

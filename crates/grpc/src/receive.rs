@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::{Stream, stream};
 use skua_protocol::header::DecodeFieldsError;
+use skua_protocol::names::pop_topic_kind;
 use skua_protocol::properties::{INNER_MULTI_DISPATCH, INNER_MULTI_QUEUE_OFFSET, POP_CK};
 use skua_protocol::record::Message as Stored;
 use skua_protocol::request::{
@@ -19,8 +20,8 @@ use skua_protocol::{Command, Millis, ResponseCode};
 use tokio::sync::oneshot;
 
 use crate::brokers::To;
-use crate::client::{Caller, Client, Held};
-use crate::front::Front;
+use crate::client::{Caller, Client, InFlight};
+use crate::endpoint::Endpoint;
 use crate::handle::Handle;
 use crate::message::{duration_ms, timestamp};
 use crate::open::Contents;
@@ -28,7 +29,7 @@ use crate::proto::receive_message_response::Content;
 use crate::proto::{Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Status};
 use crate::refusal::{Refusal, ok};
 use crate::route::ANY_QUEUE;
-use crate::shell::too_busy;
+use crate::runtime::too_busy;
 use crate::subscriptions::{assumed, filter};
 
 const BATCH_MAX: i32 = 32;
@@ -60,14 +61,14 @@ struct Pop {
     is_lite: bool,
     /// The client gets the messages until it acknowledges them.
     is_push: bool,
-    /// See [`Held::attempt`].
+    /// See [`InFlight::attempt`].
     attempt: Option<Arc<str>>,
     max_attempts: i32,
     /// Accepted tags; `None`: all messages. The broker compares their hashes only.
     tags: Option<Vec<String>>,
 }
 
-impl Front {
+impl Endpoint {
     pub async fn receive(
         self: &Arc<Self>,
         caller: &Caller,
@@ -86,7 +87,7 @@ impl Front {
             true => group.consume_timeout_ms,
             false => invisible(request.invisible_duration.as_ref().map_or(0, duration_ms))?,
         };
-        let now = self.shell.now();
+        let now = self.runtime.now();
         // Old clients, such as Java's 5.0.3, name the time in their settings alone.
         let asked = request.long_polling_timeout.or_else(|| client.long_poll());
         let asked = asked.as_ref().map_or(LONG_POLL_MS, duration_ms);
@@ -181,14 +182,14 @@ impl Front {
     }
 
     /// Gives messages back in a task of its own, because the call may end first.
-    fn give_back_soon(self: &Arc<Self>, client: &Arc<Client>, unseen: Vec<Held>) {
+    fn give_back_soon(self: &Arc<Self>, client: &Arc<Client>, unseen: Vec<InFlight>) {
         if unseen.is_empty() {
             return;
         }
-        let (front, client) = (self.clone(), client.clone());
-        self.shell.spawn(Box::pin(async move {
-            for held in unseen {
-                front.give_back(&client, &held, true).await;
+        let (endpoint, client) = (self.clone(), client.clone());
+        self.runtime.spawn(Box::pin(async move {
+            for in_flight in unseen {
+                endpoint.give_back(&client, &in_flight, true).await;
             }
         }));
     }
@@ -196,7 +197,7 @@ impl Front {
     async fn give_back_unseen(&self, client: &Client, pop: &Pop, messages: Vec<(Stored, Handle)>) {
         for (stored, handle) in messages {
             let lite = stored.property(skua_protocol::properties::LITE_TOPIC);
-            self.give_back(client, &pop.held(handle, lite, Millis(0)), true).await;
+            self.give_back(client, &pop.in_flight(handle, lite, Millis(0)), true).await;
         }
     }
 
@@ -214,12 +215,12 @@ impl Front {
         // Dropping the call ends neither the work of a thread nor the request at another server, so it goes
         // on apart.
         let (send, receive) = oneshot::channel();
-        let (front, client, pop) = (self.clone(), client.clone(), pop.clone());
-        self.shell.spawn(Box::pin(async move {
+        let (endpoint, client, pop) = (self.clone(), client.clone(), pop.clone());
+        self.runtime.spawn(Box::pin(async move {
             let mut outcome = outcome;
             let outcome = loop {
                 outcome = match outcome {
-                    Outcome::Blocking(work) => match front.shell.blocking(work).await {
+                    Outcome::Blocking(work) => match endpoint.runtime.blocking(work).await {
                         Some(outcome) => outcome,
                         None => break Outcome::Reply(too_busy()),
                     },
@@ -228,9 +229,9 @@ impl Front {
                 };
             };
             if let Err(Outcome::Reply(answer)) = send.send(outcome)
-                && let Ok(messages) = front.messages(&pop, &answer)
+                && let Ok(messages) = endpoint.messages(&pop, &answer)
             {
-                front.give_back_unseen(&client, &pop, messages).await;
+                endpoint.give_back_unseen(&client, &pop, messages).await;
             }
         }));
         match receive.await {
@@ -255,11 +256,14 @@ impl Front {
             let given = message.property(POP_CK).and_then(|text| Handle::parse(text).ok());
             let mut handle =
                 given.filter(|it| it.pop_time == header.pop_time).unwrap_or_else(|| {
-                    let (queue, offset) = match pop.is_lite {
-                        true => (0, lite_offset(&message)),
-                        false => (message.queue_id, message.queue_offset),
+                    let (queue, offset) = if pop.is_lite {
+                        (0, lite_offset(&message))
+                    } else {
+                        (message.queue_id, message.queue_offset)
                     };
-                    let (kind, start) = starts.get(&queue).copied().unwrap_or(('0', offset));
+                    // A topic and its retry topic both have a queue 0.
+                    let kind = pop_topic_kind(&message.topic);
+                    let start = starts.get(&(kind, queue)).copied().unwrap_or(offset);
                     Handle {
                         start,
                         pop_time: header.pop_time,
@@ -288,10 +292,10 @@ impl Front {
         messages: Vec<(Stored, Handle)>,
         len: usize,
     ) -> Delivery {
-        let now = self.shell.now();
+        let now = self.runtime.now();
         let mut wanted = Vec::with_capacity(messages.len());
         let mut delivery = Delivery {
-            front: self.clone(),
+            endpoint: self.clone(),
             client,
             is_push: pop.is_push,
             answers: Box::pin(stream::empty()),
@@ -301,25 +305,25 @@ impl Front {
         };
         for (stored, handle) in messages {
             let lite = stored.property(skua_protocol::properties::LITE_TOPIC);
-            let held = pop.held(handle, lite, now.plus(WORK_MS_MAX));
+            let in_flight = pop.in_flight(handle, lite, now.plus(WORK_MS_MAX));
             let is_wanted = pop.tags.as_ref().is_none_or(|tags| {
                 stored.tags().is_some_and(|tag| tags.iter().any(|wanted| wanted == tag))
             });
             if !is_wanted {
                 // Its tag has the hash of another.
-                self.acknowledge_unasked(&delivery.client, &held).await;
+                self.acknowledge_unasked(&delivery.client, &in_flight).await;
                 continue;
             }
             if stored.reconsume_times >= pop.max_attempts {
                 let id = stored.unique_id().map_or_else(|| stored.offset_id(), str::to_owned);
-                let moved = self.move_to_dead_letters(&delivery.client, &held, id).await;
+                let moved = self.move_to_dead_letters(&delivery.client, &in_flight, id).await;
                 if let Err(cause) = moved {
-                    tracing::warn!(%cause, handle = %held.handle, "not moved to the dead letters");
+                    tracing::warn!(%cause, handle = %in_flight.handle, "not moved to the dead letters");
                 }
                 continue;
             }
-            wanted.push((stored, Some(held.handle.clone())));
-            delivery.unseen.push(held);
+            wanted.push((stored, Some(in_flight.handle.clone())));
+            delivery.unseen.push(in_flight);
         }
         let mut status = ok();
         if delivery.unseen.is_empty() {
@@ -327,8 +331,10 @@ impl Front {
             status = Status { code: delivery.code as i32, message: "no new message".into() };
         }
         if pop.is_push {
-            let held = delivery.unseen.iter();
-            delivery.client.hold(held.map(|held| (held.handle.to_string(), held.clone())));
+            let in_flight = delivery.unseen.iter();
+            delivery
+                .client
+                .hold(in_flight.map(|in_flight| (in_flight.handle.to_string(), in_flight.clone())));
         }
         let ends = [Content::Status(status), Content::DeliveryTimestamp(timestamp(now))];
         let ends = ends.map(|content| ReceiveMessageResponse { content: Some(content) });
@@ -358,9 +364,9 @@ impl Pop {
         })
     }
 
-    fn held(&self, handle: Handle, lite_topic: Option<&str>, until: Millis) -> Held {
+    fn in_flight(&self, handle: Handle, lite_topic: Option<&str>, until: Millis) -> InFlight {
         let lite_topic = lite_topic.filter(|_| self.is_lite).map(str::to_owned);
-        Held {
+        InFlight {
             group: self.group.clone(),
             topic: self.topic.clone(),
             handle,
@@ -374,11 +380,11 @@ impl Pop {
 /// The answer to ReceiveMessage. Its messages come back at once if the call ends before the
 /// connection has taken them. The connection takes up to 32 KiB before it writes anything.
 pub struct Delivery {
-    front: Arc<Front>,
+    endpoint: Arc<Endpoint>,
     client: Arc<Client>,
     is_push: bool,
     answers: Contents<ReceiveMessageResponse>,
-    unseen: Vec<Held>,
+    unseen: Vec<InFlight>,
     /// Bytes of the stored messages.
     pub len: usize,
     /// The code of its status.
@@ -401,9 +407,9 @@ impl Drop for Delivery {
     fn drop(&mut self) {
         let unseen = std::mem::take(&mut self.unseen);
         if self.is_push {
-            unseen.iter().for_each(|held| self.client.release(&held.handle.to_string()));
+            unseen.iter().for_each(|in_flight| self.client.release(&in_flight.handle.to_string()));
         }
-        self.front.give_back_soon(&self.client, unseen);
+        self.endpoint.give_back_soon(&self.client, unseen);
     }
 }
 
@@ -422,12 +428,12 @@ fn invisible(ms: i64) -> Result<i64, Refusal> {
     Ok(ms)
 }
 
-/// The kind of topic and the first offset of each queue: `kind queue start;…`.
-fn starts(text: &str) -> HashMap<i32, (char, i64)> {
+/// The first offset of each queue, by the kind of its topic and its id: `kind queue start;…`.
+fn starts(text: &str) -> HashMap<(char, i32), i64> {
     let item = |item: &str| {
         let mut parts = item.split(' ');
         let kind = parts.next()?.chars().next()?;
-        Some((parts.next()?.parse().ok()?, (kind, parts.next()?.parse().ok()?)))
+        Some(((kind, parts.next()?.parse().ok()?), parts.next()?.parse().ok()?))
     };
     text.split(';').filter_map(item).collect()
 }
@@ -458,9 +464,8 @@ fn lite_offset(message: &Stored) -> i64 {
     let lite = message.property(skua_protocol::properties::LITE_TOPIC).unwrap_or_default();
     let queues = message.property(INNER_MULTI_DISPATCH).unwrap_or_default().split(',');
     let offsets = message.property(INNER_MULTI_QUEUE_OFFSET).unwrap_or_default().split(',');
-    let mut places =
-        queues.zip(offsets).filter(|(queue, _)| queue.rsplit('$').next() == Some(lite));
-    places.next().and_then(|(_, offset)| offset.parse().ok()).unwrap_or(message.queue_offset)
+    let mut pairs = queues.zip(offsets).filter(|(queue, _)| queue.rsplit('$').next() == Some(lite));
+    pairs.next().and_then(|(_, offset)| offset.parse().ok()).unwrap_or(message.queue_offset)
 }
 
 #[cfg(test)]
@@ -474,7 +479,7 @@ mod tests {
 
     use super::*;
     use crate::brokers::OneBroker;
-    use crate::front::tests::{Still, caller, options};
+    use crate::endpoint::tests::{Still, caller, options};
     use crate::message::duration;
     use crate::proto::telemetry_command::Command as Told;
     use crate::proto::{
@@ -505,7 +510,7 @@ mod tests {
     fn a_receive_waits_as_long_as_the_call_or_else_the_settings_say() {
         let broker = Arc::new(Empty::default());
         let one = OneBroker::new("broker-a", broker.clone(), Arc::new(Still), None);
-        let front = Front::new(Arc::new(one), Arc::new(Still), None, options());
+        let endpoint = Endpoint::new(Arc::new(one), Arc::new(Still), None, options());
         let caller = caller(None);
         let named = |name: &str| {
             Some(Resource { resource_namespace: String::new(), name: name.to_owned() })
@@ -521,8 +526,8 @@ mod tests {
             ..Settings::default()
         };
         let told = TelemetryCommand { status: None, command: Some(Told::Settings(settings)) };
-        let client = front.client(&caller).expect("there is room");
-        front.told(&client, &told).now_or_never().expect("at once").expect("good settings");
+        let client = endpoint.client(&caller).expect("there is room");
+        endpoint.told(&client, &told).now_or_never().expect("at once").expect("good settings");
 
         for asked in [None, Some(3_000), Some(0)] {
             let request = ReceiveMessageRequest {
@@ -533,7 +538,7 @@ mod tests {
                 long_polling_timeout: asked.map(duration),
                 ..ReceiveMessageRequest::default()
             };
-            let received = front.receive(&caller, request).now_or_never().expect("at once");
+            let received = endpoint.receive(&caller, request).now_or_never().expect("at once");
             assert!(received.is_ok());
         }
         let pops = broker.0.lock().expect("no test thread panicked");
@@ -544,7 +549,7 @@ mod tests {
 
     #[test]
     fn the_texts_of_a_pops_answer_are_read() {
-        assert_eq!(starts("0 1 4;2 0 7"), [(1, ('0', 4)), (0, ('2', 7))].into());
+        assert_eq!(starts("0 0 4;2 0 7"), [(('0', 0), 4), (('2', 0), 7)].into());
         let counts = Counts::of("0 qo1%4 2;0 1 0");
         assert_eq!(
             [counts.get(0, 1, 4), counts.get(1, 1, 5), counts.get(2, 3, 5)],

@@ -8,7 +8,7 @@ use skua_protocol::request::GetRouteInfoByTopic;
 
 use crate::brokers::Queues;
 use crate::client::Caller;
-use crate::front::Front;
+use crate::endpoint::Endpoint;
 use crate::proto::{
     Address, AddressScheme, Assignment, Broker, Code, Endpoints, MessageQueue, Permission,
     QueryAssignmentRequest, QueryAssignmentResponse, QueryRouteRequest, QueryRouteResponse,
@@ -22,7 +22,7 @@ const ADDRESS_LEN: usize = 16;
 /// A pop of any queue.
 pub const ANY_QUEUE: i32 = -1;
 
-impl Front {
+impl Endpoint {
     pub async fn query_route(
         &self,
         caller: &Caller,

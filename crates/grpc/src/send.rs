@@ -16,8 +16,8 @@ use skua_protocol::{Command, RequestCode, ResponseCode, json};
 
 use crate::brokers::{Queues, STORED_BY, To};
 use crate::client::{Caller, Client};
+use crate::endpoint::Endpoint;
 use crate::facts::{MESSAGE_TYPE, Topic};
-use crate::front::Front;
 use crate::handle::{TransactionId, broker_of_recall};
 use crate::message::{encode, kind_of, millis, system};
 use crate::proto::{
@@ -29,7 +29,7 @@ use crate::refusal::{Refusal, of_all, ok};
 /// Messages in one request.
 const MESSAGES_MAX: usize = 1024;
 
-impl Front {
+impl Endpoint {
     pub async fn send(
         &self,
         caller: &Caller,
@@ -59,7 +59,7 @@ impl Front {
             requests.push(self.request(message, &name, &topic)?);
         }
         if let Some(kind) = first_kind {
-            self.facts().first_message(&name, kind, self.shell.now());
+            self.facts().first_message(&name, kind, self.runtime.now());
         }
         // All are stored, in order, before any answer is waited for: one flush does for them.
         let mut started = Vec::with_capacity(requests.len());
@@ -68,9 +68,10 @@ impl Front {
         for (to, request) in requests {
             let outcome = self.start(caller, &client, to, request)?;
             let is_ordered = matches!(to, To::Named(_));
-            started.push(match is_ordered && may_overtake {
-                true => Outcome::Reply(self.finish(outcome).await),
-                false => outcome,
+            started.push(if is_ordered && may_overtake {
+                Outcome::Reply(self.finish(outcome).await)
+            } else {
+                outcome
             });
         }
         let sent = messages.iter().zip(started);
@@ -95,7 +96,7 @@ impl Front {
         topic: &'a Topic,
     ) -> Result<(To<'a>, Command), Refusal> {
         let system = system(message);
-        let now = self.shell.now();
+        let now = self.runtime.now();
         let properties = encode(message, name, &self.options.message, now)?;
         let kind = kind_of(system);
         if !topic.kinds.contains(&kind) && !self.options.message.allows_any_type {

@@ -15,8 +15,8 @@ use tonic::codegen::http::{HeaderMap, Request, Response};
 
 use crate::bodies::{Incoming, read_many, read_one, write_many, write_one};
 use crate::client::{Caller, Client, Room, Said, Stream as ToClient};
+use crate::endpoint::Endpoint;
 use crate::entry::Admitted;
-use crate::front::Front;
 use crate::message::timestamp;
 use crate::proto::telemetry_command::Command as Told;
 use crate::proto::{
@@ -29,9 +29,9 @@ use crate::services::{Answer, Answered, Kept, not_served};
 /// The caller, or what is wrong with its headers.
 type Known = Result<Caller, Refusal>;
 
-impl Front {
+impl Endpoint {
     /// Serves a call of `MessagingService`.
-    pub(crate) fn answer(
+    pub fn answer(
         self: &Arc<Self>,
         request: Request<impl Incoming>,
         admitted: Admitted,
@@ -47,7 +47,7 @@ impl Front {
                 if method == $name {
                     return Box::pin(async move {
                         let request = read_one(body).await?;
-                        let started = self.shell.now();
+                        let started = self.runtime.now();
                         let answer = match &caller {
                             Ok(caller) => self.$served(caller, request).await,
                             Err(refusal) => Err(refusal.clone()),
@@ -99,7 +99,7 @@ impl Front {
 
     /// Counts a call that is answered now.
     fn count(&self, method: &'static str, code: i32, started: Millis) {
-        self.calls.count(method, code, self.shell.now().since(started));
+        self.calls.count(method, code, self.runtime.now().since(started));
     }
 
     /// Reads the caller from the headers.
@@ -116,7 +116,7 @@ impl Front {
             version: text(headers, "x-mq-client-version").and_then(version).unwrap_or(VERSION),
             addr: ends.remote,
             local_addr: ends.local,
-            deadline: timeout_ms.map(|ms| self.shell.now().plus(ms)),
+            deadline: timeout_ms.map(|ms| self.runtime.now().plus(ms)),
             signed,
         })
     }
@@ -151,10 +151,10 @@ fn version(text: &str) -> Option<i32> {
 }
 
 /// The methods whose answers are streams.
-impl Front {
+impl Endpoint {
     async fn receive_message(self: &Arc<Self>, caller: Known, body: impl Incoming) -> Answered {
         let request = read_one(body).await?;
-        let started = self.shell.now();
+        let started = self.runtime.now();
         let received = match caller {
             Ok(caller) => self.receive(&caller, request).await,
             Err(refusal) => Err(refusal),
@@ -165,7 +165,7 @@ impl Front {
             Ok(delivery) => keeping(Kept(delivery.len), write_many(delivery)),
             Err(refusal) => {
                 use receive_message_response::Content;
-                let now = Content::DeliveryTimestamp(timestamp(self.shell.now()));
+                let now = Content::DeliveryTimestamp(timestamp(self.runtime.now()));
                 let answer = |content| Ok(ReceiveMessageResponse { content: Some(content) });
                 write_many(stream::iter([Content::Status(refusal.into()), now].map(answer)))
             }
@@ -174,7 +174,7 @@ impl Front {
 
     async fn pull_message(self: &Arc<Self>, caller: Known, body: impl Incoming) -> Answered {
         let request = read_one(body).await?;
-        let started = self.shell.now();
+        let started = self.runtime.now();
         let pulled = match caller {
             Ok(caller) => self.pull(&caller, request).await,
             Err(refusal) => Err(refusal),
@@ -202,17 +202,18 @@ impl Front {
         };
         let room = Room::new(&self.options.pushes, &client);
         let number = client.opened(ToClient(room.clone()));
-        let told = Conversation { front: self.clone(), client, number, caller, room: room.clone() };
+        let told =
+            Conversation { endpoint: self.clone(), client, number, caller, room: room.clone() };
         // The answer's headers go out at once: some clients say nothing before they come.
         let mut incoming = read_many(body);
-        self.shell.spawn(Box::pin(async move { told.listen(&mut incoming).await }));
+        self.runtime.spawn(Box::pin(async move { told.listen(&mut incoming).await }));
         write_many(Commands(room))
     }
 }
 
 /// One telemetry stream.
 struct Conversation {
-    front: Arc<Front>,
+    endpoint: Arc<Endpoint>,
     client: Arc<Client>,
     number: u64,
     caller: Caller,
@@ -231,7 +232,7 @@ impl Conversation {
             };
             let taken = match work {
                 Ok(work) => {
-                    self.client.see(self.front.shell.now());
+                    self.client.see(self.endpoint.runtime.now());
                     work.await
                 }
                 Err(status) => Err(status),
@@ -241,18 +242,18 @@ impl Conversation {
                 break;
             }
         }
-        self.client.stream_ended(self.number, self.front.shell.now());
+        self.client.stream_ended(self.number, self.endpoint.runtime.now());
     }
 
     async fn say(&self, said: Said) -> Result<(), tonic::Status> {
-        self.room.has_place().await;
+        self.room.has_capacity().await;
         let full = |error: PeerError| tonic::Status::resource_exhausted(error.to_string());
         self.room.push(&self.client, said).map_err(full)
     }
 
     async fn take(&self, told: &TelemetryCommand) -> Result<(), tonic::Status> {
         let has_settings = matches!(told.command, Some(Told::Settings(_)));
-        let answer = match self.front.told(&self.client, told).await {
+        let answer = match self.endpoint.told(&self.client, told).await {
             Err(refusal) if refusal.code == Code::Unauthorized => {
                 let refused = TelemetryCommand { status: Some(refusal.into()), command: None };
                 return self.say(Ok(refused)).await;
@@ -263,7 +264,8 @@ impl Conversation {
             // The client waits for its settings, so nothing that takes time comes before them.
             self.say(Ok(answer)).await?;
         }
-        if has_settings && let Err(refusal) = self.front.register(&self.caller, &self.client).await
+        if has_settings
+            && let Err(refusal) = self.endpoint.register(&self.caller, &self.client).await
         {
             tracing::warn!(client_id = %self.client.client_id, %refusal, "client not registered");
             if refusal.code == Code::Unauthorized {

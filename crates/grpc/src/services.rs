@@ -13,8 +13,8 @@ use tonic::server::NamedService;
 use tonic_health::ServingStatus;
 
 use crate::bodies::Incoming;
+use crate::endpoint::Endpoint;
 use crate::entry::{Admitted, service_of};
-use crate::front::Front;
 use crate::proto::{DESCRIPTORS, SERVICE_NAME};
 
 /// Longest request: 32 messages with the longest body, and their properties.
@@ -45,13 +45,13 @@ pub(crate) type Answer<'a> = Pin<Box<dyn Future<Output = Answered> + Send + 'a>>
 type Other = Box<dyn Fn(http::Request<Body>) -> Answer<'static> + Send + Sync>;
 
 pub struct Services {
-    front: Arc<Front>,
+    endpoint: Arc<Endpoint>,
     /// By the name of the service.
     others: Vec<(&'static str, Other)>,
 }
 
 impl Services {
-    pub async fn new(front: Arc<Front>) -> Self {
+    pub async fn new(endpoint: Arc<Endpoint>) -> Self {
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status(SERVICE_NAME, ServingStatus::Serving).await;
         let reflection = || {
@@ -63,14 +63,14 @@ impl Services {
         // The descriptors are generated, so that they are always well-formed.
         others.extend(reflection().build_v1().ok().map(other));
         others.extend(reflection().build_v1alpha().ok().map(other));
-        Self { front, others }
+        Self { endpoint, others }
     }
 
     /// Serves one call.
     pub fn call(&self, request: http::Request<impl Incoming>, admitted: Admitted) -> Answer<'_> {
         let service = service_of(&request);
         if service == SERVICE_NAME {
-            return self.front.answer(request, admitted);
+            return self.endpoint.answer(request, admitted);
         }
         match self.others.iter().find(|(name, _)| *name == service) {
             Some((_, other)) => other(request.map(Body::new)),

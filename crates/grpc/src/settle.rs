@@ -5,8 +5,8 @@ use skua_protocol::request::{AckMessage, ConsumerSendMsgBack};
 use skua_protocol::{Command, ResponseCode};
 
 use crate::brokers::To;
-use crate::client::{Caller, Client, Held};
-use crate::front::{Front, change, changed_handle};
+use crate::client::{Caller, Client, InFlight};
+use crate::endpoint::{Endpoint, change, changed_handle};
 use crate::handle::Handle;
 use crate::message::duration_ms;
 use crate::proto::{
@@ -20,7 +20,7 @@ const INVISIBLE_MS_MAX: i64 = 12 * 60 * 60 * 1000;
 /// `delay_level`: to the dead letters.
 const TO_DEAD_LETTERS: i32 = -1;
 
-impl Front {
+impl Endpoint {
     /// A received message by the handle that the client has.
     fn received(
         &self,
@@ -28,11 +28,12 @@ impl Front {
         (topic, group): (&str, &str),
         first: &str,
         lite_topic: Option<String>,
-    ) -> Result<Held, Refusal> {
-        let held = client.held(first);
+    ) -> Result<InFlight, Refusal> {
+        let in_flight = client.in_flight(first);
         // The Java client does not name the lite topic when it changes the invisible time.
-        let lite_topic = lite_topic.or_else(|| held.as_ref()?.lite_topic.clone());
-        let handle = held.map_or_else(|| Handle::parse(first), |held| Ok(held.handle))?;
+        let lite_topic = lite_topic.or_else(|| in_flight.as_ref()?.lite_topic.clone());
+        let handle =
+            in_flight.map_or_else(|| Handle::parse(first), |in_flight| Ok(in_flight.handle))?;
         let refuse = |text| Err(Refusal::new(Code::InvalidReceiptHandle, text));
         if let Some(own) = self.brokers.only()
             && handle.broker != **own
@@ -42,16 +43,16 @@ impl Front {
                 handle.broker
             ));
         }
-        let now = self.shell.now();
+        let now = self.runtime.now();
         if handle.visible_at() <= now.0 {
             let since = now.0.saturating_sub(handle.visible_at());
             return refuse(format!("receipt handle is expired since {since} ms: `{first}`"));
         }
         let (group, topic) = (group.to_owned(), topic.to_owned());
-        Ok(Held { group, topic, handle, lite_topic, until: now, attempt: None })
+        Ok(InFlight { group, topic, handle, lite_topic, until: now, attempt: None })
     }
 
-    fn place(
+    fn topic_and_group(
         &self,
         topic: Option<&Resource>,
         group: Option<&Resource>,
@@ -65,15 +66,17 @@ impl Front {
         request: AckMessageRequest,
     ) -> Result<AckMessageResponse, Refusal> {
         let client = self.client(caller)?;
-        let (topic, group) = self.place(request.topic.as_ref(), request.group.as_ref())?;
+        let (topic, group) =
+            self.topic_and_group(request.topic.as_ref(), request.group.as_ref())?;
         if request.entries.is_empty() {
             return Err(Refusal::new(Code::BadRequest, "there is no entry to acknowledge"));
         }
         // All are begun before the first answer is waited for.
         let begin = |entry: &crate::proto::AckMessageEntry| {
             let lite = entry.lite_topic.clone();
-            let held = self.received(&client, (&topic, &group), &entry.receipt_handle, lite)?;
-            self.start(caller, &client, at(&held), Command::request(&ack(&held)))
+            let in_flight =
+                self.received(&client, (&topic, &group), &entry.receipt_handle, lite)?;
+            self.start(caller, &client, at(&in_flight), Command::request(&ack(&in_flight)))
         };
         let started: Vec<_> = request.entries.iter().map(begin).collect();
         let mut entries = Vec::with_capacity(started.len());
@@ -96,10 +99,10 @@ impl Front {
     }
 
     /// Acknowledges a message that its consumer does not want.
-    pub(crate) async fn acknowledge_unasked(&self, client: &Client, held: &Held) {
-        let answer = self.ask_for(client, at(held), Command::request(&ack(held))).await;
+    pub(crate) async fn acknowledge_unasked(&self, client: &Client, in_flight: &InFlight) {
+        let answer = self.ask_for(client, at(in_flight), Command::request(&ack(in_flight))).await;
         if let Err(cause) = Refusal::check(&answer) {
-            tracing::warn!(%cause, handle = %held.handle, "a filtered message comes again");
+            tracing::warn!(%cause, handle = %in_flight.handle, "a filtered message comes again");
         }
     }
 
@@ -109,7 +112,8 @@ impl Front {
         request: ChangeInvisibleDurationRequest,
     ) -> Result<ChangeInvisibleDurationResponse, Refusal> {
         let client = self.client(caller)?;
-        let (topic, group) = self.place(request.topic.as_ref(), request.group.as_ref())?;
+        let (topic, group) =
+            self.topic_and_group(request.topic.as_ref(), request.group.as_ref())?;
         let ms = request.invisible_duration.as_ref().map_or(0, duration_ms);
         if !(0..=INVISIBLE_MS_MAX).contains(&ms) {
             let text =
@@ -117,12 +121,12 @@ impl Front {
             return Err(Refusal::new(Code::IllegalInvisibleTime, text));
         }
         let first = &request.receipt_handle;
-        let held = self.received(&client, (&topic, &group), first, request.lite_topic)?;
-        let change = change(&held, ms, request.suspend == Some(true));
-        let answer = self.call(caller, &client, at(&held), Command::request(&change)).await?;
+        let in_flight = self.received(&client, (&topic, &group), first, request.lite_topic)?;
+        let change = change(&in_flight, ms, request.suspend == Some(true));
+        let answer = self.call(caller, &client, at(&in_flight), Command::request(&change)).await?;
         check_ack(&answer)?;
         client.release(first);
-        let handle = changed_handle(&held.handle, &answer)?;
+        let handle = changed_handle(&in_flight.handle, &answer)?;
         Ok(ChangeInvisibleDurationResponse {
             status: Some(ok()),
             receipt_handle: handle.to_string(),
@@ -135,13 +139,15 @@ impl Front {
         request: ForwardMessageToDeadLetterQueueRequest,
     ) -> Result<ForwardMessageToDeadLetterQueueResponse, Refusal> {
         let client = self.client(caller)?;
-        let (topic, group) = self.place(request.topic.as_ref(), request.group.as_ref())?;
+        let (topic, group) =
+            self.topic_and_group(request.topic.as_ref(), request.group.as_ref())?;
         let first = &request.receipt_handle;
-        let held = self.received(&client, (&topic, &group), first, request.lite_topic)?;
-        let back = send_back(&held, request.message_id)?;
-        let answer = self.call(caller, &client, at(&held), Command::request(&back)).await?;
+        let in_flight = self.received(&client, (&topic, &group), first, request.lite_topic)?;
+        let back = send_back(&in_flight, request.message_id)?;
+        let answer = self.call(caller, &client, at(&in_flight), Command::request(&back)).await?;
         Refusal::check(&answer)?;
-        let answer = self.call(caller, &client, at(&held), Command::request(&ack(&held))).await?;
+        let answer =
+            self.call(caller, &client, at(&in_flight), Command::request(&ack(&in_flight))).await?;
         check_ack(&answer)?;
         client.release(first);
         Ok(ForwardMessageToDeadLetterQueueResponse { status: Some(ok()) })
@@ -151,12 +157,14 @@ impl Front {
     pub(crate) async fn move_to_dead_letters(
         &self,
         client: &Client,
-        held: &Held,
+        in_flight: &InFlight,
         message_id: String,
     ) -> Result<(), Refusal> {
-        let back = send_back(held, message_id)?;
-        Refusal::check(&self.ask_for(client, at(held), Command::request(&back)).await)?;
-        Refusal::check(&self.ask_for(client, at(held), Command::request(&ack(held))).await)
+        let back = send_back(in_flight, message_id)?;
+        Refusal::check(&self.ask_for(client, at(in_flight), Command::request(&back)).await)?;
+        Refusal::check(
+            &self.ask_for(client, at(in_flight), Command::request(&ack(in_flight))).await,
+        )
     }
 }
 
@@ -165,19 +173,18 @@ fn check_ack(answer: &Command) -> Result<(), Refusal> {
     let is_wrong = [ResponseCode::NoMessage, ResponseCode::MessageIllegal]
         .iter()
         .any(|code| answer.code == *code as i32);
-    Refusal::check(answer).map_err(|refusal| match is_wrong {
-        true => Refusal { code: Code::InvalidReceiptHandle, ..refusal },
-        false => refusal,
+    Refusal::check(answer).map_err(|refusal| {
+        if is_wrong { Refusal { code: Code::InvalidReceiptHandle, ..refusal } } else { refusal }
     })
 }
 
 /// The broker that has the message.
-fn at(held: &Held) -> To<'_> {
-    To::Named(&held.handle.broker)
+fn at(in_flight: &InFlight) -> To<'_> {
+    To::Named(&in_flight.handle.broker)
 }
 
-fn ack(held: &Held) -> AckMessage {
-    let Held { group, topic, handle, lite_topic, .. } = held;
+fn ack(in_flight: &InFlight) -> AckMessage {
+    let InFlight { group, topic, handle, lite_topic, .. } = in_flight;
     AckMessage {
         consumer_group: group.as_str().into(),
         topic: handle.stored_topic(topic, group).into(),
@@ -188,17 +195,20 @@ fn ack(held: &Held) -> AckMessage {
     }
 }
 
-fn send_back(held: &Held, message_id: String) -> Result<ConsumerSendMsgBack, Refusal> {
-    let offset = held.handle.physical_offset.ok_or_else(|| {
-        let text = format!("receipt handle `{}` does not say where the message lies", held.handle);
+fn send_back(in_flight: &InFlight, message_id: String) -> Result<ConsumerSendMsgBack, Refusal> {
+    let offset = in_flight.handle.physical_offset.ok_or_else(|| {
+        let text =
+            format!("receipt handle `{}` does not say where the message lies", in_flight.handle);
         Refusal::new(Code::InvalidReceiptHandle, text)
     })?;
     Ok(ConsumerSendMsgBack {
         offset,
-        group: held.group.as_str().into(),
+        group: in_flight.group.as_str().into(),
         delay_level: TO_DEAD_LETTERS,
         origin_msg_id: Some(message_id.into()),
-        origin_topic: Some(held.handle.stored_topic(&held.topic, &held.group).into()),
+        origin_topic: Some(
+            in_flight.handle.stored_topic(&in_flight.topic, &in_flight.group).into(),
+        ),
         unit_mode: None,
         max_reconsume_times: Some(0),
     })

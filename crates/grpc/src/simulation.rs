@@ -25,8 +25,8 @@ use skua_seeds::Random;
 
 use crate::brokers::OneBroker;
 use crate::client::{Caller, Client, Room, Stream};
-use crate::front::Front;
-use crate::front::tests::options;
+use crate::endpoint::Endpoint;
+use crate::endpoint::tests::options;
 use crate::handle::Handle;
 use crate::message::duration;
 use crate::proto::receive_message_response::Content;
@@ -36,14 +36,14 @@ use crate::proto::{
     HeartbeatRequest, MessageQueue, NotifyClientTerminationRequest, ReceiveMessageRequest,
     Resource, Settings, Subscription, TelemetryCommand, settings,
 };
-use crate::shell::Shell;
+use crate::runtime::GrpcRuntime;
 
 const SEEDS: u64 = 20;
 const STEPS: usize = 150;
 const MESSAGES: usize = 6;
 const CONSUMERS: usize = 3;
 const START: i64 = 1_800_000_000_000;
-/// The front looks for clients that are gone each second; a busy machine does it later. Longer times have
+/// The endpoint looks for clients that are gone each second; a busy machine does it later. Longer times have
 /// few looks, because each costs time here.
 const LOOK_MS: u64 = 3_000;
 const LOOK_MS_MAX: u64 = 20_000;
@@ -66,7 +66,7 @@ impl World {
     }
 }
 
-impl Shell for World {
+impl GrpcRuntime for World {
     fn now(&self) -> Millis {
         Millis(self.now.load(Relaxed))
     }
@@ -232,7 +232,7 @@ struct Run {
     dice: Random,
     world: Arc<World>,
     broker: Arc<Model>,
-    front: Arc<Front>,
+    endpoint: Arc<Endpoint>,
     restarted_at: i64,
     consumers: Vec<Consumer>,
     next_id: usize,
@@ -242,9 +242,9 @@ fn named(name: &str) -> Option<Resource> {
     Some(Resource { resource_namespace: String::new(), name: name.to_owned() })
 }
 
-fn front(world: &Arc<World>, broker: &Arc<Model>) -> Arc<Front> {
+fn endpoint(world: &Arc<World>, broker: &Arc<Model>) -> Arc<Endpoint> {
     let one = OneBroker::new("broker-a", broker.clone(), world.clone(), None);
-    Front::new(Arc::new(one), world.clone(), None, options())
+    Endpoint::new(Arc::new(one), world.clone(), None, options())
 }
 
 impl Run {
@@ -257,9 +257,10 @@ impl Run {
             last_pop: AtomicI64::new(0),
             minutes: 1 + dice.below(4) as i32,
         });
-        let front = front(&world, &broker);
+        let endpoint = endpoint(&world, &broker);
         let consumers = Vec::new();
-        let mut run = Self { dice, world, broker, front, restarted_at: 0, consumers, next_id: 0 };
+        let mut run =
+            Self { dice, world, broker, endpoint, restarted_at: 0, consumers, next_id: 0 };
         for at in 0..CONSUMERS {
             let consumer = run.new_consumer();
             run.consumers.push(consumer);
@@ -302,8 +303,8 @@ impl Run {
     fn connect(&mut self, at: usize) {
         self.calls(at);
         let caller = &self.consumers[at].caller;
-        let client = self.front.client(caller).expect("there is room");
-        let room = Room::new(&self.front.options.pushes, &client);
+        let client = self.endpoint.client(caller).expect("there is room");
+        let room = Room::new(&self.endpoint.options.pushes, &client);
         let number = client.opened(Stream(room.clone()));
         let subscription = Subscription { group: named("G"), ..Subscription::default() };
         let settings = Settings {
@@ -312,7 +313,7 @@ impl Run {
             ..Settings::default()
         };
         let told = TelemetryCommand { status: None, command: Some(Told::Settings(settings)) };
-        let answer = self.front.told(&client, &told).now_or_never().expect("at once");
+        let answer = self.endpoint.told(&client, &told).now_or_never().expect("at once");
         assert!(answer.expect("good settings").is_some());
         let consumer = &mut self.consumers[at];
         consumer.stream = Some((client, number, room));
@@ -354,11 +355,11 @@ impl Run {
                 if consumer.stream.is_some() && consumer.called_at + 10_000 <= self.now() {
                     self.calls(at);
                     let (caller, beat) = (&self.consumers[at].caller, HeartbeatRequest::default());
-                    let beat = self.front.heartbeat(caller, beat).now_or_never();
+                    let beat = self.endpoint.heartbeat(caller, beat).now_or_never();
                     assert!(beat.expect("at once").is_ok());
                 }
             }
-            self.front.run_due().now_or_never().expect("the model answers at once");
+            self.endpoint.run_due().now_or_never().expect("the model answers at once");
             self.world.run_tasks();
         }
     }
@@ -396,8 +397,8 @@ impl Run {
             long_polling_timeout: Some(duration(0)),
             ..ReceiveMessageRequest::default()
         };
-        let (front, caller) = (self.front.clone(), self.consumers[at].caller.clone());
-        let mut receiving = Box::pin(front.receive(&caller, request));
+        let (endpoint, caller) = (self.endpoint.clone(), self.consumers[at].caller.clone());
+        let mut receiving = Box::pin(endpoint.receive(&caller, request));
         let context = &mut Context::from_waker(Waker::noop());
         let gives_up = self.dice.one_in(8);
         let mut received = Pin::new(&mut receiving).poll(context);
@@ -467,7 +468,7 @@ impl Run {
                 invisible_duration: Some(duration(invisible)),
                 ..ChangeInvisibleDurationRequest::default()
             };
-            let changed = self.front.change_invisible(&caller, change).now_or_never();
+            let changed = self.endpoint.change_invisible(&caller, change).now_or_never();
             let changed = changed.expect("at once");
             if changed.is_ok() && !may_fail {
                 let visible_at = self.broker.messages()[message].visible_at;
@@ -477,7 +478,7 @@ impl Run {
         } else {
             let entry = AckMessageEntry { receipt_handle: receipt, ..AckMessageEntry::default() };
             let ack = AckMessageRequest { group, topic, entries: vec![entry] };
-            let acked = self.front.acknowledge(&caller, ack).now_or_never().expect("at once");
+            let acked = self.endpoint.acknowledge(&caller, ack).now_or_never().expect("at once");
             let code = acked.expect("an answer").status.map_or(0, |status| status.code);
             let is_done = self.broker.messages()[message].is_done;
             assert!(is_done || may_fail, "message {message} comes again after its end");
@@ -498,14 +499,14 @@ impl Run {
                 // It ends, and another takes its place.
                 let caller = self.consumers[at].caller.clone();
                 let ended =
-                    self.front.terminate(&caller, NotifyClientTerminationRequest::default());
+                    self.endpoint.terminate(&caller, NotifyClientTerminationRequest::default());
                 let ended = ended.now_or_never().expect("at once");
                 assert!(ended.is_ok());
                 self.replace(at);
             }
             25 => {
                 // The process of the endpoint is killed.
-                self.front = front(&self.world, &self.broker);
+                self.endpoint = endpoint(&self.world, &self.broker);
                 self.restarted_at = self.now();
                 (0..CONSUMERS).for_each(|at| self.consumers[at].stream = None);
             }
@@ -568,7 +569,7 @@ fn a_repeated_attempt_frees_the_messages_of_its_lost_answer() {
             attempt_id: Some(attempt.to_owned()),
             ..ReceiveMessageRequest::default()
         };
-        let mut receiving = Box::pin(run.front.receive(&run.consumers[0].caller, request));
+        let mut receiving = Box::pin(run.endpoint.receive(&run.consumers[0].caller, request));
         assert!(receiving.as_mut().now_or_never().is_none());
         run.world.run_tasks();
         let delivery = receiving.now_or_never().expect("answered").expect("accepted");

@@ -7,7 +7,7 @@ use prost::Message as _;
 use skua_protocol::body::HEARTBEAT_NAMES_MAX;
 
 use crate::client::{Caller, Client};
-use crate::front::Front;
+use crate::endpoint::Endpoint;
 use crate::message::{duration, full_name, topics_of};
 use crate::proto::retry_policy::Strategy;
 use crate::proto::telemetry_command::Command as Told;
@@ -38,7 +38,7 @@ fn check_size(settings: &Settings) -> Result<(), Refusal> {
     Ok(())
 }
 
-impl Front {
+impl Endpoint {
     /// Takes what a client sends on its telemetry stream; returns the answer, if there is one.
     pub(crate) async fn told(
         &self,
@@ -56,7 +56,7 @@ impl Front {
                     client_properties: HashMap::new(),
                     ..settings.clone()
                 };
-                client.set(Arc::new(kept), self.shell.now());
+                client.set(Arc::new(kept), self.runtime.now());
                 let command = Some(Told::Settings(settings));
                 return Ok(Some(TelemetryCommand { status: Some(ok()), command }));
             }
@@ -126,7 +126,7 @@ impl Front {
         _: HeartbeatRequest,
     ) -> Result<HeartbeatResponse, Refusal> {
         let client = self.client(caller)?;
-        client.use_assumed(self.shell.now());
+        client.use_assumed(self.runtime.now());
         self.register(caller, &client).await?;
         Ok(HeartbeatResponse { status: Some(ok()) })
     }

@@ -7,14 +7,14 @@ use skua_protocol::request::{
 
 use crate::brokers::To;
 use crate::client::Caller;
-use crate::front::Front;
+use crate::endpoint::Endpoint;
 use crate::handle::TransactionId;
 use crate::proto::{
     Code, EndTransactionRequest, EndTransactionResponse, TransactionResolution, TransactionSource,
 };
 use crate::refusal::{Refusal, ok};
 
-impl Front {
+impl Endpoint {
     pub async fn end_transaction(
         &self,
         caller: &Caller,

@@ -207,9 +207,10 @@ impl Probe {
         if self.link.is_java()
             && let Some(divergence) = self.search.ended(self.master.end)
         {
-            return ProbeAct::Done(match self.search.has_common() {
-                true => ProbeResult::Found(divergence),
-                false => ProbeResult::DiffersBefore,
+            return ProbeAct::Done(if self.search.has_common() {
+                ProbeResult::Found(divergence)
+            } else {
+                ProbeResult::DiffersBefore
             });
         }
         match act {

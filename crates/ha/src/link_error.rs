@@ -1,5 +1,6 @@
 //! The reasons why a connection between master and slave ends.
 
+use skua_protocol::ReplicaSetId;
 use skua_protocol::record::RecordError;
 
 /// Why a master and a slave cannot continue over this connection.
@@ -30,6 +31,16 @@ pub enum LinkError {
     TooFarBehind { end: u64, min: u64 },
     #[error("the slave has another broker name or cluster")]
     OtherGroup,
+    #[error(
+        "the slave belongs to replica set {slave}, but the master to replica set {master}. If this is \
+         the wrong master, correct namesrvAddr, haMasterAddress, controllerAddr or DNS. Otherwise \
+         decide whose messages count. Stop the other broker, run `skua store set-aside` there, and \
+         start it as a slave"
+    )]
+    OtherReplicaSet { slave: ReplicaSetId, master: ReplicaSetId },
+    /// The logs fit together. The slave saves this id and connects again.
+    #[error("the slave must save the replica set id {0} first")]
+    MustAdopt(ReplicaSetId),
     #[error(
         "the master has access control, and the slave has not shown the master's \
          innerClientAuthenticationCredentials yet; a slave of RocketMQ shows them within seconds, by \
@@ -73,5 +84,17 @@ impl LinkError {
         matches!(self, Self::Longer { .. } | Self::Different { .. } | Self::TooFarBehind { .. })
             || matches!(self, Self::OtherOffset { .. } | Self::OtherPlace { .. })
             || matches!(self, Self::NoRecord { .. } | Self::Parted { .. })
+            || matches!(self, Self::OtherReplicaSet { .. })
+    }
+
+    /// Names the real cause if the ids of slave and master are in `conflict`. The slave must not
+    /// truncate or replace its log for such a master.
+    pub(crate) fn between(self, conflict: Option<(ReplicaSetId, ReplicaSetId)>) -> Self {
+        match conflict {
+            Some((slave, master)) if !matches!(self, Self::MustAdopt(_)) => {
+                Self::OtherReplicaSet { slave, master }
+            }
+            _ => self,
+        }
     }
 }

@@ -5,12 +5,12 @@ mod with_epochs;
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use skua_protocol::Millis;
+use skua_protocol::{Millis, ReplicaSetId};
 
 use crate::entry::Admits;
 use crate::wire::{
     self, ASK_EPOCHS, ASK_EPOCHS_AS_LEARNER, Hello, INTRODUCTION, INTRODUCTION_WORDS, Introduction,
-    KNOCK_WORDS, PROOF, Versions,
+    KNOCK_WORDS, PROOF, REPLICA_SET, Versions,
 };
 use crate::{LinkError, Span, TAIL_LEN};
 use with_epochs::WithEpochs;
@@ -69,6 +69,16 @@ enum Stage {
     Running,
 }
 
+/// What a slave has said about its replica set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SlaveId {
+    /// Slaves of RocketMQ and of Skua 0.2.0 say nothing.
+    Untold,
+    /// The next word is the id.
+    Announced,
+    Told(Option<ReplicaSetId>),
+}
+
 /// The master's end of a connection to a slave.
 #[derive(Debug)]
 pub struct MasterLink {
@@ -82,6 +92,8 @@ pub struct MasterLink {
     proof: Option<Vec<u64>>,
     /// The slave may have the log.
     is_admitted: bool,
+    replica_set_id: Option<ReplicaSetId>,
+    slave_id: SlaveId,
     /// The next offset to send.
     next: u64,
     /// Reports up to this offset are believed even if this connection has sent nothing, because an
@@ -123,6 +135,8 @@ impl MasterLink {
             out: VecDeque::new(),
             introduction: None,
             proof: None,
+            replica_set_id: None,
+            slave_id: SlaveId::Untold,
             next: 0,
             trusted,
             requested: None,
@@ -140,6 +154,33 @@ impl MasterLink {
             lag_ms: 0,
             error: None,
             with_epochs: None,
+        }
+    }
+
+    /// Sets the master's replica set id. A slave that knows of such ids gets the log, and counts as a
+    /// copy, only after it has saved this one.
+    pub fn in_replica_set(mut self, id: Option<ReplicaSetId>) -> Self {
+        self.replica_set_id = id;
+        self
+    }
+
+    /// The ids of slave and master, if they differ.
+    fn conflict(&self) -> Option<(ReplicaSetId, ReplicaSetId)> {
+        let SlaveId::Told(slave) = self.slave_id else { return None };
+        ReplicaSetId::conflict(slave, self.replica_set_id)
+    }
+
+    /// Checks the id of a slave whose log is a part of the master's log.
+    fn check_replica_set(&self, has_same_records: bool) -> Result<(), LinkError> {
+        match (self.slave_id, self.replica_set_id) {
+            (SlaveId::Told(Some(slave)), Some(master)) if slave == master => Ok(()),
+            (SlaveId::Told(Some(slave)), Some(master)) if !has_same_records => {
+                Err(LinkError::OtherReplicaSet { slave, master })
+            }
+            // One log gets a second id if its store was without the first one, as after a time with
+            // RocketMQ. Records have times and hosts, so no other installation has the same ones.
+            (SlaveId::Told(_), Some(master)) => Err(LinkError::MustAdopt(master)),
+            _ => Ok(()),
         }
     }
 
@@ -237,13 +278,21 @@ impl MasterLink {
             self.proof = None;
             return if self.is_admitted { Ok(()) } else { Err(LinkError::Stranger) };
         }
+        if self.slave_id == SlaveId::Announced {
+            self.slave_id = SlaveId::Told(ReplicaSetId::from_word(word as u64));
+            return Ok(());
+        }
         match (self.stage, word) {
             (
                 Stage::Silent { .. } | Stage::Greeted,
-                0.. | INTRODUCTION | ASK_EPOCHS | ASK_EPOCHS_AS_LEARNER,
+                0.. | INTRODUCTION | REPLICA_SET | ASK_EPOCHS | ASK_EPOCHS_AS_LEARNER,
             ) if !self.is_admitted => Err(LinkError::Stranger),
             (Stage::Greeted, PROOF) => {
                 self.proof = Some(Vec::with_capacity(4));
+                Ok(())
+            }
+            (Stage::Greeted, REPLICA_SET) => {
+                self.slave_id = SlaveId::Announced;
                 Ok(())
             }
             (Stage::Silent { knocks }, -1) => {
@@ -252,8 +301,9 @@ impl MasterLink {
                     self.is_skua = true;
                     self.stage = Stage::Greeted;
                     let MasterRules { group, file_size, ref admits, .. } = self.rules;
-                    let nonce = admits.nonce();
-                    self.out.push_back(wire::hello(&Hello { group, file_size, log, nonce }));
+                    let (nonce, replica_set_id) = (admits.nonce(), self.replica_set_id);
+                    let hello = Hello { group, file_size, log, nonce, replica_set_id };
+                    self.out.push_back(wire::hello(&hello));
                 }
                 Ok(())
             }
@@ -339,6 +389,10 @@ impl MasterLink {
             self.error = Some(LinkError::Different { end: introduction.log.end });
             return;
         }
+        if let Err(error) = self.check_replica_set(introduction.tail_from < introduction.log.end) {
+            self.error = Some(error);
+            return;
+        }
         self.next = introduction.begin;
         self.requested = Some(introduction.begin);
         self.acked = Some(introduction.log.end);
@@ -369,8 +423,12 @@ impl MasterLink {
     pub fn act(&mut self, log: Span, now: Millis) -> MasterAct {
         self.follow_clock(now);
         if let Some(error) = &self.error {
-            let farewell = self.is_skua.then(|| wire::refusal(&error.to_string()));
-            return MasterAct::Close(error.clone(), farewell);
+            let error = error.clone().between(self.conflict());
+            let farewell = match error {
+                LinkError::MustAdopt(id) => Some(wire::adopt(id)),
+                _ => self.is_skua.then(|| wire::refusal(&error.to_string())),
+            };
+            return MasterAct::Close(error, farewell);
         }
         if let Some(bytes) = self.out.pop_front() {
             self.written_at = now;

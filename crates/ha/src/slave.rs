@@ -5,8 +5,8 @@ mod with_epochs;
 use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
-use skua_protocol::Millis;
 use skua_protocol::record::{Peek, Record, RecordError, next};
+use skua_protocol::{Millis, ReplicaSetId};
 
 use crate::entry::Key;
 use crate::wire::auto_switch::FromSlave;
@@ -103,6 +103,11 @@ pub struct SlaveLink {
     /// The part of the log that a Skua master of this group has.
     master: Option<Span>,
     error: Option<LinkError>,
+    /// True if this link tells the master `replica_set_id`.
+    names_replica_set: bool,
+    replica_set_id: Option<ReplicaSetId>,
+    /// The ids of slave and master, if they differ.
+    conflict: Option<(ReplicaSetId, ReplicaSetId)>,
     /// `None` outside of controller mode.
     epoch_rules: Option<EpochRules>,
     master_epochs: Option<Epochs>,
@@ -130,12 +135,22 @@ impl SlaveLink {
             accepted: false,
             master: None,
             error: None,
+            names_replica_set: false,
+            replica_set_id: None,
+            conflict: None,
             epoch_rules: None,
             master_epochs: None,
             confirmed: None,
             rules,
             own,
         }
+    }
+
+    /// Sets the slave's replica set id. If the master has another one, the link ends with
+    /// [`LinkError::MustAdopt`] or [`LinkError::OtherReplicaSet`] before any record comes.
+    pub fn in_replica_set(mut self, id: Option<ReplicaSetId>) -> Self {
+        (self.names_replica_set, self.replica_set_id) = (true, id);
+        self
     }
 
     /// True if the master is a Skua broker.
@@ -192,7 +207,7 @@ impl SlaveLink {
         self.input.extend_from_slice(bytes);
         let done = self.parse().and_then(|()| self.check());
         if let Err(error) = done {
-            self.error = Some(error);
+            self.error = Some(error.between(self.conflict));
         }
     }
 
@@ -275,6 +290,11 @@ impl SlaveLink {
                     let (slave, master) = (self.rules.file_size, hello.file_size);
                     return Err(LinkError::FileSize { slave, master });
                 }
+                if self.names_replica_set && hello.replica_set_id.is_some() {
+                    self.conflict =
+                        ReplicaSetId::conflict(self.replica_set_id, hello.replica_set_id);
+                    self.out.push_back(wire::replica_set(self.replica_set_id));
+                }
                 self.master = Some(hello.log);
                 let Some(rules) = &self.epoch_rules else { return self.compare_ends(hello) };
                 let word = if rules.is_learner { ASK_EPOCHS_AS_LEARNER } else { ASK_EPOCHS };
@@ -290,6 +310,7 @@ impl SlaveLink {
                 (self.accepted, self.confirmed) = (true, Some(offset));
                 Ok(())
             }
+            (Control::Adopt(id), Stage::Running) => Err(LinkError::MustAdopt(id)),
             (Control::Refusal(why), _) => {
                 // A refusal comes as text, so the text is compared.
                 let different = LinkError::Different { end: self.own.end };
@@ -467,9 +488,10 @@ impl SlaveLink {
         if is_due {
             self.reported = Some(held);
             self.written_at = now;
-            return SlaveAct::Write(match self.speaks_auto_switch() {
-                true => FromSlave::Report(held as i64).encode(),
-                false => Bytes::copy_from_slice(&wire::report(held)),
+            return SlaveAct::Write(if self.speaks_auto_switch() {
+                FromSlave::Report(held as i64).encode()
+            } else {
+                Bytes::copy_from_slice(&wire::report(held))
             });
         }
         SlaveAct::Wait(beat.min(give_up))

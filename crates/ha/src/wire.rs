@@ -23,6 +23,13 @@
 //! ```text
 //! slave, words: PROOF | 4 words of the answer
 //! ```
+//! A master with a replica set id appends it to its hello. The slave then sends its own id, or 0.
+//! If the ids differ, the master sends no log. It refuses the slave, or tells it to adopt the id
+//! (a frame of kind 6).
+//!
+//! ```text
+//! slave, words: REPLICA_SET | id
+//! ```
 //! In controller mode the slave then sends the word `ASK_EPOCHS`. The master sends two more kinds of
 //! frames: 4 its epochs, 5 its confirm offset. Java's brokers use other frames in this mode; those
 //! are in `auto_switch.rs`.
@@ -30,6 +37,7 @@
 pub(crate) mod auto_switch;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use skua_protocol::ReplicaSetId;
 
 use crate::entry::Nonce;
 use crate::{EpochStart, Epochs, Span};
@@ -50,6 +58,8 @@ pub(crate) const INTRODUCTION: i64 = i64::MIN + 0x53_4b55_4102;
 pub(crate) const INTRODUCTION_WORDS: usize = 8;
 /// The word that starts a slave's answer to the master's nonce. Four words follow.
 pub(crate) const PROOF: i64 = i64::MIN + 0x53_4b55_4103;
+/// The word before the replica set id of a slave.
+pub(crate) const REPLICA_SET: i64 = i64::MIN + 0x53_4b55_4104;
 /// The word by which a slave in controller mode asks for the master's epochs.
 pub(crate) const ASK_EPOCHS: i64 = i64::MIN + 0x53_4b55_4110;
 /// Like [`ASK_EPOCHS`], from a slave that must not join the sync-state set.
@@ -64,6 +74,7 @@ const REFUSAL: u8 = 2;
 const VERSIONS: u8 = 3;
 const EPOCHS: u8 = 4;
 const CONFIRMED: u8 = 5;
+const ADOPT: u8 = 6;
 
 /// The first frame of a master to a Skua slave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +83,7 @@ pub(crate) struct Hello {
     pub file_size: u64,
     pub log: Span,
     pub nonce: Option<Nonce>,
+    pub replica_set_id: Option<ReplicaSetId>,
 }
 
 /// The introduction of a Skua slave.
@@ -105,6 +117,7 @@ pub(crate) enum Control {
     Versions(Versions),
     Epochs(Epochs),
     Confirmed(u64),
+    Adopt(ReplicaSetId),
     /// A kind from a later version of Skua.
     Unknown,
 }
@@ -141,7 +154,16 @@ fn numbers(kind: u8, numbers: &[u64]) -> Bytes {
 pub(crate) fn hello(hello: &Hello) -> Bytes {
     let own = [hello.group, hello.file_size, hello.log.min, hello.log.end];
     let nonce = hello.nonce.iter().flatten().copied();
-    numbers(HELLO, &own.into_iter().chain(nonce).collect::<Vec<_>>())
+    let id = hello.replica_set_id.map(|id| ReplicaSetId::to_word(Some(id)));
+    numbers(HELLO, &own.into_iter().chain(nonce).chain(id).collect::<Vec<_>>())
+}
+
+pub(crate) fn adopt(id: ReplicaSetId) -> Bytes {
+    numbers(ADOPT, &[ReplicaSetId::to_word(Some(id))])
+}
+
+pub(crate) fn replica_set(id: Option<ReplicaSetId>) -> Bytes {
+    [REPLICA_SET as u64, ReplicaSetId::to_word(id)].into_iter().flat_map(u64::to_be_bytes).collect()
 }
 
 pub(crate) fn versions(versions: &Versions) -> Bytes {
@@ -184,7 +206,9 @@ pub(crate) fn read_control(content: &[u8]) -> Control {
     let hello = || {
         let (group, file_size, log) = (word(0)?, word(1)?, Span { min: word(2)?, end: word(3)? });
         let nonce = words.get(4..8).map(|_| [4, 5, 6, 7].map(|nth| word(nth).unwrap_or(0)));
-        Some(Control::Hello(Hello { group, file_size, log, nonce }))
+        let replica_set_id =
+            word(if nonce.is_some() { 8 } else { 4 }).and_then(ReplicaSetId::from_word);
+        Some(Control::Hello(Hello { group, file_size, log, nonce, replica_set_id }))
     };
     let versions = || {
         Some(Control::Versions(Versions {
@@ -200,6 +224,7 @@ pub(crate) fn read_control(content: &[u8]) -> Control {
         VERSIONS => versions().unwrap_or(Control::Unknown),
         EPOCHS => Control::Epochs(read_epochs(rest)),
         CONFIRMED => word(0).map_or(Control::Unknown, Control::Confirmed),
+        ADOPT => word(0).and_then(ReplicaSetId::from_word).map_or(Control::Unknown, Control::Adopt),
         REFUSAL => Control::Refusal(String::from_utf8_lossy(rest).into_owned()),
         _ => Control::Unknown,
     }

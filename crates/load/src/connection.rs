@@ -127,9 +127,10 @@ impl Connection {
 
     /// Waits until there is something to read, or room to write the requests that are left.
     async fn wait(&mut self) -> Result<(), ConnectionError> {
-        let interest = match self.written < self.output.len() {
-            true => Interest::READABLE | Interest::WRITABLE,
-            false => Interest::READABLE,
+        let interest = if self.written < self.output.len() {
+            Interest::READABLE | Interest::WRITABLE
+        } else {
+            Interest::READABLE
         };
         loop {
             tokio::select! {

@@ -150,7 +150,7 @@ async fn store(
         }
         while let Some(request) = frame::decode(&mut input).map_err(io::Error::other)? {
             // The load also creates its topic, and that request has no such header.
-            if let Ok(header) = SendHeader::read(RequestCode::SendMessageV2, &request) {
+            if let Ok(header) = SendHeader::read(RequestCode::SendMessageV2, &request.fields) {
                 let properties = header.properties.unwrap_or_default().as_bytes();
                 for part in [&RECORD_HEAD, &*request.body, header.topic.as_bytes(), properties] {
                     records.extend_from_slice(part);

@@ -96,9 +96,10 @@ pub fn run(args: &Args) -> ExitCode {
 
 fn print(common: &Common, report: Result<Report, BenchError>) -> Result<ExitCode, BenchError> {
     let report = report?;
-    match common.json {
-        true => print_json(&report)?,
-        false => skua_admin::say(&report.to_string()),
+    if common.json {
+        print_json(&report)?
+    } else {
+        skua_admin::say(&report.to_string())
     }
     Ok(ExitCode::from(u8::from(report.messages == 0)))
 }
@@ -119,9 +120,10 @@ fn wait_for_end_of_input() -> Result<(), BenchError> {
 }
 
 async fn hold_connections(args: &Connect) -> Result<ExitCode, BenchError> {
-    match args.grpc {
-        true => hold(grpc::connect(args).await?).await,
-        false => hold(connect::run(args).await?).await,
+    if args.grpc {
+        hold(grpc::connect(args).await?).await
+    } else {
+        hold(connect::run(args).await?).await
     }
 }
 

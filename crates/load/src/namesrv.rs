@@ -131,9 +131,10 @@ impl<F: FnMut() -> u64, const DIGITS: usize> Jobs for Numbered<F, DIGITS> {
         _: Option<&mut Tally>,
         _: &mut Vec<u8>,
     ) -> Step {
-        match answer.code == ResponseCode::Success as i32 {
-            true => Step::Done { messages: 1, bytes: answer.body.len() as u64 },
-            false => Step::Refused { messages: 1 },
+        if answer.code == ResponseCode::Success as i32 {
+            Step::Done { messages: 1, bytes: answer.body.len() as u64 }
+        } else {
+            Step::Refused { messages: 1 }
         }
     }
 }

@@ -132,9 +132,10 @@ impl Calls {
                 let waits = self.broker.role() == Role::Master
                     && !keys.skip_pre_online
                     && waited < keys.broker_not_active_timeout_millis;
-                match waits && !has_progress {
-                    true => self.invite(&listed.unwrap_or_default()).await,
-                    false => drop(online.send_replace(true)),
+                if waits && !has_progress {
+                    self.invite(&listed.unwrap_or_default()).await
+                } else {
+                    online.send_replace(true);
                 }
             }
             runtime

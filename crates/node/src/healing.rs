@@ -14,11 +14,12 @@ use skua_config::Settings;
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::ReadLog;
 use skua_protocol::sync::lock;
-use skua_protocol::{PhysicalOffset, ResponseCode};
+use skua_protocol::{PhysicalOffset, ReplicaSetId, ResponseCode};
 use skua_remoting::CallError;
 use skua_store::{CHECKSUMS_FOLDER, Fetched, OtherCopies, Store, StoreOptions};
 
 use crate::name_servers::NameServers;
+use crate::replica_set::{ReplicaSet, id_at};
 use crate::replication::from_slaves::Slaves;
 use crate::replication::java;
 use crate::replication::survey::survey;
@@ -66,6 +67,8 @@ struct OwnBroker {
     settings: Arc<Settings>,
     namesrvs: NameServers,
     address: String,
+    /// `None` in a Raft group.
+    replica_set: Option<Arc<ReplicaSet>>,
 }
 
 struct Member {
@@ -93,11 +96,12 @@ impl Copies {
         settings: &Arc<Settings>,
         namesrvs: &NameServers,
         address: &str,
+        replica_set: Option<Arc<ReplicaSet>>,
     ) -> Arc<Self> {
         let known = saved_members(runtime, settings);
         let known = known.lines().filter(|line| !line.is_empty() && *line != address);
         let (settings, namesrvs, address) = (settings.clone(), namesrvs.clone(), address.into());
-        let own = Some(OwnBroker { settings, namesrvs, address });
+        let own = Some(OwnBroker { settings, namesrvs, address, replica_set });
         Arc::new(Self { own, ..Self::at(runtime, known) })
     }
 
@@ -158,6 +162,14 @@ impl Copies {
     async fn fetch(&self, member: &str, at: u64, len: usize) -> anyhow::Result<Bytes> {
         let runtime = &self.runtime;
         let client = runtime.client();
+        let own = self.own.as_ref().and_then(|own| own.replica_set.as_ref()?.id());
+        if own.is_some()
+            && let Some((own, other)) =
+                ReplicaSetId::conflict(own, id_at(&client, member, CALL_MS).await?)
+        {
+            tracing::warn!(member, %own, %other, "no bytes are taken from a broker of another replica set");
+            return Ok(Bytes::new());
+        }
         let request = ReadLog { offset: at.try_into()?, length: len.try_into()? };
         match client.request_with_body(member, &request, "", CALL_MS).await {
             Err(CallError::Refused { code, .. })

@@ -1,55 +1,50 @@
-//! Where this broker's master is.
+//! Follows the address of this broker's master.
 
-use skua_config::Settings;
-use tokio::sync::watch;
+use std::sync::Arc;
 
-/// The addresses of this group's master, as far as they are known.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MasterAddresses {
-    /// The master's replication address.
-    pub ha: Option<String>,
-    /// The master's address for requests.
-    pub address: Option<String>,
-}
+use skua_broker::{Broker, MasterAddresses};
 
+/// The master that a link copies from.
+#[derive(Clone)]
 pub struct KnownMaster {
-    pub addresses: watch::Sender<MasterAddresses>,
-    /// The configuration has the master's replication address.
-    fixed_ha: bool,
-    /// An election decides who is master, so the name servers' answers do not count.
-    is_elected: bool,
+    /// `None` if the master never changes.
+    broker: Option<Arc<Broker>>,
+    seen: MasterAddresses,
 }
 
 impl KnownMaster {
-    pub fn new(settings: &Settings) -> Self {
-        let ha = settings.store.ha_master_address.clone();
-        Self {
-            fixed_ha: ha.is_some(),
-            addresses: watch::Sender::new(MasterAddresses { ha, address: None }),
-            is_elected: settings.store.enable_dleger_commit_log
-                || settings.broker.enable_controller_mode,
-        }
+    /// The master in the broker's `Leadership`.
+    pub fn of(broker: Arc<Broker>) -> Self {
+        Self { broker: Some(broker), seen: MasterAddresses::default() }
     }
 
-    /// Takes the master's addresses from a name server's answer. They are empty while there is no
-    /// master.
-    pub fn found(&self, ha: Option<&str>, address: Option<&str>) {
-        if self.is_elected {
-            return;
+    pub fn fixed(addresses: MasterAddresses) -> Self {
+        Self { broker: None, seen: addresses }
+    }
+
+    /// The present addresses.
+    pub fn get(&self) -> MasterAddresses {
+        let published = self.broker.as_ref().map(|broker| broker.leadership().master.clone());
+        published.unwrap_or_else(|| self.seen.clone())
+    }
+
+    /// Like [`get`](Self::get), but [`changed`](Self::changed) then waits for other addresses.
+    pub fn refresh(&mut self) -> &MasterAddresses {
+        self.seen = self.get();
+        &self.seen
+    }
+
+    /// Returns when the addresses differ from those of its last call, or of `refresh`.
+    pub async fn changed(&mut self) {
+        let Some(broker) = &self.broker else { return std::future::pending().await };
+        loop {
+            let changed = broker.role_changed();
+            let leadership = broker.leadership();
+            if leadership.master != self.seen {
+                self.seen.clone_from(&leadership.master);
+                return;
+            }
+            changed.await;
         }
-        let given = |text: Option<&str>| text.filter(|text| !text.is_empty()).map(str::to_owned);
-        let (ha, address) = (given(ha), given(address));
-        self.addresses.send_if_modified(|addresses| {
-            let mut next = addresses.clone();
-            if !self.fixed_ha && ha.is_some() {
-                next.ha = ha;
-            }
-            if address.is_some() {
-                next.address = address;
-            }
-            let changed = next != *addresses;
-            *addresses = next;
-            changed
-        });
     }
 }

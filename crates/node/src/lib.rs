@@ -20,6 +20,7 @@ mod peer_auth;
 mod peer_connections;
 mod refill;
 mod registration;
+mod replica_set;
 mod replication;
 mod role;
 mod routes;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use skua_broker::{Broker, BrokerOptions};
+use skua_broker::{Broker, BrokerOptions, ReplicaSetOptions};
 use skua_config::{BrokerRole, Settings};
 use skua_ha::Replicas;
 use skua_raft::GroupOptions;
@@ -19,18 +19,18 @@ use crate::elector::controller::{self, Member};
 use crate::elector::raft::{self, Control, Raft, peers};
 use crate::healing::Copies;
 use crate::java_slaves::JavaSlaves;
-use crate::known_master::KnownMaster;
 use crate::name_servers::NameServers;
 use crate::neighbours::Neighbours;
 use crate::outbound::OutboundCalls;
 use crate::peer_auth::PeerAuth;
 use crate::refill;
 use crate::registration::{self, RegisteredAt, Registrar};
+use crate::replica_set::ReplicaSet;
 use crate::replication::from_slaves::Slaves;
 use crate::replication::{EpochLog, MasterStart, Replication};
 use crate::role::RoleChanger;
 use crate::routes::Routes;
-use crate::runtime::{Runtime, Task, Thread};
+use crate::runtime::{CallerOptions, Runtime, Task, Thread};
 use crate::switch::Switch;
 use crate::text::host_and_port;
 
@@ -53,7 +53,7 @@ pub struct Serving<'a> {
     pub settings: &'a Arc<Settings>,
     pub broker: &'a Arc<Broker>,
     pub java_slaves: &'a Arc<JavaSlaves>,
-    /// In a Raft group, each connection to the leader must pass this check.
+    /// Each connection to the master must pass this check.
     pub leader_check: Option<Arc<dyn ServerCheck>>,
 }
 
@@ -91,7 +91,7 @@ impl Node {
         }
         let settings = Arc::new(settings);
         let is_slave = settings.store.broker_role == BrokerRole::Slave && group.is_none();
-        let (store, name_servers, copies) =
+        let OpenedStore { store, name_servers, copies, replica_set } =
             open_store(runtime, &settings, group.as_ref(), &address).await?;
 
         let client = runtime.client();
@@ -109,7 +109,6 @@ impl Node {
         let epoch_log =
             store.is_controlled().then(|| EpochLog::open(runtime, store.clone(), &settings));
         let epoch_log = epoch_log.transpose()?;
-        let master = Arc::new(KnownMaster::new(&settings));
         let cluster = settings.broker.broker_cluster_name.clone();
         let outbound = Arc::new(OutboundCalls {
             runtime: runtime.clone(),
@@ -123,10 +122,11 @@ impl Node {
                 cluster,
             ),
             client: client.clone(),
-            master: master.clone(),
+            role: Default::default(),
             switch: Default::default(),
             group: Default::default(),
-            to_leader: Default::default(),
+            to_replicas: Default::default(),
+            replica_set: replica_set.clone(),
             epoch_log: epoch_log.clone(),
         });
         let replicas =
@@ -134,7 +134,8 @@ impl Node {
         let options = BrokerOptions {
             settings: settings.clone(),
             store: store.clone(),
-            outside: outbound.clone(),
+            runtime: outbound.clone(),
+            replica_set: ReplicaSetOptions::of(&settings),
             replicas: replicas.clone(),
             address: store_host,
             broker_addr: address.clone(),
@@ -148,7 +149,18 @@ impl Node {
             broker.forward_to_master();
         }
         broker.follow_store();
-        let role = RoleChanger::new(runtime.clone(), broker.clone(), store.clone(), master.clone());
+        let role = RoleChanger::new(
+            runtime.clone(),
+            broker.clone(),
+            store.clone(),
+            &settings,
+            replica_set.clone(),
+        );
+        let _ = outbound.role.set(Arc::downgrade(&role));
+        if let Some(set) = replica_set.clone().filter(|_| broker.is_master()) {
+            // A master that lacks nothing serves without a promotion.
+            runtime.spawn_blocking(move |_| set.draw_if_missing()).await?;
+        }
 
         let raft = match group {
             Some(group) => {
@@ -163,10 +175,14 @@ impl Node {
             }
             None => None,
         };
-        let leader_check = raft.as_ref().and_then(|raft| raft.leader_check(&auth));
+        let leader_check = match &raft {
+            Some(raft) => raft.leader_check(&auth),
+            None => replica_set.as_ref().and_then(|set| set.check(&store, &auth)),
+        };
+        let checked = CallerOptions { check: leader_check.clone(), ..CallerOptions::default() };
+        let _ = outbound.to_replicas.set(runtime.client_with(checked));
         if let Some(raft) = &raft {
             let _ = outbound.group.set(raft.control());
-            let _ = outbound.to_leader.set(runtime.checking_client(leader_check.clone()));
         }
         let (due_runs, ends_timed_work) = (Arc::<Notify>::default(), Arc::<AtomicBool>::default());
         let tasks = vec![
@@ -188,7 +204,7 @@ impl Node {
 
         let serves = Arc::new(watch::Sender::new(raft.is_some()));
         let mut replication = None;
-        if raft.is_none() {
+        if let Some(replica_set) = replica_set.clone() {
             let (serves, epoch_log) = (serves.clone(), epoch_log.clone());
             let started = Replication::start(
                 runtime,
@@ -196,7 +212,7 @@ impl Node {
                 store.clone(),
                 settings.clone(),
                 replicas.clone(),
-                MasterStart { auth, slaves, lacks, serves, java_slaves, epoch_log },
+                MasterStart { auth, slaves, lacks, serves, java_slaves, epoch_log, replica_set },
             )?;
             let _ = outbound.switch.set(Arc::new(Switch::new(
                 runtime.clone(),
@@ -207,12 +223,13 @@ impl Node {
             )));
             replication = Some(started);
         }
-        let parts = epoch_log.map(|log| controller::Parts {
+        let parts = epoch_log.zip(replica_set).map(|(log, replica_set)| controller::Parts {
             runtime: runtime.clone(),
             broker: broker.clone(),
             store: store.clone(),
             log,
-            role,
+            replica_set,
+            role: role.clone(),
             settings: settings.clone(),
             serves: serves.clone(),
         });
@@ -224,7 +241,7 @@ impl Node {
             broker: broker.clone(),
             client,
             requests: outbound.registrations.clone(),
-            master,
+            role,
         };
         let registrar = Registrar::start(parts, name_servers, online);
         let node = Self {
@@ -309,13 +326,21 @@ impl Node {
     }
 }
 
+struct OpenedStore {
+    store: Arc<Store>,
+    name_servers: NameServers,
+    copies: Arc<Copies>,
+    /// `None` in a Raft group.
+    replica_set: Option<Arc<ReplicaSet>>,
+}
+
 /// Does what the last run has requested, and opens the store. Damage is healed from other brokers.
 async fn open_store(
     runtime: &Runtime,
     settings: &Arc<Settings>,
     group: Option<&GroupOptions>,
     address: &str,
-) -> anyhow::Result<(Arc<Store>, NameServers, Arc<Copies>)> {
+) -> anyhow::Result<OpenedStore> {
     let (mut options, disk) = (runtime.store_options(settings)?, &**runtime.disk());
     let is_slave = settings.store.broker_role == BrokerRole::Slave && group.is_none();
     let root = options.root.clone();
@@ -326,8 +351,10 @@ async fn open_store(
     if !is_slave && group.is_none() && !settings.broker.enable_controller_mode {
         check_tables(&options, disk).with_context(cannot_open)?;
     }
+    let replica_set = group.is_none().then(|| ReplicaSet::open(runtime, &root));
+    let replica_set = replica_set.transpose().with_context(cannot_open)?;
     let name_servers = NameServers::start(runtime, &settings.broker).await?;
-    let copies = Copies::of_broker(runtime, settings, &name_servers, address);
+    let copies = Copies::of_broker(runtime, settings, &name_servers, address, replica_set.clone());
     if let Some(group) = group
         && let Err(error) = raft::prepare_store(runtime, group, &mut options)
     {
@@ -348,7 +375,7 @@ async fn open_store(
     if ends_at.is_some() {
         refill::truncation_done(disk, &root)?;
     }
-    Ok((store, name_servers, copies))
+    Ok(OpenedStore { store, name_servers, copies, replica_set })
 }
 
 /// Runs the broker's timed work at each of its deadlines, and when the broker asks for it.

@@ -1,23 +1,24 @@
-//! Implements what the broker needs from its process ([`Outside`]).
+//! Implements what the broker needs from its process ([`BrokerRuntime`]).
 
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::task::AtomicWaker;
-use skua_broker::{CallFailed, Outside};
+use skua_broker::{BrokerRuntime, CallFailed};
 use skua_config::Settings;
 use skua_ha::Epochs;
 use skua_protocol::body::RouteData;
 use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
 use skua_protocol::service::BoxFuture;
-use skua_protocol::{Command, Millis};
+use skua_protocol::{Command, Millis, ReplicaSetId};
 use skua_remoting::CallError;
 
 use crate::elector::raft::Control;
-use crate::known_master::KnownMaster;
 use crate::neighbours::Neighbours;
 use crate::registration::Requests;
+use crate::replica_set::ReplicaSet;
 use crate::replication::EpochLog;
+use crate::role::RoleChanger;
 use crate::routes::Routes;
 use crate::runtime::{Client, Runtime};
 use crate::switch::Switch;
@@ -36,13 +37,16 @@ pub struct OutboundCalls {
     pub routes: Arc<Routes>,
     pub neighbours: Arc<Neighbours>,
     pub client: Client,
-    pub master: Arc<KnownMaster>,
+    /// Set before the ports open.
+    pub role: OnceLock<Weak<RoleChanger>>,
     /// Set when the broker has started.
     pub switch: OnceLock<Arc<Switch>>,
     /// Set if a group elects its master.
     pub group: OnceLock<Arc<Control>>,
-    /// Set in such a group. Its members call only their leader.
-    pub to_leader: OnceLock<Client>,
+    /// Calls only brokers of this replica set or Raft group. Set before the ports open.
+    pub to_replicas: OnceLock<Client>,
+    /// `None` in a Raft group.
+    pub replica_set: Option<Arc<ReplicaSet>>,
     /// Set in controller mode.
     pub epoch_log: Option<Arc<EpochLog>>,
 }
@@ -58,7 +62,26 @@ impl OutboundCalls {
     }
 }
 
-impl Outside for OutboundCalls {
+fn call(
+    client: &Client,
+    addr: &str,
+    request: Command,
+    timeout_ms: u64,
+) -> BoxFuture<Result<Command, CallFailed>> {
+    let (client, addr) = (client.clone(), addr.to_owned());
+    Box::pin(async move {
+        client.call(&addr, request, timeout_ms).await.map_err(|error| match error {
+            CallError::Lookup { .. }
+            | CallError::Connect { .. }
+            | CallError::ConnectTimeout { .. }
+            | CallError::Full { .. }
+            | CallError::GoAway { .. } => CallFailed::NotSent(error.to_string()),
+            _ => CallFailed::NoAnswer(error.to_string()),
+        })
+    })
+}
+
+impl BrokerRuntime for OutboundCalls {
     fn now(&self) -> Millis {
         self.runtime.now()
     }
@@ -69,7 +92,9 @@ impl Outside for OutboundCalls {
 
     fn master_is_at(&self, ha: &str, address: Option<&str>) {
         self.ask_controller();
-        self.master.found(Some(ha), address);
+        if let Some(role) = self.role.get().and_then(Weak::upgrade) {
+            role.master_found(Some(ha), address);
+        }
     }
 
     fn has_lease(&self) -> bool {
@@ -99,28 +124,26 @@ impl Outside for OutboundCalls {
         self.due.wake();
     }
 
-    fn master(&self) -> Option<String> {
-        self.master.addresses.borrow().address.clone()
-    }
-
     fn call(
         &self,
         addr: &str,
         request: Command,
         timeout_ms: u64,
     ) -> BoxFuture<Result<Command, CallFailed>> {
-        let client = self.to_leader.get().unwrap_or(&self.client).clone();
-        let addr = addr.to_owned();
-        Box::pin(async move {
-            client.call(&addr, request, timeout_ms).await.map_err(|error| match error {
-                CallError::Lookup { .. }
-                | CallError::Connect { .. }
-                | CallError::ConnectTimeout { .. }
-                | CallError::Full { .. }
-                | CallError::GoAway { .. } => CallFailed::NotSent(error.to_string()),
-                _ => CallFailed::NoAnswer(error.to_string()),
-            })
-        })
+        call(self.to_replicas.get().unwrap_or(&self.client), addr, request, timeout_ms)
+    }
+
+    fn call_other(
+        &self,
+        addr: &str,
+        request: Command,
+        timeout_ms: u64,
+    ) -> BoxFuture<Result<Command, CallFailed>> {
+        call(&self.client, addr, request, timeout_ms)
+    }
+
+    fn replica_set_id(&self) -> Option<ReplicaSetId> {
+        self.replica_set.as_ref()?.id()
     }
 
     fn call_broker(
@@ -136,6 +159,11 @@ impl Outside for OutboundCalls {
     fn raft_control(&self, asked: RaftControl) -> BoxFuture<Result<Vec<u8>, String>> {
         let group = self.group.get().cloned();
         self.to_its_end(async move { group.ok_or(NO_GROUP)?.handle(asked).await })
+    }
+
+    fn group_status(&self) -> Option<BoxFuture<Result<Vec<u8>, String>>> {
+        let asked = RaftControl { action: "status".into(), id: None, address: None };
+        self.group.get().map(|_| self.raft_control(asked))
     }
 
     fn hand_over(&self, asked: HandOver) -> BoxFuture<Result<HandOverResponse, String>> {

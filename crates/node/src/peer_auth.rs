@@ -24,4 +24,9 @@ impl PeerAuth {
             auth.authentication_enabled || auth.authorization_enabled || settings.broker.acl_enable;
         Ok(Self { account, guarded })
     }
+
+    /// False if the other brokers would refuse a question, because this broker has no account.
+    pub(crate) fn may_ask(&self) -> bool {
+        !self.guarded || self.account.is_some()
+    }
 }

@@ -14,7 +14,7 @@ use skua_protocol::sync::lock;
 use tokio::sync::Notify;
 
 /// Most connections at a time, which is more than any port of this kind needs.
-const PLACES: usize = 64;
+const PERMITS: usize = 64;
 
 #[derive(Default)]
 pub struct PeerConnections {
@@ -36,7 +36,7 @@ impl PeerConnections {
     /// places are in use by servers.
     pub fn enter(self: &Arc<Self>, from: IpAddr, is_known: bool) -> Option<PeerPermit> {
         let mut open = lock(&self.open);
-        if open.len() >= PLACES {
+        if open.len() >= PERMITS {
             let oldest = |is_known: bool| {
                 let unproved = open
                     .iter()
@@ -109,28 +109,28 @@ mod tests {
 
     #[test]
     fn strangers_give_way_to_each_other_and_servers_stay() {
-        let places = Arc::<PeerConnections>::default();
-        let slave = places.enter(at(1), false).expect("a free place");
+        let permits = Arc::<PeerConnections>::default();
+        let slave = permits.enter(at(1), false).expect("a free place");
         slave.prove();
-        let knocks = places.enter(at(2), false).expect("a free place");
-        let strangers: Vec<_> = (0..500).map(|_| places.enter(at(3), false)).collect();
+        let knocks = permits.enter(at(2), false).expect("a free place");
+        let strangers: Vec<_> = (0..500).map(|_| permits.enter(at(3), false)).collect();
         assert!(strangers.iter().all(Option::is_some));
-        let is_open = |place: &PeerPermit| lock(&places.open).contains_key(&place.number);
+        let is_open = |permit: &PeerPermit| lock(&permits.open).contains_key(&permit.number);
         assert!(is_open(&slave) && is_open(&knocks));
-        assert_eq!(lock(&places.open).len(), PLACES);
+        assert_eq!(lock(&permits.open).len(), PERMITS);
         drop((strangers, knocks, slave));
-        assert!(lock(&places.open).is_empty());
+        assert!(lock(&permits.open).is_empty());
     }
 
     #[test]
     fn known_addresses_give_way_last_and_servers_never() {
-        let places = Arc::<PeerConnections>::default();
-        let known = places.enter(at(1), true).expect("a free place");
-        let others: Vec<_> = (0..200).map(|last| places.enter(at(2 + last), false)).collect();
-        assert!(lock(&places.open).contains_key(&known.number));
+        let permits = Arc::<PeerConnections>::default();
+        let known = permits.enter(at(1), true).expect("a free place");
+        let others: Vec<_> = (0..200).map(|last| permits.enter(at(2 + last), false)).collect();
+        assert!(lock(&permits.open).contains_key(&known.number));
         drop((known, others));
-        let servers: Vec<_> = (0..PLACES).filter_map(|_| places.enter(at(9), true)).collect();
+        let servers: Vec<_> = (0..PERMITS).filter_map(|_| permits.enter(at(9), true)).collect();
         servers.iter().for_each(PeerPermit::prove);
-        assert!(places.enter(at(10), true).is_none());
+        assert!(permits.enter(at(10), true).is_none());
     }
 }

@@ -8,6 +8,8 @@ use skua_protocol::Millis;
 use skua_store::disk::DiskResult;
 use skua_store::{Disk, REFILL_MARK, StoreOptions, aside_name, is_of_member, move_aside};
 
+use crate::replica_set;
+
 /// The file that requests a truncation. It has the new end of the log, the folder with the removed
 /// records, and the cause.
 const CUT_MARK: &str = "cut";
@@ -81,6 +83,10 @@ pub fn set_aside_at_start(
     }
     let aside = move_aside(disk, options, name, &mut |_, _| ())
         .with_context(|| format!("setting the store aside, as {} asks for", mark.display()))?;
+    // The broker stays in its replica set, so that it is not filled from a stranger.
+    if let Some(id) = disk.read_whole(&aside.join(replica_set::FILE))? {
+        disk.replace(&root.join(replica_set::FILE), &id)?;
+    }
     tracing::warn!(kept = %aside.display(), why, "the store was set aside, and the new one copies the master's log");
     Ok(())
 }

@@ -14,8 +14,8 @@ use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, ResponseCode};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-use crate::known_master::KnownMaster;
 use crate::name_servers::NameServers;
+use crate::role::RoleChanger;
 use crate::runtime::{Client, Runtime, Task};
 
 /// The time limit for a name server's answer.
@@ -43,7 +43,7 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// See [`Outside::register`](skua_broker::Outside::register).
+    /// See [`BrokerRuntime::register`](skua_broker::BrokerRuntime::register).
     pub fn ask(&self, runtime: &Runtime) -> BoxFuture<()> {
         let mine = self.asked.fetch_add(1, Ordering::SeqCst) + 1;
         let (mut done, runtime) = (self.done.subscribe(), runtime.clone());
@@ -62,7 +62,7 @@ pub struct Parts {
     pub broker: Arc<Broker>,
     pub client: Client,
     pub requests: Arc<Requests>,
-    pub master: Arc<KnownMaster>,
+    pub role: Arc<RoleChanger>,
 }
 
 /// One name server.
@@ -315,7 +315,7 @@ async fn tell(server: Arc<NameServer>, mut jobs: mpsc::Receiver<Job>, parts: Par
 }
 
 async fn tell_one(addr: &str, job: &Job, parts: &Parts) -> anyhow::Result<()> {
-    let Parts { runtime, broker, client, master, .. } = parts;
+    let Parts { runtime, broker, client, role, .. } = parts;
     let Registration { header, body, version } = &*job.registration;
     if matches!(job.content, Content::EverythingIfChanged) {
         let query = QueryDataVersion {
@@ -343,7 +343,7 @@ async fn tell_one(addr: &str, job: &Job, parts: &Parts) -> anyhow::Result<()> {
     {
         // A name server with old data may still name this broker as the master.
         if found.master_addr.as_ref() != Some(&header.broker_addr) {
-            master.found(found.ha_server_addr.as_deref(), found.master_addr.as_deref());
+            role.master_found(found.ha_server_addr.as_deref(), found.master_addr.as_deref());
         }
     }
     broker.registered(&answer.body, runtime.now());

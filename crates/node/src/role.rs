@@ -1,4 +1,4 @@
-//! The only sequences that change a broker's role: promotion, demotion and handover.
+//! The only sequences that change a broker's role, epoch and master: promotion, demotion and handover.
 //!
 //! Electors decide when one of them runs. `clippy.toml` keeps all other code from calling the
 //! broker's steps.
@@ -6,14 +6,15 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use skua_broker::{Broker, Role, Succession};
+use skua_broker::{Broker, MasterAddresses, ReplicaSetOptions, Role, Succession};
+use skua_config::Settings;
 use skua_protocol::PhysicalOffset;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::sync::lock;
 use skua_store::Store;
 use tokio::sync::watch;
 
-use crate::known_master::{KnownMaster, MasterAddresses};
+use crate::replica_set::ReplicaSet;
 use crate::runtime::{Instant, Runtime};
 
 /// The longest time for which a handover lets requests wait before a successor is ready. Clients give
@@ -79,12 +80,16 @@ pub struct RoleChanger {
     runtime: Runtime,
     pub broker: Arc<Broker>,
     store: Arc<Store>,
-    pub master: Arc<KnownMaster>,
+    /// `None` in a Raft group.
+    replica_set: Option<Arc<ReplicaSet>>,
+    /// The configuration has the master's replication address.
+    has_fixed_ha: bool,
+    /// An election decides who is master, so the name servers' answers do not count.
+    is_elected: bool,
     /// True while the link to a master may append to the log.
     pub is_following: watch::Sender<bool>,
-    /// The epoch of the last promotion, until the next demotion. A handover does not end it. Locked
-    /// during the steps that an election must not come between.
-    led_epoch: Mutex<Option<i64>>,
+    /// Held during the steps that an election must not come between.
+    step: Mutex<()>,
 }
 
 #[expect(clippy::disallowed_methods, reason = "only these sequences take the broker's steps")]
@@ -93,22 +98,25 @@ impl RoleChanger {
         runtime: Runtime,
         broker: Arc<Broker>,
         store: Arc<Store>,
-        master: Arc<KnownMaster>,
+        settings: &Settings,
+        replica_set: Option<Arc<ReplicaSet>>,
     ) -> Arc<Self> {
-        let led_epoch = Mutex::new(broker.is_master().then_some(0));
+        broker.set_master(None, |master| master.ha.clone_from(&settings.store.ha_master_address));
         Arc::new(Self {
             runtime,
             broker,
             store,
-            master,
+            replica_set,
+            has_fixed_ha: settings.store.ha_master_address.is_some(),
+            is_elected: ReplicaSetOptions::of(settings).rules.has_elections,
             is_following: Default::default(),
-            led_epoch,
+            step: Mutex::default(),
         })
     }
 
     /// The epoch in which this broker is master, or is handing that role over.
     pub fn led_epoch(&self) -> Option<i64> {
-        *lock(&self.led_epoch)
+        self.broker.leadership().led_epoch()
     }
 
     /// Ends the link to the master, so that the end of the log stays where it is.
@@ -135,6 +143,9 @@ impl RoleChanger {
             let Self { broker, store, .. } = &*own;
             // With `SYNC_FLUSH`, only records on the disk are dispatched.
             store.flush_now()?;
+            if let Some(set) = &own.replica_set {
+                set.draw_if_missing();
+            }
             prepare()?;
             while store.dispatch() > 0 {}
             if promotion.adopts_topics
@@ -145,10 +156,8 @@ impl RoleChanger {
             if let Some(ms) = promotion.slaves_come_ms {
                 broker.await_slaves(runtime.now().plus(ms));
             }
-            let mut led_epoch = lock(&own.led_epoch);
-            let registered = broker.lead(promotion.epoch, promotion.succession, runtime.now())?;
-            *led_epoch = Some(promotion.epoch);
-            Ok(registered)
+            let _step = lock(&own.step);
+            Ok(broker.lead(promotion.epoch, promotion.succession, runtime.now())?)
         };
         self.runtime.spawn_blocking(lead).await?
     }
@@ -157,13 +166,13 @@ impl RoleChanger {
     /// appended, and answers that still wait do not say that their message is safe.
     pub async fn demote(&self, id: i64) {
         {
-            let mut led_epoch = lock(&self.led_epoch);
-            if led_epoch.take().is_some() {
+            let _step = lock(&self.step);
+            if self.led_epoch().is_some() {
                 self.broker.demote(id);
             }
         }
         self.stop_following().await;
-        self.set_master(MasterAddresses::default());
+        self.set_master(None, MasterAddresses::default());
         self.wait_until(CONFIRM, || self.broker.is_idle()).await;
     }
 
@@ -175,7 +184,6 @@ impl RoleChanger {
         if self.broker.is_master() {
             self.demote(id).await;
         }
-        lock(&self.led_epoch).take();
         let broker = self.broker.clone();
         let followed = self.runtime.spawn_blocking(move |runtime| broker.follow(id, runtime.now()));
         if let Err(error) = followed.await {
@@ -183,18 +191,28 @@ impl RoleChanger {
         }
     }
 
-    /// Sets the master that a slave follows and forwards to. Returns true if it is another one.
-    pub fn set_master(&self, addresses: MasterAddresses) -> bool {
-        let replace = |known: &mut MasterAddresses| {
-            let has_moved = *known != addresses;
-            *known = addresses;
-            has_moved
-        };
-        let has_moved = self.master.addresses.send_if_modified(replace);
-        if has_moved {
-            self.broker.master_has_moved();
+    /// Sets the master that a slave follows and forwards to, and its epoch if the elector names it.
+    pub fn set_master(&self, epoch: Option<i64>, addresses: MasterAddresses) {
+        self.broker.set_master(epoch, |master| *master = addresses);
+    }
+
+    /// Takes the master's addresses from a name server or from another broker. They are empty while
+    /// there is no master.
+    pub fn master_found(&self, ha: Option<&str>, address: Option<&str>) {
+        if self.is_elected {
+            return;
         }
-        has_moved
+        let given = |text: Option<&str>| text.filter(|text| !text.is_empty()).map(str::to_owned);
+        let (ha, address) = (given(ha).filter(|_| !self.has_fixed_ha), given(address));
+        self.broker.set_master(None, |master| {
+            master.ha = ha.or(master.ha.take());
+            master.address = address.or(master.address.take());
+        });
+    }
+
+    /// Lets epochs begin again, because the elector has lost its data. Call this after `demote`.
+    pub fn restart_epochs(&self) {
+        self.broker.restart_epochs();
     }
 
     /// Lets new requests wait, closes the log, and awaits `appoint`, which makes another broker
@@ -205,8 +223,8 @@ impl RoleChanger {
     ) -> Result<T, HandoverError> {
         let since = self.runtime.instant();
         let epoch = {
-            let led_epoch = lock(&self.led_epoch);
-            let Some(epoch) = led_epoch.filter(|_| self.broker.is_master()) else {
+            let _step = lock(&self.step);
+            let Some(epoch) = self.led_epoch().filter(|_| self.broker.is_master()) else {
                 return Err(HandoverError::NothingDone("this broker is not the master".to_owned()));
             };
             self.broker.forward_to_master();
@@ -217,9 +235,9 @@ impl RoleChanger {
             Ok(log) => appoint(log).await,
             Err(cause) => Err(HandoverError::NothingDone(cause)),
         };
-        let led_epoch = lock(&self.led_epoch);
+        let _step = lock(&self.step);
         // An election may have ended the epoch meanwhile.
-        if matches!(result, Err(HandoverError::NothingDone(_))) && *led_epoch == Some(epoch) {
+        if matches!(result, Err(HandoverError::NothingDone(_))) && self.led_epoch() == Some(epoch) {
             self.broker.resume_accepting(self.runtime.now());
             tracing::warn!("the role was not moved, so this broker accepts requests again");
         }
@@ -236,8 +254,8 @@ impl RoleChanger {
         self.wait_until(left(CONFIRM), || store.confirmed() >= answered).await;
         let own = self.clone();
         let closed = runtime.spawn_blocking(move |runtime| {
-            let led_epoch = lock(&own.led_epoch);
-            (*led_epoch == Some(epoch)).then(|| own.broker.close_log(runtime.now()))
+            let _step = lock(&own.step);
+            (own.led_epoch() == Some(epoch)).then(|| own.broker.close_log(runtime.now()))
         });
         let end = closed.await.map_err(|error| error.to_string())?;
         let end = end.ok_or("an election has ended the role of this master meanwhile")?;

@@ -12,10 +12,10 @@ use futures_util::future::{AbortHandle, Either, abortable, select};
 use skua_broker::Machine;
 use skua_config::Settings;
 use skua_protocol::request::Request;
-use skua_protocol::service::BoxFuture;
+use skua_protocol::service::{BoxFuture, Service};
 use skua_protocol::{Command, Millis};
 use skua_raft::GroupOptions;
-use skua_remoting::{CallError, DialError, ServerCheck, read_answer};
+use skua_remoting::{CallError, DialError, Hook, ServerCheck, read_answer};
 use skua_store::{Disk, Step, Store, StoreOptions, Worker};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
@@ -88,6 +88,25 @@ pub trait Caller: Send + Sync {
     ) -> Borrowing<'a, Result<(), CallError>>;
 }
 
+#[derive(Clone, Default)]
+pub struct CallerOptions {
+    /// Each connection must pass this check first.
+    pub check: Option<Arc<dyn ServerCheck>>,
+    /// The time limit for a connection, if it is shorter than the usual one.
+    pub connect_timeout_ms: Option<u64>,
+    /// Set if the requests are those of a proxy's clients.
+    pub proxied: Option<Proxied>,
+}
+
+/// What differs for the requests that a proxy sends for its clients.
+#[derive(Clone)]
+pub struct Proxied {
+    /// Changes every request, instead of the signature with the server's own account.
+    pub hook: Option<Hook>,
+    /// Serves the requests that the other server sends.
+    pub handler: Option<Arc<dyn Service>>,
+}
+
 /// A new connection, and the address that its name stood for.
 pub type Connected = Result<(Box<dyn Stream>, SocketAddr), DialError>;
 
@@ -105,8 +124,8 @@ pub trait Network: Send + Sync {
         path: &'a str,
         limit: Duration,
     ) -> Borrowing<'a, Option<String>>;
-    /// A caller with connections of its own. Each of them must pass `check` first.
-    fn caller(&self, check: Option<Arc<dyn ServerCheck>>) -> Arc<dyn Caller>;
+    /// A caller with connections of its own.
+    fn caller(&self, options: CallerOptions) -> Arc<dyn Caller>;
 }
 
 /// The operating system and the process.
@@ -118,9 +137,9 @@ pub trait System: Send + Sync {
     fn process_id(&self) -> u32;
     /// Bytes that nobody can predict.
     fn random(&self) -> io::Result<[u8; 32]>;
-    /// See [`Outside::local_text`](skua_broker::Outside::local_text).
+    /// See [`BrokerRuntime::local_text`](skua_broker::BrokerRuntime::local_text).
     fn local_text(&self, at: Millis) -> String;
-    /// See [`Outside::save_settings`](skua_broker::Outside::save_settings).
+    /// See [`BrokerRuntime::save_settings`](skua_broker::BrokerRuntime::save_settings).
     fn save_settings(&self, settings: &Settings) -> io::Result<()>;
     /// Ends the process at once with an error. If this returns, nothing that the caller does
     /// afterwards reaches another server.
@@ -290,12 +309,11 @@ impl Runtime {
 
     /// A client with connections of its own.
     pub fn client(&self) -> Client {
-        self.checking_client(None)
+        self.client_with(CallerOptions::default())
     }
 
-    /// Like [`client`](Self::client). Each connection must pass `check` first.
-    pub fn checking_client(&self, check: Option<Arc<dyn ServerCheck>>) -> Client {
-        Client(self.0.network.caller(check))
+    pub fn client_with(&self, options: CallerOptions) -> Client {
+        Client(self.0.network.caller(options))
     }
 
     /// The options of a broker's store on this machine.

@@ -9,7 +9,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use skua_broker::{Role, Succession};
+use skua_broker::{MasterAddresses, Role, Succession};
 use skua_config::BrokerRole;
 use skua_ha::Replicas;
 use skua_protocol::Command;
@@ -20,7 +20,6 @@ use skua_remoting::CallError;
 use skua_store::Store;
 use tokio::sync::Mutex;
 
-use crate::known_master::MasterAddresses;
 use crate::replication::tables;
 use crate::role::{ClosedLog, HandoverError, Promotion, RoleChanger};
 use crate::runtime::{Client, Runtime};
@@ -96,7 +95,7 @@ impl Switch {
         match role.hand_over(|log| self.appoint(&role, (id, &slave), log)).await {
             Ok((taken, log)) => {
                 let (ha, address) = (Some(taken.ha_address.to_string()), Some(slave.to_string()));
-                role.set_master(MasterAddresses { ha, address });
+                role.set_master(None, MasterAddresses { ha, address });
                 role.follow(id).await;
                 let waited_millis = self.runtime.elapsed(log.since).as_millis() as i64;
                 tracing::info!(master = %slave, waited_millis, "the role was moved");

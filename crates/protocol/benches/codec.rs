@@ -46,7 +46,8 @@ fn send_round(bencher: Bencher, codec: &str) {
     let mut out = BytesMut::with_capacity(64 * 1024);
     bencher.with_inputs(|| BytesMut::from(frame)).bench_local_values(|mut buffer| {
         let request = frame::decode(&mut buffer).expect("a good frame").expect("a whole frame");
-        let header = SendHeader::read(RequestCode::SendMessageV2, &request).expect("a good header");
+        let header =
+            SendHeader::read(RequestCode::SendMessageV2, &request.fields).expect("a good header");
         let topic_len = header.topic.len();
         let mut answer = Command::success().with_header(&send_response());
         answer.opaque = request.opaque;
@@ -73,7 +74,7 @@ fn decode_frame_binary(bencher: Bencher) {
 #[divan::bench]
 fn typed_send_header(bencher: Bencher) {
     let command = decode(SEND_JSON);
-    bencher.bench_local(|| SendHeader::read(RequestCode::SendMessageV2, &command));
+    bencher.bench_local(|| SendHeader::read(RequestCode::SendMessageV2, &command.fields));
 }
 
 #[divan::bench]

@@ -4,10 +4,13 @@
 //! | 4 length = 4 + header + body | 1 codec | 3 header length | header | body |
 //! ```
 
+mod binary;
+pub(crate) mod json;
+
 use bytes::{Buf, BufMut, BytesMut};
 
 use crate::command::{Command, HeaderCodec};
-use crate::header::{HeaderError, binary, json};
+use crate::header::HeaderError;
 
 /// The most bytes of a frame, including its length field (Java:
 /// `com.rocketmq.remoting.frameMaxLength`).

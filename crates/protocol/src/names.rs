@@ -60,6 +60,16 @@ const TOPIC_LEN_MAX: usize = 127;
 pub const PREFIXED_TOPIC_LEN_MAX: usize = 255;
 const GROUP_LEN_MAX: usize = 120;
 
+/// The kind of a topic in the answers to pops and in receipts: 0 for a normal topic, 1 and 2 for the two
+/// forms of retry topics (Java: `ExtraInfoUtil.getRetry`).
+pub fn pop_topic_kind(topic: &str) -> char {
+    match topic.strip_prefix(RETRY_PREFIX) {
+        None => '0',
+        Some(rest) if rest.contains('+') => '2',
+        Some(_) => '1',
+    }
+}
+
 pub fn retry_topic(group: &str) -> String {
     format!("{RETRY_PREFIX}{group}")
 }

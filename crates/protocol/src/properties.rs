@@ -267,15 +267,15 @@ impl PropertiesEditor {
 impl From<Properties<'_>> for PropertiesEditor {
     fn from(properties: Properties<'_>) -> Self {
         // Finds pairs by name with a map, because there may be thousands.
-        let mut places = HashMap::new();
+        let mut positions = HashMap::new();
         let mut pairs = Vec::new();
         for (name, value) in properties.iter() {
-            match places.entry(name) {
-                Entry::Vacant(place) => {
-                    place.insert(pairs.len());
+            match positions.entry(name) {
+                Entry::Vacant(position) => {
+                    position.insert(pairs.len());
                     pairs.push((name.to_owned(), value.to_owned()));
                 }
-                Entry::Occupied(place) => pairs[*place.get()].1 = value.to_owned(),
+                Entry::Occupied(position) => pairs[*position.get()].1 = value.to_owned(),
             }
         }
         Self(pairs)

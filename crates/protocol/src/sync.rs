@@ -3,31 +3,85 @@
 //! The functions take a lock even if a thread panicked while it held the lock. Code restores its
 //! invariants before a call that could panic, so one failed request does not stop all others.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::{
-    Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError,
+    Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+    TryLockError, TryLockResult,
 };
 use std::task::Waker;
 
+thread_local! {
+    static SWITCH: Cell<Option<fn()>> = const { Cell::new(None) };
+}
+
+/// For a simulation that runs many threads on this one: instead of waiting, the functions of this
+/// module call `switch`, which lets the other simulated threads run.
+pub fn simulate_threads(switch: fn()) {
+    SWITCH.set(Some(switch));
+}
+
+/// Lets other threads run, real or simulated ones.
+pub fn yield_thread() {
+    SWITCH.get().unwrap_or(std::thread::yield_now)();
+}
+
+#[inline]
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    try_lock(mutex).unwrap_or_else(|| {
+        yield_until(&|| try_lock(mutex).is_some());
+        mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    })
 }
 
 /// `None` if another thread holds the lock.
+#[inline]
 pub fn try_lock<T>(mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
-    match mutex.try_lock() {
+    guard_of(mutex.try_lock())
+}
+
+#[inline]
+pub fn read_lock<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
+    guard_of(lock.try_read()).unwrap_or_else(|| {
+        yield_until(&|| guard_of(lock.try_read()).is_some());
+        lock.read().unwrap_or_else(PoisonError::into_inner)
+    })
+}
+
+pub fn write_lock<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
+    yield_until(&|| guard_of(lock.try_write()).is_some());
+    lock.write().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Takes the lock when `is_ready` holds. Whoever makes it hold must notify `changed`.
+pub fn lock_when<'a, T>(
+    mutex: &'a Mutex<T>,
+    changed: &Condvar,
+    is_ready: impl Fn(&T) -> bool,
+) -> MutexGuard<'a, T> {
+    yield_until(&|| try_lock(mutex).is_some_and(|value| is_ready(&value)));
+    let ready = changed.wait_while(lock(mutex), |value| !is_ready(value));
+    ready.unwrap_or_else(PoisonError::into_inner)
+}
+
+#[inline]
+fn guard_of<G>(tried: TryLockResult<G>) -> Option<G> {
+    match tried {
         Ok(guard) => Some(guard),
         Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
         Err(TryLockError::WouldBlock) => None,
     }
 }
 
-pub fn read_lock<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
-    lock.read().unwrap_or_else(PoisonError::into_inner)
-}
-
-pub fn write_lock<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
-    lock.write().unwrap_or_else(PoisonError::into_inner)
+/// A simulated thread must not block, because the thread that it waits for could then never run.
+/// Does nothing on a real thread.
+#[cold]
+fn yield_until(is_free: &dyn Fn() -> bool) {
+    if let Some(switch) = SWITCH.get() {
+        while !is_free() {
+            switch();
+        }
+    }
 }
 
 /// Futures that each wait for a mark, such as an offset or a time. The owner takes their wakers

@@ -14,6 +14,8 @@ use futures_util::future::join_all;
 use skua_acl::{Credentials, forwarded};
 use skua_broker::NOT_TAKEN;
 use skua_grpc::{Brokers, DENIED, FoundTopic, Queues, STORED_BY, To};
+use skua_node::runtime::{CallerOptions, Client, Proxied};
+use skua_node::{NameServers, Runtime};
 use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig};
 use skua_protocol::header::Fields;
 use skua_protocol::names::AUTO_CREATE_TOPIC;
@@ -21,12 +23,10 @@ use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, Service};
 use skua_protocol::share::{Holder, Share, Shares};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
-use skua_remoting::{CallError, Client, ClientOptions, Hook, descriptors};
-use tokio::time::{Instant, sleep};
+use skua_remoting::{CallError, Hook, ServerCheck, descriptors};
 
-use crate::clock;
 use crate::demand::Demanded;
-use crate::directory::{Directory, NameServers};
+use crate::directory::Directory;
 use crate::silence::Wait;
 
 /// How often the name servers are asked for the brokers, and while there are none.
@@ -57,7 +57,7 @@ struct Connections {
     client: Client,
     holder: Holder,
     /// By the address of the broker: a place among all connections, and among those to this broker.
-    places: Mutex<Vec<(String, [Share; 2])>>,
+    connection_shares: Mutex<Vec<(String, [Share; 2])>>,
 }
 
 /// Counts the connections of all clients.
@@ -68,6 +68,7 @@ struct ConnectionCounts {
 }
 
 struct Shared {
+    runtime: Runtime,
     directory: Directory,
     /// Set if the proxy is told to check its clients.
     demanded: Option<Demanded>,
@@ -75,8 +76,10 @@ struct Shared {
     own: Client,
     /// The connections of each client.
     clients: Mutex<Clients>,
-    places: Mutex<ConnectionCounts>,
-    to_brokers: ClientOptions,
+    connection_shares: Mutex<ConnectionCounts>,
+    /// Signs the requests of clients, if the brokers have access control.
+    hook: Option<Hook>,
+    to_brokers: CallerOptions,
     /// The broker whose turn it is to store a message.
     turn: AtomicUsize,
 }
@@ -84,31 +87,40 @@ struct Shared {
 impl Cluster {
     /// `account` is the brokers' account, if the brokers have access control.
     pub fn new(
+        runtime: &Runtime,
         name_servers: Option<NameServers>,
         cluster: String,
         account: Option<Credentials>,
         demanded: Option<Demanded>,
-        options: ClientOptions,
+        check: Option<Arc<dyn ServerCheck>>,
     ) -> Self {
-        let options = ClientOptions { connect_timeout_ms: CONNECT_MS, ..options };
         // Requests of clients never get the proxy's own signature, only the proof that a proxy sends them.
         let hook = account.map(|account| {
+            let runtime = runtime.clone();
             Hook(Arc::new(move |request: &mut Command, to| {
                 if forwarded::is_forwarded(request) {
-                    account.sign_for(request, to, clock::now());
+                    account.sign_for(request, to, runtime.now());
                 }
             }))
         });
-        let own = Client::new(options.clone());
+        let to_brokers =
+            CallerOptions { check, connect_timeout_ms: Some(CONNECT_MS), proxied: None };
+        let own = runtime.client_with(to_brokers.clone());
         Self(Arc::new(Shared {
-            directory: Directory::new(own.clone(), name_servers, cluster),
+            runtime: runtime.clone(),
+            directory: Directory::new(runtime, own.clone(), name_servers, cluster),
             demanded,
             own,
             clients: Mutex::default(),
-            places: Mutex::default(),
-            to_brokers: ClientOptions { hook, ..options },
+            connection_shares: Mutex::default(),
+            hook,
+            to_brokers,
             turn: AtomicUsize::new(0),
         }))
+    }
+
+    pub fn runtime(&self) -> &Runtime {
+        &self.0.runtime
     }
 
     pub fn directory(&self) -> &Directory {
@@ -122,18 +134,20 @@ impl Cluster {
             self.directory().refresh().await;
             self.forget_gone();
             self.ask_for_checks().await;
-            let trouble = self.directory().trouble();
-            if trouble != told {
-                match &trouble {
+            let last_error = self.directory().last_error();
+            if last_error != told {
+                match &last_error {
                     Some(why) => tracing::warn!("clients get errors: {why}"),
                     None => tracing::info!(
                         brokers = self.directory().members().join(","),
                         "brokers found"
                     ),
                 }
-                told.clone_from(&trouble);
+                told.clone_from(&last_error);
             }
-            sleep(if trouble.is_some() { REFRESH_WITHOUT_BROKERS } else { REFRESH }).await;
+            self.runtime()
+                .sleep(if last_error.is_some() { REFRESH_WITHOUT_BROKERS } else { REFRESH })
+                .await;
         }
     }
 
@@ -172,21 +186,25 @@ impl Shared {
         let mut clients = self.clients();
         let (_, client) = clients.entry(peer.id()).or_insert_with(|| {
             let (holder, peer) = (peer.holder(), Arc::downgrade(peer));
-            let handler = Arc::new(Questions(peer.clone()));
-            let client = Client::with_handler(self.to_brokers.clone(), handler);
-            (peer, Arc::new(Connections { client, holder, places: Mutex::default() }))
+            let proxied = Some(Proxied {
+                hook: self.hook.clone(),
+                handler: Some(Arc::new(Questions(peer.clone()))),
+            });
+            let client =
+                self.runtime.client_with(CallerOptions { proxied, ..self.to_brokers.clone() });
+            (peer, Arc::new(Connections { client, holder, connection_shares: Mutex::default() }))
         });
         client.clone()
     }
 
     /// Returns true if the client has a place for a connection to the broker at `addr`, or gets one.
     fn may_connect(&self, of: &Connections, addr: &str) -> bool {
-        let mut own = lock(&of.places);
+        let mut own = lock(&of.connection_shares);
         if own.iter().any(|(known, _)| known == addr) {
             return true;
         }
-        let mut places = lock(&self.places);
-        let ConnectionCounts { all, by_broker } = &mut *places;
+        let mut connection_shares = lock(&self.connection_shares);
+        let ConnectionCounts { all, by_broker } = &mut *connection_shares;
         let to_one = by_broker.entry(addr.to_owned()).or_default();
         // The other descriptors are for the connections from clients.
         let has_room = all.has_room(descriptors::max() / 2, &of.holder, 1)
@@ -237,7 +255,7 @@ impl Shared {
                 Receivers::Members => self.directory.members(),
             };
             let (mut busy, mut refused) = (None, None);
-            let mut why = self.directory.trouble();
+            let mut why = self.directory.last_error();
             for name in &names {
                 let masters = self.directory.masters(name);
                 if masters.is_empty() {
@@ -283,7 +301,7 @@ impl Shared {
                 return answer;
             }
             // The time counts from the first failure, because a receive may have waited before it.
-            let now = Instant::now();
+            let now = self.runtime.instant();
             if now >= *give_up.get_or_insert(now + LOOK) {
                 return unavailable(&why.unwrap_or_else(|| "there is no broker".into()));
             }

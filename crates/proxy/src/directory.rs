@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use skua_broker::Broker;
+use skua_node::runtime::{Client, Instant};
+use skua_node::{NameServers, Runtime};
 use skua_protocol::body::{ClusterInfo, RouteData};
 use skua_protocol::header::Fields;
 use skua_protocol::request::{GetBrokerClusterInfo, GetRouteInfoByTopic};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, RequestCode, ResponseCode, json};
-use skua_remoting::{CallError, Client, read_answer};
-use tokio::time::{Instant, sleep_until};
+use skua_remoting::{CallError, read_answer};
 
 use crate::silence::{SilenceDetector, Wait};
 
@@ -23,10 +24,8 @@ const AGAIN: Duration = Duration::from_millis(50);
 /// A broker that could not be reached, or that was late, is the last choice for so long.
 const AVOIDED: Duration = Duration::from_secs(5);
 
-/// Returns the current addresses of the name servers.
-pub type NameServers = Box<dyn Fn() -> Vec<String> + Send + Sync>;
-
 pub struct Directory {
+    runtime: Runtime,
     client: Client,
     /// `None` in a broker, which knows its master itself.
     name_servers: Option<NameServers>,
@@ -49,16 +48,75 @@ struct Known {
     /// When a broker could not be reached, by its name.
     failed: BTreeMap<Arc<str>, Instant>,
     /// Why there are no brokers.
-    trouble: Option<String>,
+    last_error: Option<String>,
+}
+
+impl Known {
+    /// Takes what the name servers have said about the cluster `own`.
+    fn take(&mut self, own: &str, answers: Vec<Result<ClusterInfo, String>>) {
+        let (mut masters, mut members) = (BTreeMap::<_, Vec<Arc<str>>>::new(), BTreeSet::new());
+        let (mut clusters, mut errors) = (BTreeSet::new(), Vec::new());
+        let mut has_answer = false;
+        for answer in answers {
+            let info = match answer {
+                Ok(info) => info,
+                Err(error) => {
+                    errors.push(error);
+                    continue;
+                }
+            };
+            has_answer = true;
+            for (name, broker) in info.broker_addr_table {
+                // The master has the smallest id. Without a master, another member knows who is next.
+                let Some(addr) = broker.broker_addrs.into_values().next() else { continue };
+                let known: &mut Vec<Arc<str>> = masters.entry(name.into()).or_default();
+                if known.iter().all(|known| **known != *addr) {
+                    known.push(addr.into());
+                }
+            }
+            for (cluster, names) in info.cluster_addr_table {
+                if cluster == own {
+                    members.extend(names.into_iter().map(Arc::from));
+                } else {
+                    clusters.insert(cluster);
+                }
+            }
+        }
+        if !has_answer {
+            // The name servers may be away for a while. The brokers are where they were.
+            if self.members.is_empty() && !errors.is_empty() {
+                self.last_error = Some(format!("no name server answers: {}", errors.join("; ")));
+            }
+            return;
+        }
+        self.last_error = members.is_empty().then(|| {
+            if clusters.is_empty() {
+                format!("no broker of cluster {own} is registered yet")
+            } else {
+                format!(
+                    "no broker of cluster {own} is registered, but there are brokers of cluster \
+                     {}; rocketMQClusterName names the cluster",
+                    clusters.into_iter().collect::<Vec<_>>().join(" and ")
+                )
+            }
+        });
+        (self.masters, self.members) = (masters, members);
+    }
 }
 
 impl Directory {
-    pub fn new(client: Client, name_servers: Option<NameServers>, cluster: String) -> Self {
+    pub fn new(
+        runtime: &Runtime,
+        client: Client,
+        name_servers: Option<NameServers>,
+        cluster: String,
+    ) -> Self {
         let to_brokers = Command::raw_request(RequestCode::CheckClientConfig, Fields::new());
         let to_name_servers = Command::request(&GetBrokerClusterInfo {});
         Self {
-            silent_brokers: SilenceDetector::new(client.clone(), to_brokers),
-            silent_name_servers: SilenceDetector::new(client.clone(), to_name_servers),
+            silent_brokers: SilenceDetector::new(runtime, client.clone(), to_brokers),
+            silent_name_servers: SilenceDetector::new(runtime, client.clone(), to_name_servers),
+            runtime: runtime.clone(),
             client,
             name_servers,
             cluster,
@@ -74,7 +132,7 @@ impl Directory {
     }
 
     fn name_servers(&self) -> Vec<String> {
-        self.name_servers.as_ref().map_or_else(Vec::new, |current| current())
+        self.name_servers.as_ref().map_or_else(Vec::new, NameServers::now)
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
@@ -90,7 +148,7 @@ impl Directory {
     /// Puts the brokers last that could not be reached lately.
     pub fn reachable_first(&self, mut names: Vec<Arc<str>>) -> Vec<Arc<str>> {
         let mut known = self.known();
-        known.failed.retain(|_, at| at.elapsed() < AVOIDED);
+        known.failed.retain(|_, at| self.runtime.elapsed(*at) < AVOIDED);
         if !known.failed.is_empty() {
             names.sort_by_key(|name| known.failed.contains_key(name));
         }
@@ -98,7 +156,7 @@ impl Directory {
     }
 
     pub fn has_failed(&self, broker: &Arc<str>) {
-        self.known().failed.insert(broker.clone(), Instant::now());
+        self.known().failed.insert(broker.clone(), self.runtime.instant());
     }
 
     /// The addresses of a broker's master.
@@ -129,27 +187,27 @@ impl Directory {
     }
 
     /// Why no broker of the cluster is known, if that is so.
-    pub fn trouble(&self) -> Option<String> {
-        self.known().trouble.clone()
+    pub fn last_error(&self) -> Option<String> {
+        self.known().last_error.clone()
     }
 
     /// Asks all name servers for the brokers. Callers that come at the same time share one question.
     pub async fn refresh(&self) {
-        let came = Instant::now();
+        let came = self.runtime.instant();
         let mut asked = self.asked.lock().await;
         if let Some(at) = *asked {
-            if at >= came {
+            if at > came {
                 return;
             }
-            sleep_until(at + AGAIN).await;
+            self.runtime.sleep_until(at + AGAIN).await;
         }
-        let started = Instant::now();
+        let started = self.runtime.instant();
         let addrs = self.name_servers();
         let mut answers = join_all(addrs.iter().map(|addr| self.clusters(addr))).await;
         if addrs.is_empty() && self.name_servers.is_some() {
             answers.push(Err("the address server has named none yet".into()));
         }
-        self.take(answers);
+        self.known().take(&self.cluster, answers);
         *asked = Some(started);
         let masters = self.all_masters();
         self.silent_brokers.retain(|addr| masters.contains(addr));
@@ -173,57 +231,6 @@ impl Directory {
         json::from_slice(&body).map_err(|error| format!("answer of {name_server}: {error}"))
     }
 
-    fn take(&self, answers: Vec<Result<ClusterInfo, String>>) {
-        let (mut masters, mut members) = (BTreeMap::<_, Vec<Arc<str>>>::new(), BTreeSet::new());
-        let (mut clusters, mut errors) = (BTreeSet::new(), Vec::new());
-        let mut has_answer = false;
-        for answer in answers {
-            let info = match answer {
-                Ok(info) => info,
-                Err(error) => {
-                    errors.push(error);
-                    continue;
-                }
-            };
-            has_answer = true;
-            for (name, broker) in info.broker_addr_table {
-                // The master has the smallest id. Without a master, another member knows who is next.
-                let Some(addr) = broker.broker_addrs.into_values().next() else { continue };
-                let known: &mut Vec<Arc<str>> = masters.entry(name.into()).or_default();
-                if known.iter().all(|known| **known != *addr) {
-                    known.push(addr.into());
-                }
-            }
-            for (cluster, names) in info.cluster_addr_table {
-                if cluster == self.cluster {
-                    members.extend(names.into_iter().map(Arc::from));
-                } else {
-                    clusters.insert(cluster);
-                }
-            }
-        }
-        let mut known = self.known();
-        if !has_answer {
-            // The name servers may be away for a while. The brokers are where they were.
-            if known.members.is_empty() && !errors.is_empty() {
-                known.trouble = Some(format!("no name server answers: {}", errors.join("; ")));
-            }
-            return;
-        }
-        known.trouble = members.is_empty().then(|| {
-            let own = &self.cluster;
-            match clusters.is_empty() {
-                true => format!("no broker of cluster {own} is registered yet"),
-                false => format!(
-                    "no broker of cluster {own} is registered, but there are brokers of cluster \
-                     {}; rocketMQClusterName names the cluster",
-                    clusters.into_iter().collect::<Vec<_>>().join(" and ")
-                ),
-            }
-        });
-        (known.masters, known.members) = (masters, members);
-    }
-
     /// The queues of a topic. `Ok(None)`: no name server knows the topic.
     pub async fn route(&self, topic: &str) -> Result<Option<RouteData>, Command> {
         let header = GetRouteInfoByTopic { topic: topic.into(), ..GetRouteInfoByTopic::default() };
@@ -244,12 +251,13 @@ impl Directory {
                 Err(error) => errors.push(error.to_string()),
             }
         }
-        match has_answer {
-            true => Ok(None),
-            false => Err(Command::error(
+        if has_answer {
+            Ok(None)
+        } else {
+            Err(Command::error(
                 ResponseCode::ServiceNotAvailable,
                 format!("no name server answers: {}", errors.join("; ")),
-            )),
+            ))
         }
     }
 }
@@ -257,7 +265,6 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use skua_protocol::body::BrokerData;
-    use skua_remoting::ClientOptions;
 
     use super::*;
 
@@ -270,21 +277,19 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn all_name_servers_count_and_old_answers_stay_while_none_answers() {
-        let client = Client::new(ClientOptions::default());
-        let directory = Directory::new(client, None, "C".into());
-        directory.take(vec![Err("refused".into())]);
-        assert!(directory.trouble().is_some_and(|why| why.contains("refused")));
-        directory.take(vec![Ok(info("Other", "x", &[(0, "1")]))]);
-        assert!(directory.trouble().is_some_and(|why| why.contains("Other")));
+    #[test]
+    fn all_name_servers_count_and_old_answers_stay_while_none_answers() {
+        let mut known = Known::default();
+        known.take("C", vec![Err("refused".into())]);
+        assert!(known.last_error.as_ref().is_some_and(|why| why.contains("refused")));
+        known.take("C", vec![Ok(info("Other", "x", &[(0, "1")]))]);
+        assert!(known.last_error.as_ref().is_some_and(|why| why.contains("Other")));
         let old = info("C", "a", &[(0, "old"), (1, "slave")]);
-        directory.take(vec![Ok(old), Ok(info("C", "a", &[(0, "new")])), Ok(info("C", "b", &[]))]);
-        assert_eq!(directory.trouble(), None);
-        assert_eq!(directory.masters("a"), [Arc::from("old"), Arc::from("new")]);
-        directory.has_failed(&"a".into());
-        assert_eq!(directory.members(), [Arc::from("b"), Arc::from("a")]);
-        directory.take(vec![Err("refused".into())]);
-        assert_eq!(directory.masters("a").len(), 2);
+        known.take("C", vec![Ok(old), Ok(info("C", "a", &[(0, "new")])), Ok(info("C", "b", &[]))]);
+        assert_eq!(known.last_error, None);
+        assert_eq!(known.masters["a"], [Arc::from("old"), Arc::from("new")]);
+        assert_eq!(known.members, [Arc::from("a"), Arc::from("b")].into());
+        known.take("C", vec![Err("refused".into())]);
+        assert_eq!(known.masters["a"].len(), 2);
     }
 }

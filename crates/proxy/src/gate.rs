@@ -6,16 +6,16 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use skua_acl::forwarded::{Caller, mark_call};
 use skua_grpc::{Brokers, Gate, Refusal, Signed, To};
+use skua_node::runtime::Instant;
 use skua_protocol::header::Fields;
 use skua_protocol::service::{BoxFuture, Outcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, RequestCode};
 
-use crate::clock;
 use crate::cluster::Cluster;
 
 /// How long a signature is not checked again. The brokers check each request anyway.
@@ -42,15 +42,16 @@ impl Gate for AtBrokers {
         signed: Option<&Arc<Signed>>,
         from: SocketAddr,
     ) -> BoxFuture<Result<(), Refusal>> {
-        let signed = signed.cloned();
-        let is_checked = lock(&self.checked).get(&signed).is_some_and(|at| at.elapsed() < KEPT);
+        let (signed, runtime) = (signed.cloned(), self.cluster.runtime().clone());
+        let is_checked =
+            lock(&self.checked).get(&signed).is_some_and(|at| runtime.elapsed(*at) < KEPT);
         if is_checked && self.cluster.why_unchecked().is_none() {
             return Box::pin(std::future::ready(Ok(())));
         }
         // Every user may send this request, if the signature is right.
         let question = Command::raw_request(RequestCode::CheckClientConfig, Fields::new());
         let question = self.identify(signed.as_deref(), from, question);
-        let outcome = self.cluster.ask(To::Any, question, clock::now());
+        let outcome = self.cluster.ask(To::Any, question, runtime.now());
         let checked = self.checked.clone();
         Box::pin(async move {
             if let Outcome::Later(answer) = outcome {
@@ -60,7 +61,7 @@ impl Gate for AtBrokers {
             if checked.len() >= KEPT_MAX {
                 checked.clear();
             }
-            checked.insert(signed, Instant::now());
+            checked.insert(signed, runtime.instant());
             Ok(())
         })
     }

@@ -2,7 +2,10 @@
 //! calls; this crate gives it sockets, tasks and a clock.
 //!
 //! A broker opens its own port with [`Port::of_broker`]. [`Proxy`] is a port in front of all brokers of a
-//! cluster. Start at `port.rs` for connections, and at `cluster.rs` for the way of a request to a broker.
+//! cluster. [`ProxyNode`] is that proxy without its port. It uses only the node's `Runtime`, so the
+//! simulation runs it, too.
+//!
+//! Start at `port.rs` for connections, and at `cluster.rs` for the way of a request to a broker.
 
 mod clock;
 mod cluster;
@@ -18,6 +21,5 @@ mod silence;
 mod tests;
 mod to_master;
 
-pub use directory::NameServers;
 pub use port::{Port, PortMetrics, Transport};
-pub use proxy::{Proxy, Readiness};
+pub use proxy::{Proxy, ProxyNode, Readiness};

@@ -8,22 +8,23 @@ use skua_acl::{Authorizer, Refusal as Denied};
 use skua_broker::Broker;
 use skua_config::Settings;
 use skua_grpc::proto::Code;
-use skua_grpc::{Front, Gate, MessageLimits, OneBroker, Options, Refusal, Signed};
+use skua_grpc::{Endpoint, Gate, MessageLimits, OneBroker, Options, Refusal, Signed};
+use skua_node::Runtime;
 use skua_protocol::Command;
 use skua_protocol::pushes::Pushes;
 use skua_protocol::service::BoxFuture;
-use skua_remoting::{BindOptions, ClientOptions, Listener, ServerCheck};
+use skua_remoting::{BindOptions, Listener, ServerCheck};
 
-use crate::clock;
 use crate::gate::identify;
 use crate::port::{Port, Transport, endpoints};
-use crate::runtime::Runtime;
+use crate::runtime::EndpointRuntime;
 use crate::to_master::ToMaster;
 
 impl Port {
     /// Starts to listen on `grpcServerPort`. Returns `None` if the port is switched off. Also returns
     /// `None` if the default port is in use, so that several brokers can start on one machine.
     pub async fn of_broker(
+        runtime: &Runtime,
         settings: &Settings,
         broker: Arc<Broker>,
         authorizer: &Arc<Authorizer>,
@@ -44,20 +45,19 @@ impl Port {
             }
         };
         let options = options(settings, pushes)?;
-        let gate =
-            authorizer.is_enabled().then(|| Arc::new(Guard(authorizer.clone())) as Arc<dyn Gate>);
+        let guard = Guard { authorizer: authorizer.clone(), runtime: runtime.clone() };
+        let gate = authorizer.is_enabled().then(|| Arc::new(guard) as Arc<dyn Gate>);
         let own = &settings.broker;
         // As many as Java's proxy gives to a topic that it learns of by its first message.
         let new_queues = own.default_topic_queue_nums.clamp(1, 4);
         let new_queues = own.auto_create_topic_enable.then_some(new_queues);
-        let runtime = Arc::new(Runtime::new());
-        let calls = ClientOptions { check: master_check, ..transport.calls.clone() };
-        let service = ToMaster::new(broker, settings, calls)?;
+        let service = ToMaster::new(runtime, broker, settings, master_check)?;
+        let runtime = EndpointRuntime::new(runtime);
         let broker = OneBroker::new(&own.broker_name, service.clone(), runtime.clone(), new_queues)
             .remote_while(move || service.forwards());
-        let front = Front::new(Arc::new(broker), runtime, gate, options);
+        let endpoint = Endpoint::new(Arc::new(broker), runtime, gate, options);
         let idle_ms_max = u64::from(settings.server.server_channel_max_idle_time_seconds) * 1000;
-        Self::serve(listener, front, transport, idle_ms_max).await.map(Some)
+        Self::serve(listener, endpoint, transport, idle_ms_max).await.map(Some)
     }
 }
 
@@ -66,9 +66,10 @@ fn options(settings: &Settings, pushes: Arc<Pushes>) -> anyhow::Result<Options> 
     let given = broker.grpc_endpoints.trim();
     let usual = MessageLimits::default();
     // Java's proxy has a limit of its own, which is shorter than the broker's.
-    let delay_ms_max = match settings.is_given("timerMaxDelaySec") {
-        true => i64::from(settings.store.timer_max_delay_sec) * 1000,
-        false => usual.delay_ms_max,
+    let delay_ms_max = if settings.is_given("timerMaxDelaySec") {
+        i64::from(settings.store.timer_max_delay_sec) * 1000
+    } else {
+        usual.delay_ms_max
     };
     Ok(Options {
         cluster: broker.broker_cluster_name.clone(),
@@ -83,11 +84,14 @@ fn options(settings: &Settings, pushes: Arc<Pushes>) -> anyhow::Result<Options> 
 }
 
 /// The broker's authorizer, for calls of the gRPC protocol.
-struct Guard(Arc<Authorizer>);
+struct Guard {
+    authorizer: Arc<Authorizer>,
+    runtime: Runtime,
+}
 
 impl Guard {
     fn refused(&self, user: Option<&str>, refusal: &Denied) -> Refusal {
-        if let Some(unlogged) = self.0.denials.count(refusal.check(), clock::now()) {
+        if let Some(unlogged) = self.authorizer.denials.count(refusal.check(), self.runtime.now()) {
             let who: String = user.unwrap_or("nobody").chars().take(64).collect();
             tracing::warn!(who = %who.escape_debug(), why = %refusal, unlogged_before = unlogged, "gRPC call denied");
         }
@@ -110,7 +114,7 @@ impl Gate for Guard {
         let user = signed.map(|signed| &*signed.user);
         let (text, signature) =
             signed.map_or(("", ""), |signed| (&*signed.text, &*signed.signature));
-        let checked = self.0.check_caller(user, text, signature, from, clock::now());
+        let checked = self.authorizer.check_caller(user, text, signature, from, self.runtime.now());
         checked.map_err(|refusal| self.refused(user, &refusal))
     }
 
@@ -121,7 +125,7 @@ impl Gate for Guard {
         from: IpAddr,
     ) -> Result<(), Refusal> {
         let user = signed.map(|signed| &*signed.user);
-        let admitted = self.0.admit_caller(user, request, from);
+        let admitted = self.authorizer.admit_caller(user, request, from);
         admitted.map_err(|refusal| self.refused(user, &refusal))
     }
 

@@ -13,21 +13,21 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use skua_grpc::proto::{Address, AddressScheme, Endpoints};
-use skua_grpc::{Calls, Ends, Front, Kept, Services, is_long_lived, request_max};
+use skua_grpc::{Calls, Endpoint, Ends, Kept, Services, is_long_lived, request_max};
 use skua_protocol::share::Holder;
 use skua_remoting::proxy_protocol::{self, PREAMBLE_LEN_MAX, Preamble};
 use skua_remoting::tls::{HANDSHAKE, Mode, ServerTls, Stream};
-use skua_remoting::{ClientOptions, OtherClient, OtherProtocol, Proxies, canonical, descriptors};
+use skua_remoting::{OtherClient, OtherProtocol, Proxies, canonical, descriptors};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use self::held::{Answer, Connection, Connections, OpenConnection, Request};
+use self::memory::{Answer, Connection, Connections, OpenConnection, Request};
 use self::round::Rounds;
 
-mod held;
+mod memory;
 pub(crate) mod round;
 mod slowed;
 
@@ -55,14 +55,12 @@ pub struct Transport {
     pub server_tls: Arc<ServerTls>,
     /// Proxies whose PROXY preamble counts.
     pub proxies: Proxies,
-    /// The options for calls to other servers, signed with the account of brokers.
-    pub calls: ClientOptions,
 }
 
 /// An open port for gRPC clients.
 pub struct Port {
     addr: SocketAddr,
-    front: Arc<Front>,
+    endpoint: Arc<Endpoint>,
     stopping: watch::Sender<bool>,
     tasks: [JoinHandle<()>; 2],
     connections: Arc<Connections>,
@@ -71,7 +69,7 @@ pub struct Port {
 
 /// State that all connections share.
 struct Shared {
-    front: Arc<Front>,
+    endpoint: Arc<Endpoint>,
     services: Services,
     tls: Arc<ServerTls>,
     /// Proxies whose PROXY preamble counts.
@@ -88,7 +86,7 @@ impl Shared {
         ends: Ends,
         request: hyper::Request<Incoming>,
     ) -> hyper::Response<Answer<tonic::body::Body>> {
-        let limit = self.front.time_limit(request.headers());
+        let limit = self.endpoint.time_limit(request.headers());
         let deadline = limit.and_then(|limit| Instant::now().checked_add(limit));
         connection.caught_up().await;
         let call = connection.call(request.headers().len());
@@ -96,12 +94,15 @@ impl Shared {
             return no_room.into_http().map(|body| Answer::new(body, call, 0));
         }
         let admitted =
-            until(deadline, pin!(slowed::admit(&self.front, &connection, ends, &request))).await;
+            until(deadline, pin!(slowed::admit(&self.endpoint, &connection, ends, &request))).await;
         let admitted = match admitted {
             Ok(Ok(admitted)) => admitted,
             Err(late) => return late.into_http().map(|body| Answer::new(body, call, 0)),
             Ok(Err(refusal)) => {
-                return self.front.refuse(&request, refusal).map(|body| Answer::new(body, call, 0));
+                return self
+                    .endpoint
+                    .refuse(&request, refusal)
+                    .map(|body| Answer::new(body, call, 0));
             }
         };
         let path = request.uri().path();
@@ -132,7 +133,7 @@ impl Port {
     /// Serves the clients that connect to `listener`. Closes connections without calls after `idle_ms_max`.
     pub(crate) async fn serve(
         listener: TcpListener,
-        front: Arc<Front>,
+        endpoint: Arc<Endpoint>,
         transport: &Transport,
         idle_ms_max: u64,
     ) -> anyhow::Result<Self> {
@@ -140,25 +141,25 @@ impl Port {
         let (stopping, stops) = watch::channel(false);
         let connections = Connections::new();
         let shared = Arc::new(Shared {
-            front: front.clone(),
-            services: Services::new(front.clone()).await,
+            endpoint: endpoint.clone(),
+            services: Services::new(endpoint.clone()).await,
             tls: transport.server_tls.clone(),
             proxies: transport.proxies.clone(),
             stopping: stops,
             connections: connections.clone(),
         });
         let ticking = tokio::spawn({
-            let (front, connections) = (front.clone(), connections.clone());
+            let (endpoint, connections) = (endpoint.clone(), connections.clone());
             async move {
                 loop {
                     sleep(TICK).await;
                     connections.close_unused(idle_ms_max);
-                    front.run_due().await;
+                    endpoint.run_due().await;
                 }
             }
         });
         let tasks = [tokio::spawn(accept(listener, shared.clone())), ticking];
-        Ok(Self { addr, front, stopping, tasks, connections, shared })
+        Ok(Self { addr, endpoint, stopping, tasks, connections, shared })
     }
 
     /// Serves gRPC clients that have connected to a port of the remoting protocol.
@@ -187,13 +188,13 @@ impl Port {
     }
 
     pub fn metrics(&self) -> PortMetrics {
-        PortMetrics { front: self.front.clone(), connections: self.connections.clone() }
+        PortMetrics { endpoint: self.endpoint.clone(), connections: self.connections.clone() }
     }
 
     /// Ends the port: calls under way are answered, then connections are closed.
     pub async fn stop(self) {
         self.tasks.iter().for_each(JoinHandle::abort);
-        self.front.stop();
+        self.endpoint.stop();
         self.stopping.send_replace(true);
         let all_closed = async {
             while self.connections.count() > 0 {
@@ -208,19 +209,19 @@ impl Port {
 
 /// Reads the counters of a [`Port`].
 pub struct PortMetrics {
-    front: Arc<Front>,
+    endpoint: Arc<Endpoint>,
     connections: Arc<Connections>,
 }
 
 impl PortMetrics {
     /// The calls that were answered.
     pub fn calls(&self) -> &Calls {
-        &self.front.calls
+        &self.endpoint.calls
     }
 
     /// How many clients there are, and how many of them have a telemetry stream.
     pub fn clients(&self) -> [usize; 2] {
-        self.front.clients()
+        self.endpoint.clients()
     }
 
     pub fn connections(&self) -> usize {
@@ -343,7 +344,7 @@ where
             .keep_alive_timeout(PING_ANSWER)
             .serve_connection(TokioIo::new(stream), service),
     );
-    let round_ended = || shared.front.round_ended();
+    let round_ended = || shared.endpoint.round_ended();
     let mut stopping = shared.stopping.clone();
     tokio::select! {
         ended = rounds.drive(served.as_mut(), round_ended) => return Ok(ended?),

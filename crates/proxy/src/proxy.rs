@@ -5,49 +5,73 @@ use std::sync::Arc;
 use anyhow::Context;
 use skua_acl::Credentials;
 use skua_config::{ProxyConfig, Settings};
-use skua_grpc::{Front, Gate, MessageLimits, Options};
+use skua_grpc::{Endpoint, Gate, MessageLimits, Options};
+use skua_node::runtime::Task;
+use skua_node::{NameServers, Runtime};
 use skua_remoting::{BindOptions, Listener};
-use tokio::task::JoinHandle;
 
 use crate::cluster::Cluster;
 use crate::demand::Demanded;
-use crate::directory::NameServers;
 use crate::gate::AtBrokers;
 use crate::port::{Port, Transport, endpoints};
-use crate::runtime::Runtime;
+use crate::runtime::EndpointRuntime;
 
-pub struct Proxy {
-    port: Port,
+/// A running proxy without its port. It ends when it is dropped.
+pub struct ProxyNode {
+    endpoint: Arc<Endpoint>,
     cluster: Cluster,
-    following: JoinHandle<()>,
+    _following: Task,
 }
 
-impl Proxy {
-    /// Listens at once. Clients get an error that names the reason while there is no broker.
+impl ProxyNode {
+    /// Does not wait for brokers. Clients get an error that names the reason while there is none.
     /// `account` is the brokers' account, if the brokers have access control.
     pub async fn start(
+        runtime: &Runtime,
         settings: &Settings,
-        name_servers: NameServers,
         account: Option<Credentials>,
-        bind: &BindOptions,
-        transport: &Transport,
     ) -> anyhow::Result<Self> {
         let config = &settings.proxy;
+        let name_servers = NameServers::of_proxy(runtime, config).await?;
         let is_guarded = account.is_some();
         let name = config.cluster_name.clone();
         let demanded = Demanded::of(settings.checks());
-        let calls = transport.calls.clone();
-        let cluster = Cluster::new(Some(name_servers), name, account, demanded, calls);
+        let cluster = Cluster::new(runtime, Some(name_servers), name, account, demanded, None);
         let gate = is_guarded.then(|| Arc::new(AtBrokers::new(cluster.clone())) as Arc<dyn Gate>);
-        let host = &settings.server.bind_address;
+        let brokers = Arc::new(cluster.clone());
+        let endpoint =
+            Endpoint::new(brokers, EndpointRuntime::new(runtime), gate, options(config)?);
+        let _following = runtime.spawn(cluster.clone().follow());
+        Ok(Self { endpoint, cluster, _following })
+    }
+
+    /// Serves the calls. The port must call its `run_due` each second.
+    pub fn endpoint(&self) -> &Arc<Endpoint> {
+        &self.endpoint
+    }
+}
+
+pub struct Proxy {
+    node: ProxyNode,
+    port: Port,
+}
+
+impl Proxy {
+    /// Opens the port for clients.
+    pub async fn open(
+        node: ProxyNode,
+        settings: &Settings,
+        bind: &BindOptions,
+        transport: &Transport,
+    ) -> anyhow::Result<Self> {
+        let (config, host) = (&settings.proxy, &settings.server.bind_address);
         let listener = Listener::bind(host, config.grpc_server_port, bind)
             .context("grpcServerPort, the port for clients")?;
-        let brokers = Arc::new(cluster.clone());
-        let front = Front::new(brokers, Arc::new(Runtime::new()), gate, options(config)?);
         let idle_ms_max = config.idle_ms_max.max(1000).unsigned_abs();
-        let port = Port::serve(listener.into_socket(), front, transport, idle_ms_max).await?;
-        let following = tokio::spawn(cluster.clone().follow());
-        Ok(Self { port, cluster, following })
+        let port =
+            Port::serve(listener.into_socket(), node.endpoint.clone(), transport, idle_ms_max)
+                .await?;
+        Ok(Self { node, port })
     }
 
     pub fn port(&self) -> &Port {
@@ -55,11 +79,10 @@ impl Proxy {
     }
 
     pub fn readiness(&self) -> Readiness {
-        Readiness(self.cluster.clone())
+        Readiness(self.node.cluster.clone())
     }
 
     pub async fn stop(self) {
-        self.following.abort();
         self.port.stop().await;
     }
 }
@@ -69,7 +92,7 @@ pub struct Readiness(Cluster);
 
 impl Readiness {
     pub fn why_not_ready(&self) -> Vec<String> {
-        self.0.directory().trouble().into_iter().chain(self.0.why_unchecked()).collect()
+        self.0.directory().last_error().into_iter().chain(self.0.why_unchecked()).collect()
     }
 }
 

@@ -1,53 +1,55 @@
-//! The [`Shell`] of a real process, on tokio.
+//! The [`GrpcRuntime`] of the gRPC endpoint, on the node's [`Runtime`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use skua_grpc::Shell;
+use skua_grpc::GrpcRuntime;
+use skua_node::Runtime;
 use skua_protocol::Millis;
 use skua_protocol::service::{BoxFuture, Outcome};
 use tokio::sync::Semaphore;
-
-use crate::clock;
 
 /// Threads for work that may wait for the disk, and calls that wait for one of them.
 const THREADS_MAX: usize = 16;
 const WAITING_MAX: usize = 4_096;
 
 /// The clock, tasks and threads of this process.
-pub struct Runtime {
+pub struct EndpointRuntime {
+    runtime: Runtime,
     threads: Arc<Semaphore>,
     waiting: Arc<AtomicUsize>,
 }
 
-impl Runtime {
-    pub fn new() -> Self {
-        Self { threads: Arc::new(Semaphore::new(THREADS_MAX)), waiting: Arc::default() }
+impl EndpointRuntime {
+    pub fn new(runtime: &Runtime) -> Arc<Self> {
+        let threads = Arc::new(Semaphore::new(THREADS_MAX));
+        Arc::new(Self { runtime: runtime.clone(), threads, waiting: Arc::default() })
     }
 }
 
-impl Shell for Runtime {
+impl GrpcRuntime for EndpointRuntime {
     fn now(&self) -> Millis {
-        clock::now()
+        self.runtime.now()
     }
 
     fn spawn(&self, task: BoxFuture<()>) {
-        tokio::spawn(task);
+        self.runtime.detach(task);
     }
 
     fn blocking(&self, work: Box<dyn FnOnce() -> Outcome + Send>) -> BoxFuture<Option<Outcome>> {
         let (threads, place) = (self.threads.clone(), Open::new(&self.waiting));
+        let runtime = self.runtime.clone();
         Box::pin(async move {
             if place.0.load(Relaxed) > WAITING_MAX {
                 return None;
             }
             let thread = threads.acquire_owned().await.ok()?;
-            let work = move || {
+            let work = move |_: &Runtime| {
                 let outcome = work();
                 drop((thread, place));
                 outcome
             };
-            tokio::task::spawn_blocking(work).await.ok()
+            runtime.spawn_blocking(work).await.ok()
         })
     }
 }

@@ -9,12 +9,11 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use skua_node::Runtime;
+use skua_node::runtime::{Client, Instant, Task};
 use skua_protocol::Command;
 use skua_protocol::sync::lock;
-use skua_remoting::{CallError, Client};
-use tokio::runtime::Handle;
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use skua_remoting::CallError;
 
 /// A call is late after this time. `LATE` and [`PROBE_MS`] together are shorter than the 3 s that clients
 /// wait, so that their next attempt avoids a silent server.
@@ -37,6 +36,7 @@ pub struct Wait {
 
 /// Watches the servers of one kind.
 pub struct SilenceDetector {
+    runtime: Runtime,
     client: Client,
     probe: Command,
     suspects: Arc<Suspects>,
@@ -47,19 +47,13 @@ type Suspects = Mutex<HashMap<String, Suspect>>;
 
 struct Suspect {
     is_silent: bool,
-    probing: JoinHandle<()>,
-}
-
-impl Drop for Suspect {
-    fn drop(&mut self) {
-        self.probing.abort();
-    }
+    _probing: Task,
 }
 
 impl SilenceDetector {
     /// `client` sends the probes. Any answer to `probe` counts, also a refusal.
-    pub fn new(client: Client, probe: Command) -> Self {
-        Self { client, probe, suspects: Arc::default() }
+    pub fn new(runtime: &Runtime, client: Client, probe: Command) -> Self {
+        Self { runtime: runtime.clone(), client, probe, suspects: Arc::default() }
     }
 
     pub fn is_silent(&self, addr: &str) -> bool {
@@ -81,10 +75,10 @@ impl SilenceDetector {
         when_late: impl FnOnce(),
     ) -> Result<Command, CallError> {
         let poll = Duration::from_millis(poll_ms);
-        let probe_from = Some(Instant::now() + poll + ABANDONED);
+        let probe_from = Some(self.runtime.instant() + poll + ABANDONED);
         let mut unanswered = Unanswered { detector: self, addr, probe_from };
         let mut call = pin!(client.call(addr, request, poll_ms + answer_ms));
-        let answer = match timeout(poll + LATE, &mut call).await {
+        let answer = match self.runtime.timeout(poll + LATE, &mut call).await {
             Ok(answer) => answer,
             Err(_) => {
                 self.suspect(addr, false);
@@ -106,13 +100,17 @@ impl SilenceDetector {
 
     /// Starts to probe a server. With `is_silent`, the server is avoided until it has answered.
     fn suspect(&self, addr: &str, is_silent: bool) {
-        // A call can be dropped while the process stops.
-        let Ok(runtime) = Handle::try_current() else { return };
         let mut suspects = lock(&self.suspects);
         let suspect = suspects.entry(addr.to_owned()).or_insert_with(|| {
             let (client, request) = (self.client.clone(), self.probe.clone());
-            let probes = probe(Arc::downgrade(&self.suspects), client, addr.to_owned(), request);
-            Suspect { is_silent: false, probing: runtime.spawn(probes) }
+            let probes = probe(
+                self.runtime.clone(),
+                Arc::downgrade(&self.suspects),
+                client,
+                addr.to_owned(),
+                request,
+            );
+            Suspect { is_silent: false, _probing: self.runtime.spawn(probes) }
         });
         suspect.is_silent |= is_silent;
     }
@@ -127,14 +125,20 @@ struct Unanswered<'a> {
 
 impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
-        if self.probe_from.is_some_and(|from| Instant::now() >= from) {
+        if self.probe_from.is_some_and(|from| self.detector.runtime.instant() >= from) {
             self.detector.suspect(self.addr, false);
         }
     }
 }
 
 /// Probes a server until it answers.
-async fn probe(suspects: Weak<Suspects>, client: Client, addr: String, request: Command) {
+async fn probe(
+    runtime: Runtime,
+    suspects: Weak<Suspects>,
+    client: Client,
+    addr: String,
+    request: Command,
+) {
     let mut is_logged = false;
     loop {
         let answer = client.call(&addr, request.clone(), PROBE_MS).await;
@@ -154,7 +158,7 @@ async fn probe(suspects: Weak<Suspects>, client: Client, addr: String, request: 
         if !std::mem::replace(&mut is_logged, true) {
             tracing::warn!(%addr, "a server gets no requests of gRPC clients until it answers again");
         }
-        sleep(PROBE_PAUSE).await;
+        runtime.sleep(PROBE_PAUSE).await;
     }
     if is_logged {
         tracing::info!(%addr, "the server answers again");

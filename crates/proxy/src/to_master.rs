@@ -9,10 +9,11 @@ use skua_acl::forwarded;
 use skua_broker::{Broker, Role, inner_credentials};
 use skua_config::Settings;
 use skua_grpc::{Brokers, To};
+use skua_node::Runtime;
+use skua_node::runtime::Task;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::{Command, Millis};
-use skua_remoting::ClientOptions;
-use tokio::task::JoinHandle;
+use skua_remoting::ServerCheck;
 
 use crate::cluster::Cluster;
 use crate::port::round;
@@ -21,30 +22,30 @@ pub struct ToMaster {
     broker: Arc<Broker>,
     name: String,
     cluster: Cluster,
-    following: JoinHandle<()>,
+    _following: Task,
 }
 
 impl ToMaster {
     pub fn new(
+        runtime: &Runtime,
         broker: Arc<Broker>,
         settings: &Settings,
-        calls: ClientOptions,
+        master_check: Option<Arc<dyn ServerCheck>>,
     ) -> anyhow::Result<Arc<Self>> {
         let account = inner_credentials(&settings.auth)?;
-        let cluster = Cluster::new(None, String::new(), account, None, calls);
+        let cluster = Cluster::new(runtime, None, String::new(), account, None, master_check);
         cluster.directory().use_master_of(&broker);
-        let following = tokio::spawn(cluster.clone().follow());
-        Ok(Arc::new(Self { broker, name: settings.broker.broker_name.clone(), cluster, following }))
+        let _following = runtime.spawn(cluster.clone().follow());
+        Ok(Arc::new(Self {
+            broker,
+            name: settings.broker.broker_name.clone(),
+            cluster,
+            _following,
+        }))
     }
 
     pub fn forwards(&self) -> bool {
         self.broker.role() != Role::Master
-    }
-}
-
-impl Drop for ToMaster {
-    fn drop(&mut self) {
-        self.following.abort();
     }
 }
 
@@ -54,9 +55,10 @@ impl Service for ToMaster {
         if !self.forwards() {
             return self.broker.clone().serve(peer, Command { remark: None, ..request }, now);
         }
-        let request = match forwarded::is_forwarded(&request) {
-            true => request,
-            false => forwarded::mark(request, peer.remote_addr()),
+        let request = if forwarded::is_forwarded(&request) {
+            request
+        } else {
+            forwarded::mark(request, peer.remote_addr())
         };
         self.cluster.serve(To::Named(&self.name), peer, request, now)
     }

@@ -32,7 +32,7 @@ pub(crate) const NO_ORIGIN: u64 = u64::MAX;
 pub(crate) struct Head {
     pub group: u64,
     pub origin: u64,
-    pub life: u64,
+    pub incarnation: u64,
     pub from: u64,
     pub to: u64,
 }
@@ -73,15 +73,15 @@ pub(crate) enum Body {
         at: u64,
     },
     /// Asks in which life the receiver heard the sender before this one.
-    AskLastLife,
-    LastLife(LastLife),
+    AskLastIncarnation,
+    LastIncarnation(LastIncarnation),
     /// The sender's disk has no space for more messages.
     LacksSpace,
 }
 
-/// The answer to [`Body::AskLastLife`], with the end of the answering member's log.
+/// The answer to [`Body::AskLastIncarnation`], with the end of the answering member's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LastLife {
+pub(crate) struct LastIncarnation {
     /// The life of the member that asked.
     pub asked: u64,
     /// The newest earlier life in which that member was heard; 0 if there was none.
@@ -168,7 +168,7 @@ pub(crate) fn encode(head: &Head, body: &Body) -> Vec<u8> {
     let mut out = Vec::with_capacity(FRAME_HEAD + 128);
     out.extend(MAGIC);
     out.extend([VERSION, kind(body), 0, 0]);
-    for field in [head.group, head.origin, head.life, head.from, head.to] {
+    for field in [head.group, head.origin, head.incarnation, head.from, head.to] {
         out.extend(field.to_be_bytes());
     }
     out.extend([0; 8]);
@@ -193,9 +193,9 @@ pub(crate) fn encode(head: &Head, body: &Body) -> Vec<u8> {
             out.extend(term.to_be_bytes());
             out.extend(last.to_be_bytes());
         }
-        Body::AskLastEntry | Body::AskLastLife | Body::LacksSpace => {}
-        Body::LastLife(answer) => {
-            let LastLife { asked, known, term, log_end, is_new } = *answer;
+        Body::AskLastEntry | Body::AskLastIncarnation | Body::LacksSpace => {}
+        Body::LastIncarnation(answer) => {
+            let LastIncarnation { asked, known, term, log_end, is_new } = *answer;
             for field in [asked, known, term, log_end.0, log_end.1] {
                 out.extend(field.to_be_bytes());
             }
@@ -249,8 +249,8 @@ fn kind(body: &Body) -> u8 {
         Body::Chunk(_) => 8,
         Body::StartAt { .. } => 9,
         Body::Removed { .. } => 10,
-        Body::AskLastLife => 11,
-        Body::LastLife(_) => 12,
+        Body::AskLastIncarnation => 11,
+        Body::LastIncarnation(_) => 12,
         Body::LacksSpace => 13,
     }
 }
@@ -269,7 +269,7 @@ pub(crate) fn decode(frame: &[u8]) -> Result<(Head, Body), FrameError> {
     let head = Head {
         group: reader.u64()?,
         origin: reader.u64()?,
-        life: reader.u64()?,
+        incarnation: reader.u64()?,
         from: reader.u64()?,
         to: reader.u64()?,
     };
@@ -317,8 +317,8 @@ pub(crate) fn decode(frame: &[u8]) -> Result<(Head, Body), FrameError> {
             Body::StartAt { min, ended }
         }
         10 => Body::Removed { at: reader.u64()? },
-        11 => Body::AskLastLife,
-        12 => Body::LastLife(LastLife {
+        11 => Body::AskLastIncarnation,
+        12 => Body::LastIncarnation(LastIncarnation {
             asked: reader.u64()?,
             known: reader.u64()?,
             term: reader.u64()?,

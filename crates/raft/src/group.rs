@@ -92,7 +92,7 @@ pub struct Group {
     /// A `Ready` of the library whose entries wait for space on the disk.
     pending: Option<PendingReady>,
     heard: BTreeMap<u64, PeerContact>,
-    troubles: BTreeMap<u64, String>,
+    peer_errors: BTreeMap<u64, String>,
     copying: Option<IncomingCopy>,
     outgoing: BTreeMap<u64, OutgoingCopy>,
     target: Option<Target>,
@@ -204,7 +204,7 @@ impl Group {
             self.tell_space();
             self.purge()?;
         }
-        self.ask_last_lives();
+        self.ask_last_incarnations();
         self.try_start()?;
         self.end_suspicion()?;
         self.set_priority();
@@ -314,9 +314,10 @@ impl Group {
                 matched,
                 lag: at.map(|at| end.saturating_sub(at)),
                 copies: self.outgoing.contains_key(&id),
-                lacks_space: match PeerId(id) == own {
-                    true => self.store.lacks_space(),
-                    false => self.lacks_space(id),
+                lacks_space: if PeerId(id) == own {
+                    self.store.lacks_space()
+                } else {
+                    self.lacks_space(id)
                 },
             }
         });
@@ -345,7 +346,11 @@ impl Group {
             successor,
             removed_by: self.removed_by,
             diverged: self.diverged,
-            troubles: self.troubles.iter().map(|(id, what)| (PeerId(*id), what.clone())).collect(),
+            peer_errors: self
+                .peer_errors
+                .iter()
+                .map(|(id, what)| (PeerId(*id), what.clone()))
+                .collect(),
         }
     }
 
@@ -408,8 +413,9 @@ impl Group {
         let least = self.options.election_ticks;
         let turn = self.ticks / (2 * least as u64);
         if self.timeout.0 != turn {
-            let life = self.log.lock().state.life;
-            let parts = [self.options.seed, self.options.id.0, life, turn].map(u64::to_be_bytes);
+            let incarnation = self.log.lock().state.incarnation;
+            let parts =
+                [self.options.seed, self.options.id.0, incarnation, turn].map(u64::to_be_bytes);
             let dice = hash(&[&parts.concat()]) >> 16;
             self.timeout = (turn, least + (dice % least as u64) as usize);
         }
@@ -450,9 +456,9 @@ impl Group {
     }
 
     fn send(&mut self, to: u64, body: &Body) {
-        let life = self.log.lock().state.life;
+        let incarnation = self.log.lock().state.incarnation;
         let (group, from) = (self.options.group_hash(), self.options.id.0);
-        let head = Head { group, origin: self.origin_for(body), life, from, to };
+        let head = Head { group, origin: self.origin_for(body), incarnation, from, to };
         self.effects.push_back(Effect::Send { to: PeerId(to), frame: frame::encode(&head, body) });
     }
 

@@ -163,9 +163,10 @@ impl GroupLog {
         if let Some(bytes) = self.store.log_bytes_now(from, len)? {
             return Ok(Some(bytes));
         }
-        match self.cold.is_warm(&(at..at + len as u64)) {
-            true => Ok(self.store.log_bytes_here(from, len)?),
-            false => Ok(None),
+        if self.cold.is_warm(&(at..at + len as u64)) {
+            Ok(self.store.log_bytes_here(from, len)?)
+        } else {
+            Ok(None)
         }
     }
 

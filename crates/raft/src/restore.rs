@@ -63,7 +63,7 @@ pub fn restore_single_member(
     state.first_members = state.members.clone();
     // Changes in the log are about members that are gone.
     state.members_at = index.last();
-    let ids = [state.origin, state.term, state.life, options.id.0].map(u64::to_be_bytes);
+    let ids = [state.origin, state.term, state.incarnation, options.id.0].map(u64::to_be_bytes);
     state.origin = hash(&[b"sole", &ids.concat()]).clamp(1, NO_ORIGIN - 1);
     state.term += 1;
     (state.vote, state.floor) = (0, (0, 0));

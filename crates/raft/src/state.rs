@@ -34,7 +34,7 @@ pub(crate) struct State {
     pub id: u64,
     /// Identifies one run of the process ("life"): the time of its start, or the life before plus a
     /// small number if the clock went back. Members drop frames from an earlier life of a peer.
-    pub life: u64,
+    pub incarnation: u64,
     pub boot: [u8; 16],
     /// The last run ended in order, with everything synced.
     pub clean: bool,
@@ -64,18 +64,18 @@ pub(crate) struct State {
     /// The members when the group started.
     pub first_members: Members,
     /// The lives in which other members were heard.
-    pub lives: BTreeMap<u64, Lives>,
+    pub incarnations: BTreeMap<u64, Incarnations>,
 }
 
 /// The newest life in which another member was heard, and the one before. 0 means none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Lives {
+pub(crate) struct Incarnations {
     pub last: u64,
     pub before: u64,
 }
 
 /// The most members whose lives are kept.
-pub(crate) const LIVES_MAX: usize = 64;
+pub(crate) const INCARNATIONS_MAX: usize = 64;
 
 impl State {
     fn encode(&self, number: u64) -> Vec<u8> {
@@ -83,7 +83,7 @@ impl State {
         out.extend(MAGIC);
         out.extend(VERSION.to_be_bytes());
         out.extend([0; 4]);
-        for field in [number, self.group, self.id, self.life] {
+        for field in [number, self.group, self.id, self.incarnation] {
             out.extend(field.to_be_bytes());
         }
         out.extend(self.boot);
@@ -106,8 +106,8 @@ impl State {
         fields.iter().for_each(|field| out.extend(field.to_be_bytes()));
         self.members.encode(&mut out);
         self.first_members.encode(&mut out);
-        for (id, lives) in self.lives.iter().take(LIVES_MAX) {
-            [*id, lives.last, lives.before]
+        for (id, incarnations) in self.incarnations.iter().take(INCARNATIONS_MAX) {
+            [*id, incarnations.last, incarnations.before]
                 .iter()
                 .for_each(|field| out.extend(field.to_be_bytes()));
         }
@@ -132,7 +132,7 @@ impl State {
         }
         let mut reader = Reader(&checked[12..]);
         let number = reader.u64()?;
-        let (group, id, life) = (reader.u64()?, reader.u64()?, reader.u64()?);
+        let (group, id, incarnation) = (reader.u64()?, reader.u64()?, reader.u64()?);
         let mut boot = [0; 16];
         boot.copy_from_slice(reader.take(16)?);
         let flags = reader.u8()?;
@@ -143,16 +143,16 @@ impl State {
         let (origin, members_at) = (reader.u64()?, reader.u64()?);
         let members = Members::decode(&mut reader)?;
         let first_members = Members::decode(&mut reader)?;
-        let mut lives = BTreeMap::new();
-        while !reader.0.is_empty() && lives.len() < LIVES_MAX {
+        let mut incarnations = BTreeMap::new();
+        while !reader.0.is_empty() && incarnations.len() < INCARNATIONS_MAX {
             let id = reader.u64()?;
-            lives.insert(id, Lives { last: reader.u64()?, before: reader.u64()? });
+            incarnations.insert(id, Incarnations { last: reader.u64()?, before: reader.u64()? });
         }
         reader.end()?;
         let state = Self {
             group,
             id,
-            life,
+            incarnation,
             boot,
             clean: flags & 1 != 0,
             copying: flags & 2 != 0,
@@ -168,7 +168,7 @@ impl State {
             members_at,
             members,
             first_members,
-            lives,
+            incarnations,
         };
         Ok((number, state))
     }

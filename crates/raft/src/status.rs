@@ -63,7 +63,7 @@ pub struct Status {
     /// empty store.
     pub diverged: bool,
     /// Problems with other members, by member.
-    pub troubles: Vec<(PeerId, String)>,
+    pub peer_errors: Vec<(PeerId, String)>,
 }
 
 /// The role of this member.

@@ -198,9 +198,10 @@ impl Connection {
             let close_asked = self.send_outgoing();
             let stage = self.shared().stage();
             let before = self.tally.bytes_out;
-            let served = match close_asked || stage == Stage::Closing {
-                true => Err(End::Closed),
-                false => self.serve_buffered(cx, wall_now, now, stage),
+            let served = if close_asked || stage == Stage::Closing {
+                Err(End::Closed)
+            } else {
+                self.serve_buffered(cx, wall_now, now, stage)
             };
             // After serving, because a future must be polled once before it can wake the task.
             self.drive_under_way(cx);
@@ -248,9 +249,10 @@ impl Connection {
     /// Queues requests that handlers or callers send. Returns true if one of them wants to close
     /// the connection.
     fn send_outgoing(&mut self) -> bool {
-        let room = match self.answers_full() {
-            true => 0,
-            false => self.limits().answer_bytes_queued_max - self.write.held(),
+        let room = if self.answers_full() {
+            0
+        } else {
+            self.limits().answer_bytes_queued_max - self.write.held()
         };
         let outgoing = self.link().take_outgoing(room);
         for request in &outgoing.requests {

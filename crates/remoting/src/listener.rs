@@ -214,7 +214,8 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, local_addr: SocketAd
         let limit = shared.limits.connections_max;
         let open = shared.metrics.connections_now.load(Relaxed);
         let is_short = is_reserved(&socket, Use::Clients);
-        if (open >= limit as u64 || is_short) && !shared.has_place(&Holder::at(remote_addr.ip())) {
+        if (open >= limit as u64 || is_short) && !shared.has_capacity(&Holder::at(remote_addr.ip()))
+        {
             Metrics::add(&shared.metrics.connections_refused, 1);
             if refusing.is_first() {
                 let open_files_max = descriptors::max();

@@ -76,20 +76,22 @@ fn parse_v1(bytes: &[u8]) -> Result<Preamble, PreambleError> {
     }
     let head = &bytes[..bytes.len().min(V1_LEN_MAX)];
     let Some(end) = head.windows(2).position(|pair| pair == b"\r\n") else {
-        return match head.len() == V1_LEN_MAX {
-            true => Err(PreambleError::LineTooLong),
-            false => Ok(Preamble::Incomplete),
+        return if head.len() == V1_LEN_MAX {
+            Err(PreambleError::LineTooLong)
+        } else {
+            Ok(Preamble::Incomplete)
         };
     };
     let line = &head[V1_PREFIX.len()..end];
-    let source = match line.starts_with(b"UNKNOWN") {
-        true => None,
-        false => Some(
+    let source = if line.starts_with(b"UNKNOWN") {
+        None
+    } else {
+        Some(
             std::str::from_utf8(line)
                 .ok()
                 .and_then(v1_source)
                 .ok_or_else(|| PreambleError::Line(line.escape_ascii().to_string()))?,
-        ),
+        )
     };
     Ok(Preamble::Present { len: end + 2, source })
 }

@@ -207,7 +207,7 @@ impl Shared {
     /// Returns true if `holder` may have one more connection although the port is full. For that,
     /// closes the oldest connections of the client that has most. Returns false if that client is
     /// `holder`.
-    pub fn has_place(&self, holder: &Holder) -> bool {
+    pub fn has_capacity(&self, holder: &Holder) -> bool {
         let now = self.clock();
         let mut refused = lock(&self.refused);
         if refused.as_ref().is_some_and(|(until, most)| now < *until && most == holder) {

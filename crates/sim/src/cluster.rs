@@ -1,26 +1,20 @@
-//! The servers with their clients, and the operator who causes and repairs faults.
+//! The servers with their clients.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use skua_broker::Role;
 use skua_protocol::body::RouteData;
 use skua_protocol::names::{AUTO_CREATE_TOPIC, MASTER_ID, RETRY_PREFIX};
-use skua_protocol::request::{
-    AuthCreateUser, AuthGetUser, ControllerElectMaster, GetRouteInfoByTopic, HandOver, RaftControl,
-};
+use skua_protocol::request::GetRouteInfoByTopic;
 use skua_protocol::{Command, json};
-use skua_store::disk::{Crash, Faults};
-use skua_store::{Disk, Worker};
 
 use crate::client::admin::Admin;
 use crate::client::link::Route;
-use crate::client::{Client, nasty, pop, producer, push, witness};
+use crate::client::{Client, grpc, nasty, pop, producer, push, tables, witness};
 use crate::history::{History, What};
-use crate::machine::{Machine, QUEUES_MAX, Site};
+use crate::machine::{Machine, QUEUES_MAX, Running, Site};
 use crate::plan::{Brokers, ConsumeMode, DELAY_LEVELS, Fault, Group, Plan};
-use crate::planted::Planted;
 use crate::servers::Servers;
 use crate::world::{OPERATOR, World};
 
@@ -30,30 +24,28 @@ const SHORT_LIVED: &str = "Short";
 const CLIENTS: u8 = 200;
 /// The most milliseconds between two questions of clients to a name server.
 const ROUTE_MS: i64 = 3000;
-/// Milliseconds between two looks of the operator at the brokers.
-const LOOK_MS: i64 = 3000;
 
 pub struct Cluster {
     pub servers: Servers,
-    route: Rc<Route>,
+    /// The route of remoting clients, and that of gRPC clients.
+    pub route: Rc<Route>,
+    pub to_proxy: Option<Rc<Route>>,
     /// The operator's tools.
-    tools: Rc<Client>,
-    plan: Plan,
-    members: RefCell<Vec<Rc<Member>>>,
+    pub tools: Rc<Client>,
+    pub plan: Plan,
+    pub members: RefCell<Vec<Rc<Member>>>,
     /// True when producers must send no new messages.
     pub sending_ends: Rc<Cell<bool>>,
     pub is_ready: Cell<bool>,
-    /// A fault is going on whose end the checker must see.
-    pub is_in_long_fault: Cell<bool>,
-    is_moving_lead: Cell<bool>,
 }
 
 impl Cluster {
     pub fn new(site: &Site, plan: &Plan) -> Rc<Self> {
         let servers = Servers::new(site, plan);
-        let master = Cell::new(servers.brokers[0].addr());
+        let master = Cell::new(servers.brokers()[0].addr());
         let route = Rc::new(Route { site: site.clone(), host: site.host(CLIENTS), master });
         Rc::new(Self {
+            to_proxy: servers.proxy.as_ref().map(|proxy| route.to(proxy.addr())),
             servers,
             tools: Client::new(&route),
             route,
@@ -61,30 +53,29 @@ impl Cluster {
             members: RefCell::default(),
             sending_ends: Rc::default(),
             is_ready: Cell::new(false),
-            is_in_long_fault: Cell::new(false),
-            is_moving_lead: Cell::new(false),
         })
     }
 
-    fn world(&self) -> &World {
+    pub fn world(&self) -> &World {
         &self.route.site.world
     }
 
-    fn note(&self, what: What) {
+    pub fn note(&self, what: What) {
         self.route.site.history.note(what);
     }
 
-    fn broker_addrs(&self) -> Vec<SocketAddr> {
-        self.servers.brokers.iter().map(|machine| machine.addr()).collect()
+    pub fn broker_addrs(&self) -> Vec<SocketAddr> {
+        self.servers.brokers().iter().map(|machine| machine.addr()).collect()
     }
 
-    /// The master in a topic's route at one name server.
-    fn master_at(&self, name_server: &Machine, topic: &str) -> Option<SocketAddr> {
+    /// The masters in a topic's route at one name server.
+    fn masters_at(&self, name_server: &Machine, topic: &str) -> Vec<SocketAddr> {
         let header = GetRouteInfoByTopic { topic: topic.into(), ..GetRouteInfoByTopic::default() };
         let answer =
-            self.tools.link.pool.call_at_once(name_server.addr(), Command::request(&header))?;
-        let mut route: RouteData = json::from_slice(&answer.body).ok()?;
-        route.broker_datas.pop()?.broker_addrs.remove(&MASTER_ID)?.parse().ok()
+            self.tools.link.pool.call_at_once(name_server.addr(), Command::request(&header));
+        let route = answer.and_then(|answer| json::from_slice::<RouteData>(&answer.body).ok());
+        let brokers = route.into_iter().flat_map(|route| route.broker_datas);
+        brokers.filter_map(|broker| broker.broker_addrs.get(&MASTER_ID)?.parse().ok()).collect()
     }
 
     /// Keeps the route of the clients up to date. They keep an old route if they get no new one.
@@ -93,34 +84,8 @@ impl Cluster {
         loop {
             world.sleep(world.paced(world.between(10, ROUTE_MS))).await;
             let name_server = world.pick(&self.servers.name_servers);
-            if let Some(master) = self.master_at(&name_server, AUTO_CREATE_TOPIC) {
+            if let Some(master) = self.masters_at(&name_server, AUTO_CREATE_TOPIC).pop() {
                 self.route.master.set(master);
-            }
-        }
-    }
-
-    /// Does what the errors of brokers tell an operator to do.
-    async fn look_after_brokers(self: Rc<Self>) {
-        let brokers = &self.servers.brokers;
-        loop {
-            self.world().sleep(LOOK_MS).await;
-            for machine in brokers {
-                let link = machine.running().and_then(|running| running.broker.link_to_master());
-                if link.and_then(|link| link.trouble).is_some_and(|text| text.contains("`touch ")) {
-                    let _ = machine.host.disk.write_whole("/store/filling".as_ref(), b"");
-                }
-            }
-            let log_of_slave = |one: &Rc<Machine>| {
-                let running = one.running().filter(|_| is_slave(one))?;
-                matches!(running.broker.role(), Role::Slave(_)).then(|| running.store.appended())
-            };
-            if brokers.iter().all(|one| log_of_slave(one).is_some())
-                && let Some(successor) = brokers.iter().max_by_key(|one| log_of_slave(one))
-            {
-                let role =
-                    if self.plan.brokers == Brokers::Pair { "SYNC_MASTER" } else { "ASYNC_MASTER" };
-                successor.set_keys(&[("brokerRole", role), ("brokerId", "0")]);
-                successor.restart();
             }
         }
     }
@@ -129,25 +94,43 @@ impl Cluster {
     pub async fn begin(self: Rc<Self>) {
         let Self { route, plan, .. } = &*self;
         let world = self.world().clone();
-        self.servers.all().for_each(Machine::start);
-        if plan.brokers != Brokers::Single {
+        self.servers.all().iter().for_each(Machine::start);
+        if !self.replicas().is_empty() {
             world.spawn(OPERATOR, self.clone().follow_master());
-            world.spawn(OPERATOR, self.clone().look_after_brokers());
         }
-        let admin = Admin::new(&self.tools);
-        for (topic, queues) in &plan.topics {
-            admin.create_topic(topic, *queues).await;
+        let mut masters = vec![route.clone()];
+        if plan.brokers == Brokers::Proxied {
+            masters.push(route.to(self.broker_addrs()[1]));
+        }
+        for admin in masters.iter().map(|route| Admin::new(&Client::new(route))) {
+            for (topic, queues) in &plan.topics {
+                admin.create_topic(topic, *queues).await;
+            }
+        }
+        if !plan.tables.is_empty() {
+            let (client, stops) = (Client::new(route), self.sending_ends.clone());
+            let cluster = self.clone();
+            let master = move || {
+                let addr = cluster.route.master.get();
+                let mut brokers = cluster.servers.brokers().into_iter();
+                brokers.any(|one| one.addr() == addr && is_master(&one)).then_some(addr)
+            };
+            world.spawn(OPERATOR, tables::change(client, plan.tables.clone(), master, stops));
         }
         // A master that is cut off keeps its lease, even if an operator has another one elected.
         let elects = |fault: &Fault| matches!(fault, Fault::LeadMoves | Fault::CrashInMove);
         let is_fenced = plan.promises.has_state_in_log || !plan.faults.iter().any(elects);
         if plan.brokers == Brokers::Group || plan.brokers == Brokers::Controlled && is_fenced {
             let (client, stops) = (Client::new(route), self.sending_ends.clone());
-            world.spawn(OPERATOR, witness::ask_for_locks(client, self.broker_addrs(), stops));
+            let cluster = self.clone();
+            world.spawn(
+                OPERATOR,
+                witness::ask_for_locks(client, move || cluster.broker_addrs(), stops),
+            );
         }
         for group in &plan.groups {
             for _ in 0..group.members {
-                let member = Member::new(route, group, &plan.topics);
+                let member = Member::new(&self, group, &plan.topics);
                 self.members.borrow_mut().push(member.clone());
                 let own = world.clone();
                 world.spawn(OPERATOR, async move {
@@ -164,7 +147,16 @@ impl Cluster {
         };
         let numbers = producer::Numbers::default();
         for _ in 0..plan.producers {
-            producer::start(&Client::new(&self.route), &habits, &numbers, &self.sending_ends);
+            let (client, stops) =
+                (Client::new(self.to_proxy.as_ref().unwrap_or(route)), &self.sending_ends);
+            if self.to_proxy.is_none() {
+                producer::start(&client, &habits, &numbers, stops);
+                continue;
+            }
+            world.spawn(
+                client.owner,
+                grpc::produce(client, habits.clone(), numbers.clone(), stops.clone()),
+            );
         }
         if plan.has_nasty_client {
             nasty::start(&Client::new(&self.route), &self.sending_ends);
@@ -179,7 +171,7 @@ impl Cluster {
 
     /// Creates a topic, uses it and deletes it, again and again with the same name.
     async fn topic_comes_and_goes(&self, numbers: producer::Numbers) {
-        let Self { route, sending_ends, .. } = self;
+        let sending_ends = &self.sending_ends;
         let world = self.world();
         // If there are many queues, some get no message before the topic is deleted again.
         let topics = vec![(SHORT_LIVED.to_owned(), world.pick(&[2, QUEUES_MAX]))];
@@ -200,7 +192,7 @@ impl Cluster {
         };
         while !sending_ends.get() {
             admin.create_topic(&topics[0].0, topics[0].1).await;
-            let member = Member::new(route, &group, &topics);
+            let member = Member::new(self, &group, &topics);
             member.start();
             let producer = Client::new(&self.route);
             let stops = Rc::new(Cell::new(false));
@@ -220,343 +212,79 @@ impl Cluster {
         }
     }
 
-    /// Causes faults until the task is ended.
-    pub async fn fail(self: Rc<Self>) {
-        let world = self.world();
-        loop {
-            world.sleep(world.between(1, 2 * self.plan.fault_every_ms)).await;
-            self.deal(world.pick(&self.plan.faults)).await;
-        }
-    }
-
     /// Ends all lasting faults and starts everything that has stopped.
     pub fn heal(&self) {
         self.route.site.ports.network.heal();
-        self.servers.all().for_each(Machine::heal);
+        self.servers.all().iter().for_each(Machine::heal);
         self.members.borrow().iter().for_each(|member| member.start());
     }
 
-    /// Returns true if all brokers have the same log.
-    fn has_one_log(&self) -> bool {
-        let end = |machine: &Machine| machine.running().map(|running| running.store.appended());
-        self.servers.brokers.iter().all(|machine| end(machine) == end(&self.servers.brokers[0]))
+    /// The brokers that copy each other's log, if there are several.
+    pub fn replicas(&self) -> Vec<Rc<Machine>> {
+        let has_copies = !matches!(self.plan.brokers, Brokers::Single | Brokers::Proxied);
+        if has_copies { self.servers.brokers() } else { Vec::new() }
     }
 
-    /// Returns true if all brokers have the same log and the same topics and queues. Consumers then
+    /// True if `state` is the same at all replicas.
+    fn agree_on<T: PartialEq>(&self, state: impl Fn(Running) -> T) -> bool {
+        let states: Vec<_> = self.replicas().iter().map(|one| one.running().map(&state)).collect();
+        states.iter().all(|state| state.is_some() && *state == states[0])
+    }
+
+    pub fn has_one_log(&self) -> bool {
+        self.agree_on(|running| running.store.appended())
+    }
+
+    /// Returns true if all replicas have the same log and the same topics and queues. Consumers then
     /// get the same messages from each of them.
     pub fn is_copied(&self) -> bool {
-        let queues = |machine: &Machine| machine.running().map(|running| running.queue_ends());
-        let mut others = self.servers.brokers[1..].iter();
-        others.len() == 0
-            || self.has_one_log() && {
-                let first = queues(&self.servers.brokers[0]);
-                others.all(|machine| queues(machine) == first)
-            }
+        self.has_one_log() && self.agree_on(|running| running.queue_ends())
+    }
+
+    /// The first broker that thinks it is master.
+    pub fn master(&self) -> Option<Rc<Machine>> {
+        self.servers.brokers().into_iter().find(|machine| is_master(machine))
     }
 
     /// A topic of the clients for which a name server does not name the master.
     pub fn topic_without_route(&self) -> Option<String> {
-        let leads = |machine: &Rc<Machine>| {
-            let running = machine.running().filter(|running| running.broker.is_master())?;
-            Some((machine.addr(), running.broker.topic_names()))
-        };
-        let Some((addr, topics)) = self.servers.brokers.iter().find_map(leads) else {
-            return Some(self.plan.topics[0].0.clone());
-        };
+        let master = self.master().and_then(|master| Some((master.addr(), master.running()?)));
+        let Some((addr, running)) = master else { return Some(self.plan.topics[0].0.clone()) };
         let is_used = |topic: &String| {
             topic.starts_with(RETRY_PREFIX)
                 || topic == SHORT_LIVED
                 || self.plan.topics.iter().any(|(name, _)| name == topic)
         };
         let servers = &self.servers.name_servers;
-        topics
-            .into_iter()
-            .filter(is_used)
-            .find(|topic| servers.iter().any(|server| self.master_at(server, topic) != Some(addr)))
-    }
-
-    /// Causes one fault and then does what an operator would do.
-    async fn deal(self: &Rc<Self>, fault: Fault) {
-        let world = self.world();
-        let master = self.servers.brokers.iter().find(|one| one.addr() == self.route.master.get());
-        let machine = match master {
-            Some(master) if world.one_in(3) => master.clone(),
-            _ => world.pick(&self.servers.brokers),
-        };
-        let off_ms = world.paced(world.between(10, 3000));
-        match fault {
-            Fault::Restart => machine.stop().await,
-            Fault::KillProcess => machine.crash(Crash::Process),
-            Fault::PowerCut => machine.crash(Crash::Power),
-            Fault::LongOutage => {
-                machine.crash(Crash::Process);
-                world.sleep(world.paced(world.between(0, 30_000))).await;
-            }
-            Fault::OffsetFlips => return self.flip_offsets(&machine).await,
-            Fault::UserCreated => return self.create_user_without(&machine).await,
-            Fault::CutInCall => {
-                let crash = world.pick(&[Crash::Process, Crash::Power]);
-                return machine.crash_in(
-                    world.below(world.paced(200).max(60) as u64),
-                    crash,
-                    off_ms,
-                );
-            }
-            Fault::FlushStalls => {
-                return machine.hang("flush", world.paced(world.between(500, 8000)));
-            }
-            Fault::StallThenCut => {
-                let ms = world.paced(world.between(500, 8000));
-                machine.hang("flush", ms);
-                world.sleep(world.between(1, ms)).await;
-                machine.crash(Crash::Power);
-            }
-            Fault::WorkHangs => {
-                let threads: Vec<_> =
-                    Worker::ALL.iter().map(|worker| worker.name()).chain(["due"]).collect();
-                return machine.hang(world.pick(&threads), world.paced(world.between(100, 5000)));
-            }
-            Fault::DiskFull => {
-                let ms = world.paced(world.between(100, 5000));
-                self.note(What::DiskFull { machine: machine.name.clone(), ms });
-                machine.fail_disk(Some(Faults { no_space: true, ..Faults::default() }));
-                world.sleep(ms).await;
-                return machine.fail_disk(None);
-            }
-            Fault::SyncFails => {
-                let sync_fails_in = Some(world.below(5));
-                self.note(What::SyncFails { machine: machine.name.clone() });
-                machine.fail_disk(Some(Faults { sync_fails_in, ..Faults::default() }));
-                world.sleep(off_ms).await;
-                machine.fail_disk(None);
-                if !machine.has_failed() {
-                    return;
-                }
-                machine.stop().await;
-            }
-            Fault::ConsumerRestarts => {
-                let member = world.pick(&self.members.borrow());
-                member.stop(world.one_in(2));
-                world.sleep(off_ms).await;
-                return member.start();
-            }
-            Fault::CopyLost => {
-                let is_copy = match self.plan.brokers {
-                    Brokers::Single | Brokers::Controlled => false,
-                    Brokers::Pair | Brokers::AsyncPair | Brokers::ActingPair => {
-                        let masters = self.servers.brokers.iter().filter(|one| !is_slave(one));
-                        is_slave(&machine) && masters.count() == 1 && !self.is_moving_lead.get()
-                    }
-                    // This member may have the only copy of some messages.
-                    Brokers::Group => self.has_one_log(),
-                };
-                if !is_copy {
-                    return;
-                }
-                machine.lose_store();
-            }
-            Fault::NameServerRestarts => {
-                let server = world.pick(&self.servers.name_servers);
-                server.crash(Crash::Process);
-                world.sleep(off_ms).await;
-                return server.start();
-            }
-            Fault::ControllerRestarts => {
-                let server = world.pick(&self.servers.controllers);
-                match world.pick(&[None, Some(Crash::Process), Some(Crash::Power)]) {
-                    Some(crash) => server.crash(crash),
-                    None => server.stop().await,
-                }
-                world.sleep(off_ms * world.pick(&[1, 1, 6])).await;
-                return server.start();
-            }
-            Fault::CutOff => {
-                let ms = world.paced(world.between(100, 25_000));
-                return self.cut_off(&machine, ms);
-            }
-            Fault::OneWay => {
-                let other = world.pick(&self.servers.all().collect::<Vec<_>>());
-                let (from, to) = world.pick(&[(&machine, other), (other, &machine)]);
-                let ms = world.paced(world.between(100, 15_000));
-                self.note(What::CutOff { machine: machine.name.clone(), ms });
-                self.note(What::Note(format!("only packets from {} to {}", from.name, to.name)));
-                if from.host.ip != to.host.ip {
-                    self.route.site.ports.network.cut(from.host.ip, to.host.ip, ms);
-                }
-                return;
-            }
-            Fault::Partition => return self.partition(world.between(1000, 70_000)).await,
-            Fault::Freeze => return machine.freeze(world.paced(world.between(100, 15_000))),
-            Fault::ClockJumps => {
-                let ms = world.pick(&[2000, 90_000, 3_600_000]);
-                machine.set_clock_error(world.pick(&[ms, ms, -ms]));
-                world.sleep(off_ms * 3).await;
-                return machine.set_clock_error(0);
-            }
-            Fault::LeadMoves => return self.move_lead(false),
-            Fault::CrashInMove => return self.move_lead(true),
-            Fault::AllLosePower => {
-                self.servers.brokers.iter().for_each(|machine| machine.crash(Crash::Power));
-                world.sleep(off_ms).await;
-                return self.servers.brokers.iter().for_each(|machine| machine.start());
-            }
-            Fault::OffsetsReset => {
-                let group = world.pick(&self.plan.groups).name;
-                let topic = world.pick(&self.plan.topics).0;
-                let back_ms = if world.one_in(2) {
-                    Some(world.paced(world.between(0, 20_000)))
-                } else {
-                    None
-                };
-                let admin = Admin::new(&Client::new(&self.route));
-                return admin.reset_offsets(&group, &topic, back_ms).await;
-            }
-        }
-        world.sleep(off_ms).await;
-        machine.start();
-    }
-
-    /// Damages the offsets in a file of a broker that is not the master, while no consumer runs.
-    async fn flip_offsets(&self, machine: &Rc<Machine>) {
-        if machine.running().is_none_or(|running| running.broker.is_master()) {
-            return;
-        }
-        self.members.borrow().iter().for_each(|member| member.stop(true));
-        self.world().sleep(3000).await;
-        machine.stop().await;
-        self.world().sleep(100).await;
-        let (disk, path) = (&machine.host.disk, "/store/config/consumerOffset.json".as_ref());
-        let content = disk.read_whole(path).ok().flatten().unwrap_or_default();
-        if let Some(damaged) = Planted::OffsetsSavedEarly.falsify(path, &content) {
-            let _ = disk.write_whole(path, &damaged);
-        }
-        machine.start();
-        self.world().sleep(3000).await;
-        self.members.borrow().iter().for_each(|member| member.start());
-    }
-
-    /// Creates a user at all brokers but one, which is down. Later asks the master for the user.
-    async fn create_user_without(&self, machine: &Rc<Machine>) {
-        let (world, link) = (self.world(), &self.tools.link);
-        machine.crash(Crash::Process);
-        world.sleep(3000).await;
-        let username = Some(format!("user{}", world.now().0).into());
-        let request = Command::request(&AuthCreateUser { username: username.clone() });
-        let request = request.with_body(r#"{"password":"secret","userType":"Normal"}"#);
-        let mut is_created = true;
-        for other in self.servers.brokers.iter().filter(|other| other.name != machine.name) {
-            let answer = link.call_at(other.addr(), request.clone(), 3000).await;
-            is_created &= answer.is_ok_and(|answer| answer.code == 0);
-        }
-        machine.start();
-        world.sleep(15_000).await;
-        let answer = link.call(Command::request(&AuthGetUser { username }), 3000).await;
-        if is_created && answer.is_ok_and(|answer| answer.code == 0 && answer.body.is_empty()) {
-            self.note(What::ChangeUndone { change: "a new user".to_owned() });
-        }
-    }
-
-    /// Drops the packets between a machine and all other servers.
-    fn cut_off(&self, machine: &Machine, ms: i64) {
-        let (network, own) = (&self.route.site.ports.network, machine.host.ip);
-        for other in self.servers.all().map(|other| other.host.ip).filter(|other| *other != own) {
-            network.cut(own, other, ms);
-            network.cut(other, own, ms);
-        }
-        self.note(What::CutOff { machine: machine.name.clone(), ms });
-    }
-
-    /// Separates all servers of a healthy cluster, and measures when service is back afterwards.
-    async fn partition(&self, ms: i64) {
-        let (world, brokers) = (self.world(), self.broker_addrs());
-        let is_served =
-            async |ms| world.within(ms, witness::until_served(&self.tools, &brokers)).await;
-        self.is_in_long_fault.set(true);
-        self.heal();
-        // Earlier faults may still delay threads.
-        world.sleep(8000).await;
-        if is_served(30_000).await.is_some() && !self.is_moving_lead.get() {
-            self.servers.all().for_each(|machine| self.cut_off(machine, ms));
-            world.sleep(ms).await;
-            let ended = world.now();
-            is_served(120_000).await;
-            self.note(What::ServiceBack { ms: world.now().since(ended) });
-        }
-        self.is_in_long_fault.set(false);
-    }
-
-    /// Moves the role of master with the command of the mode. Other faults may happen meanwhile.
-    fn move_lead(self: &Rc<Self>, crashes: bool) {
-        let (world, brokers) = (self.world(), &self.servers.brokers);
-        let leads = |one: &&Rc<Machine>| one.running().is_some_and(|it| it.broker.is_master());
-        let (Some(from), nth) = (brokers.iter().find(leads), world.below(brokers.len() as u64))
-        else {
-            return;
-        };
-        let to = brokers[nth as usize].clone();
-        let Some(id) = to.running().map(|running| running.broker.role().id()) else { return };
-        if id == MASTER_ID || self.is_moving_lead.replace(true) {
-            return;
-        }
-        let (addr, request) = match self.plan.brokers {
-            Brokers::Group => {
-                let asked =
-                    RaftControl { action: "transfer".into(), id: Some(nth as _), address: None };
-                (from.addr(), Command::request(&asked))
-            }
-            Brokers::Controlled => {
-                let asked = ControllerElectMaster {
-                    cluster_name: "DefaultCluster".into(),
-                    broker_name: "broker-a".into(),
-                    broker_id: id,
-                    designate_elect: true,
-                    invoke_time: None,
-                };
-                (world.pick(&self.servers.controllers).addr(), Command::request(&asked))
-            }
-            _ => {
-                let slave_address = to.addr().to_string().into();
-                let asked = HandOver { broker_id: id, slave_address, timeout_millis: Some(3000) };
-                (from.addr(), Command::request(&asked))
-            }
-        };
-        self.note(What::LeadMoves { to: to.name.clone() });
-        if crashes {
-            let crash = world.pick(&[Crash::Process, Crash::Process, Crash::Power]);
-            world.pick(&[from, &to]).crash_in(world.below(40), crash, world.pick(&[10, 10, 2000]));
-        }
-        let cluster = self.clone();
-        world.spawn(OPERATOR, async move {
-            // Sometimes the operator ends the command at once.
-            let (tool, ms) =
-                (Client::new(&cluster.route), cluster.world().pick(&[60_000, 60_000, 10]));
-            let answer = tool.link.call_at(addr, request, ms).await;
-            let said = answer.map(|answer| answer.remark.unwrap_or("done".into()).to_string());
-            cluster.note(What::Note(format!("the move ends: {said:?}")));
-            cluster.is_moving_lead.set(false);
-        });
+        running.broker.topic_names().into_iter().filter(is_used).find(|topic| {
+            servers.iter().any(|server| !self.masters_at(server, topic).contains(&addr))
+        })
     }
 }
 
-fn is_slave(machine: &Machine) -> bool {
-    machine.key("brokerRole").as_deref() == Some("SLAVE")
+fn is_master(machine: &Machine) -> bool {
+    machine.running().is_some_and(|running| running.broker.is_master())
 }
 
-/// A member of a group. It is one consumer at a time, which can be replaced.
-struct Member {
+/// A member of a consumer group. It is one consumer at a time, which can be replaced.
+pub struct Member {
     route: Rc<Route>,
+    /// The number of masters behind the proxy; `None` for a remoting client.
+    proxied: Option<usize>,
     history: History,
-    group: Group,
+    pub group: Group,
     topics: Vec<(String, i32)>,
-    running: RefCell<Option<Running>>,
+    running: RefCell<Option<Consumer>>,
 }
 
 /// The consumer is `Some` if the group uses push or pull consumers.
-type Running = (Rc<Client>, Option<Rc<push::PushConsumer>>);
+type Consumer = (Rc<Client>, Option<Rc<push::PushConsumer>>);
 
 impl Member {
-    fn new(route: &Rc<Route>, group: &Group, topics: &[(String, i32)]) -> Rc<Self> {
+    fn new(cluster: &Cluster, group: &Group, topics: &[(String, i32)]) -> Rc<Self> {
+        let route = cluster.to_proxy.as_ref().unwrap_or(&cluster.route);
         Rc::new(Self {
+            proxied: cluster.to_proxy.as_ref().map(|_| cluster.servers.brokers().len()),
             route: route.clone(),
             history: route.site.history.clone(),
             group: group.clone(),
@@ -565,7 +293,7 @@ impl Member {
         })
     }
 
-    fn start(&self) {
+    pub fn start(&self) {
         if self.running.borrow().is_some() {
             return;
         }
@@ -598,14 +326,27 @@ impl Member {
                     forgets_one_in: fails_one_in,
                     work_ms: 5,
                 };
-                pop::start(&client, &habits);
+                match self.proxied {
+                    None => pop::start(&client, &habits),
+                    Some(brokers) => {
+                        for (topic, _) in &habits.topics {
+                            let consume = grpc::consume(
+                                client.clone(),
+                                habits.clone(),
+                                topic.clone(),
+                                brokers,
+                            );
+                            client.world.spawn(client.owner, consume);
+                        }
+                    }
+                }
                 None
             }
         };
         *self.running.borrow_mut() = Some((client, consumer));
     }
 
-    fn stop(&self, in_order: bool) {
+    pub fn stop(&self, in_order: bool) {
         let Some((client, consumer)) = self.running.borrow_mut().take() else { return };
         let (group, number) = (self.group.name.clone(), client.number);
         self.history.note(What::MemberEnds { group, client: number, in_order });

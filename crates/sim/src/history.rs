@@ -29,6 +29,14 @@ pub enum Kind {
     Transaction,
 }
 
+/// A table of a broker that an administrator changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Table {
+    Topics,
+    Groups,
+    Users,
+}
+
 /// The way in which a broker's process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Down {
@@ -104,7 +112,10 @@ pub enum What {
     },
     /// The master does not have a change that it or an earlier master had acknowledged.
     ChangeUndone {
+        table: Table,
         change: String,
+        /// When the change was acknowledged.
+        acknowledged: i64,
     },
     /// A consumer got a message that nobody has sent.
     Unknown {
@@ -163,7 +174,7 @@ pub enum What {
         machine: String,
         why: String,
     },
-    /// Background work waits, as it does for a slow disk.
+    /// A thread, the whole process or the disk stands still.
     Hangs {
         machine: String,
         work: &'static str,
@@ -199,6 +210,28 @@ pub enum What {
     LeadMoves {
         to: String,
     },
+    /// An operator makes a broker master by its file, or restores a store from a copy.
+    ByHand {
+        action: String,
+        /// Records from this time on may be missing afterwards; `None` if the log is whole.
+        lacks_since: Option<i64>,
+        /// True if only records can be missing that a `SYNC_MASTER` has not acknowledged.
+        is_promotion: bool,
+    },
+    /// One bit of a file changes.
+    BitFlips {
+        machine: String,
+        file: String,
+        offset: usize,
+        /// False if the file has no checksum and cannot be made again from the log.
+        can_heal: bool,
+    },
+    /// A master has been without power for some seconds, and this many sends still waited for it.
+    SlowSends {
+        count: u32,
+    },
+    /// At the end of the run, a command of the operator still does not succeed.
+    CommandHangs,
     /// No more faults happen after this event.
     FaultsEnd,
     /// Additional information for readers of the history.
@@ -261,7 +294,9 @@ impl fmt::Display for What {
             What::OffsetMoved { group, queue: (topic, queue), from, to } => {
                 write!(f, "{group} is sent from offset {from} to {to} of queue {queue} of {topic}")
             }
-            What::ChangeUndone { change } => write!(f, "the master does not know {change}"),
+            What::ChangeUndone { table, change, acknowledged } => {
+                write!(f, "the master has forgotten {change} in {table:?} at {acknowledged} ms")
+            }
             What::TopicCreated { topic } => write!(f, "topic {topic} is created"),
             What::TopicDeletion { topic, is_done } => {
                 let how = if *is_done { "is deleted" } else { "is being deleted" };
@@ -302,6 +337,13 @@ impl fmt::Display for What {
             What::NoRoute { topic } => write!(f, "a name server has no right route for {topic}"),
             What::DiskFull { machine, ms } => write!(f, "{machine}'s disk is full for {ms} ms"),
             What::SyncFails { machine } => write!(f, "{machine}'s disk fails at the next sync"),
+            What::ByHand { action, lacks_since: None, .. } => f.write_str(action),
+            What::ByHand { action, .. } => write!(f, "{action}, and lacks records"),
+            What::BitFlips { machine, file, offset, .. } => {
+                write!(f, "a bit flips at {machine}, in byte {offset} of {file}")
+            }
+            What::SlowSends { count } => write!(f, "{count} sends wait for a silent master"),
+            What::CommandHangs => write!(f, "the operator's command does not succeed"),
             What::FaultsEnd => write!(f, "no more faults from now on"),
             What::Note(text) => f.write_str(text),
         }

@@ -2,9 +2,9 @@
 //! decides everything that happens.
 //!
 //! [`plan`] makes the configuration, the clients and the faults of a run from its seed. [`run`]
-//! carries the plan out in a [`world`]. Each [`machine`] runs the product's own broker, controller or
-//! name server on a simulated [`runtime`]. Models of the official clients ([`client`]) use them, and
-//! an operator causes faults ([`cluster`]). [`checker`] compares the [`history`] with what RocketMQ
+//! carries the plan out in a [`world`]. Each [`machine`] runs the product's own broker, controller,
+//! proxy or name server on a simulated [`runtime`]. Models of the official clients ([`client`]) use them, and
+//! an [`operator`] causes faults. [`checker`] compares the [`history`] with what RocketMQ
 //! promises. The same seed gives the same history, byte by byte.
 //!
 //! ```text
@@ -19,19 +19,25 @@
 //! searches for a smaller plan that still fails ([`shrink`]). With `FAILURES` greater than 1 it
 //! only reports the failure. [`planted`] lists mistakes that the simulation must find. When you add
 //! a new kind of check, add such a mistake, too.
+//!
+//! A [`scenario`] is a history that is written by hand. The tests in `tests/sim/directed/` use it.
 
 pub mod checker;
 pub mod client;
 pub mod cluster;
+pub mod grpc;
 pub mod history;
 pub mod machine;
 pub mod network;
+pub mod operator;
 pub mod plan;
 pub mod planted;
 pub mod process;
 pub mod run;
 pub mod runtime;
+pub mod scenario;
 pub mod servers;
 pub mod shrink;
+pub mod threads;
 pub mod wire;
 pub mod world;

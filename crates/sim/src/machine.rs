@@ -1,4 +1,4 @@
-//! A machine with one server: a broker, a controller or a name server.
+//! A machine with one server: a broker, a controller, a proxy or a name server.
 //!
 //! The servers are the product's own code on a [`Simulated`] runtime. This module only does what the
 //! binary's `main` and a service manager do: it opens the port, and starts and stops the process.
@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -15,9 +16,11 @@ use skua_config::{Environment, Properties, Role, Settings};
 use skua_namesrv::{Files, Namesrv, NamesrvOptions, Outbound};
 use skua_node::{ControllerNode, MustRestart, Node, NodeOptions, PeerAuth, Runtime, Serving};
 use skua_protocol::{Command, QueueId};
-use skua_store::disk::{Crash, Faults, SimDisk};
+use skua_proxy::ProxyNode;
+use skua_store::disk::{Crash, Faults, SimDisk, Stall};
 use skua_store::{Disk, Store};
 
+use crate::grpc::GrpcPort;
 use crate::history::{Down, History, What};
 use crate::planted::Planted;
 use crate::process::{Exit, Host, Process};
@@ -42,7 +45,13 @@ impl Site {
     /// The host `10.0.0.number`.
     pub fn host(&self, number: u8) -> Rc<Host> {
         let (world, disk) = (self.world.clone(), SimDisk::new(self.world.below(u64::MAX)));
-        Rc::new(Host { world, ip: ip(number), disk, clock_error_ms: Cell::new(0) })
+        Rc::new(Host {
+            world,
+            ip: ip(number),
+            disk,
+            clock_error_ms: Cell::new(0),
+            stall_ends: Cell::new(None),
+        })
     }
 }
 
@@ -54,7 +63,8 @@ pub fn port_of(role: Role) -> u16 {
     match role {
         Role::NameServer => 9876,
         Role::Controller => 9878,
-        _ => 10_911,
+        Role::Proxy => 8081,
+        Role::Broker => 10_911,
     }
 }
 
@@ -96,6 +106,8 @@ pub struct Machine {
     countdown: Cell<(Crash, i64)>,
     /// The disk has had a fault since the process started.
     has_bad_disk: Cell<bool>,
+    /// A file, an offset in it, and the byte there before and after a bit has flipped.
+    flipped: RefCell<Option<(PathBuf, usize, [u8; 2])>>,
 }
 
 impl Machine {
@@ -120,6 +132,7 @@ impl Machine {
             is_wanted: Cell::new(false),
             countdown: Cell::new((Crash::Process, 0)),
             has_bad_disk: Cell::new(false),
+            flipped: RefCell::default(),
         })
     }
 
@@ -128,8 +141,10 @@ impl Machine {
         (self.host.ip, port_of(self.role)).into()
     }
 
+    /// `None` also while the broker's locks may be taken, because its disk stalls.
     pub fn running(&self) -> Option<Running> {
-        self.running.borrow().clone()
+        let is_free = self.process.borrow().as_ref().is_some_and(|process| !process.may_block());
+        self.running.borrow().clone().filter(|_| is_free)
     }
 
     /// The value of a key in the configuration file.
@@ -182,7 +197,10 @@ impl Machine {
             (Ok(settings), Role::Controller) => {
                 self.run_controller(process, &runtime, settings).await
             }
-            (Ok(settings), _) => self.run_name_server(process, &runtime, settings).await,
+            (Ok(settings), Role::Proxy) => self.run_proxy(process, &runtime, settings).await,
+            (Ok(settings), Role::NameServer) => {
+                self.run_name_server(process, &runtime, settings).await
+            }
         };
         served.unwrap_or_else(|error| {
             if error.is::<MustRestart>() {
@@ -237,6 +255,21 @@ impl Machine {
         Ok(Exit::Stopped { is_clean: node.stop(server.stop()).await.is_ok(), starts_again: false })
     }
 
+    async fn run_proxy(
+        &self,
+        process: &Rc<Process>,
+        runtime: &Runtime,
+        settings: Settings,
+    ) -> anyhow::Result<Exit> {
+        let node = ProxyNode::start(runtime, &settings, None).await?;
+        let port = Arc::new(GrpcPort(node.endpoint().clone()));
+        let _server = self.site.ports.serve(process, self.addr().port(), port, None);
+        while self.site.world.within(1000, self.until_terminated()).await.is_none() {
+            node.endpoint().run_due().await;
+        }
+        Ok(Exit::Stopped { is_clean: true, starts_again: false })
+    }
+
     async fn run_name_server(
         &self,
         process: &Rc<Process>,
@@ -244,7 +277,7 @@ impl Machine {
         settings: Settings,
     ) -> anyhow::Result<Exit> {
         let outside =
-            Arc::new(NameServerOutside { runtime: runtime.clone(), client: runtime.client() });
+            Arc::new(NameServerRuntime { runtime: runtime.clone(), client: runtime.client() });
         let (files, now) = (outside.clone(), runtime.now());
         let namesrv =
             Arc::new(Namesrv::new(NamesrvOptions { settings, files, outbound: outside, now })?);
@@ -263,6 +296,12 @@ impl Machine {
                 let (crash, off_ms) = self.countdown.get();
                 self.crash(crash);
                 self.start_after(off_ms);
+            }
+            Exit::CannotStart(why) if !has_bad_disk && self.flipped.borrow().is_some() => {
+                self.end(Crash::Process, Down::Killed);
+                self.note(What::Note(format!("{} refuses to start: {why}", self.name)));
+                self.repair_flipped_bit();
+                self.start_after(1000);
             }
             Exit::CannotStart(why) if !has_bad_disk => {
                 self.end(Crash::Process, Down::Killed);
@@ -317,6 +356,7 @@ impl Machine {
         self.process.take().inspect(|process| process.kill());
         self.running.take();
         self.host.disk.reboot(crash);
+        self.host.stall_ends.set(None);
         self.has_bad_disk.set(false);
         self.note(What::WentDown { machine: self.name.clone(), how });
     }
@@ -344,6 +384,41 @@ impl Machine {
         self.host.disk.set_faults(faults.unwrap_or_default());
     }
 
+    /// Makes syncs wait inside their calls for `ms` milliseconds, unless the disk stalls already.
+    pub fn stall_disk(&self, stall: Stall, ms: i64) {
+        let (host, ends) = (self.host.clone(), self.site.world.now().plus(ms));
+        if host.stall_ends.get().is_some() {
+            return;
+        }
+        host.stall_ends.set(Some(ends));
+        host.disk.set_stall(Some(stall));
+        self.site.world.spawn(OPERATOR, async move {
+            host.world.sleep_until(ends).await;
+            if host.stall_ends.get() == Some(ends) {
+                host.stall_ends.set(None);
+                host.disk.set_stall(None);
+            }
+        });
+    }
+
+    /// Flips one bit of the byte at `offset`.
+    pub fn flip_bit(&self, path: PathBuf, offset: usize, byte: u8) {
+        let flipped = byte ^ 1 << self.site.world.below(8);
+        self.fail_disk(None);
+        self.host.disk.damage(&path, offset as u64, &[flipped]);
+        self.flipped.replace(Some((path, offset, [byte, flipped])));
+    }
+
+    /// Like an operator who takes the file from a backup. A start that refuses must have harmed
+    /// nothing, so the next one must work.
+    fn repair_flipped_bit(&self) {
+        let Some((path, offset, [right, wrong])) = self.flipped.take() else { return };
+        let content = self.host.disk.read_whole(&path).ok().flatten().unwrap_or_default();
+        if content.get(offset) == Some(&wrong) {
+            self.host.disk.damage(&path, offset as u64, &[right]);
+        }
+    }
+
     /// True if the store has stopped because of its disk.
     pub fn has_failed(&self) -> bool {
         self.running().is_some_and(|running| running.store.failure().is_some())
@@ -352,7 +427,8 @@ impl Machine {
     /// Makes the thread with this name wait for some time.
     pub fn hang(&self, thread: &'static str, ms: i64) {
         self.process.borrow().as_ref().inspect(|process| process.hang(thread, ms));
-        let (machine, keeps_from_flushing) = (self.name.clone(), thread == "flush");
+        let (machine, keeps_from_flushing) =
+            (self.name.clone(), matches!(thread, "flush" | "raft-sync"));
         self.note(What::Hangs { machine, work: thread, ms, keeps_from_flushing });
     }
 
@@ -387,12 +463,12 @@ impl Machine {
 }
 
 /// A simulated name server stores nothing.
-struct NameServerOutside {
+struct NameServerRuntime {
     runtime: Runtime,
     client: skua_node::runtime::Client,
 }
 
-impl Files for NameServerOutside {
+impl Files for NameServerRuntime {
     fn read(&self, _: &str) -> io::Result<Option<Vec<u8>>> {
         Ok(None)
     }
@@ -402,7 +478,7 @@ impl Files for NameServerOutside {
     }
 }
 
-impl Outbound for NameServerOutside {
+impl Outbound for NameServerRuntime {
     fn one_way(&self, addr: &str, request: Command) {
         let (client, addr) = (self.client.clone(), addr.to_owned());
         self.runtime.detach(async move { drop(client.one_way(&addr, request).await) });

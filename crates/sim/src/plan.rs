@@ -3,7 +3,7 @@
 use skua_seeds::Random;
 
 use crate::checker::{Copies, Promises};
-use crate::history::Kind;
+use crate::history::{Kind, Table};
 use crate::planted::Planted;
 
 /// The value of `flushDiskType`.
@@ -24,11 +24,11 @@ pub enum Fault {
     LongOutage,
     /// The process or the machine stops during a call to the disk.
     CutInCall,
-    /// Flushing waits for seconds.
-    FlushStalls,
-    /// Flushing waits, and then the power fails.
+    /// Syncs of some or all files wait inside their calls: once for seconds, or often for moments.
+    DiskStalls,
+    /// Syncs of the commit log wait, and then the power fails.
     StallThenCut,
-    /// Another kind of background work waits.
+    /// One thread does not get the processor.
     WorkHangs,
     /// The disk is full for some time.
     DiskFull,
@@ -57,12 +57,29 @@ pub enum Fault {
     ControllerRestarts,
     /// An offset in the file of a stopped slave or follower becomes larger.
     OffsetFlips,
-    /// An administrator creates a user while a broker is down.
-    UserCreated,
+    /// One bit of any file of a store changes.
+    BitFlips,
+    /// The master of a pair fails, and an operator makes its slave master by the file.
+    PromotedByHand,
+    /// An operator copies a store, and later puts the copy back.
+    CopyRestored,
+    /// An operator adds a new member to a group, and removes an old one.
+    MemberReplaced,
+    /// One of the masters behind a proxy has no power for 20 s.
+    MasterGoesDark,
+    ProxyRestarts,
     /// All machines lose power at the same time.
     AllLosePower,
     /// A name server is killed, and starts again without its routes.
     NameServerRestarts,
+}
+
+impl Fault {
+    /// True if the operator needs many seconds for the fault, and must not be interrupted.
+    pub fn is_long(self) -> bool {
+        use Fault::*;
+        matches!(self, Partition | MasterGoesDark | CopyRestored | PromotedByHand)
+    }
 }
 
 /// The brokers of a simulated cluster.
@@ -79,16 +96,19 @@ pub enum Brokers {
     Group,
     /// Two or three brokers whose master one or three controllers elect.
     Controlled,
+    /// Two masters behind a proxy, with clients of the gRPC protocol.
+    Proxied,
 }
 
 impl Brokers {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Single,
         Self::Pair,
         Self::AsyncPair,
         Self::ActingPair,
         Self::Group,
         Self::Controlled,
+        Self::Proxied,
     ];
 }
 
@@ -132,6 +152,8 @@ pub struct Plan {
     pub has_nasty_client: bool,
     /// True if there is a topic that is created, used and deleted again and again.
     pub has_short_lived_topic: bool,
+    /// The tables that an administrator changes and watches.
+    pub tables: Vec<Table>,
     pub faults: Vec<Fault>,
     /// Milliseconds during which faults happen.
     pub faulty_ms: i64,
@@ -149,6 +171,12 @@ pub struct Plan {
 pub const DELAY_LEVELS: [i64; 6] = [1000, 5000, 10_000, 15_000, 20_000, 30_000];
 const DELAY_LEVELS_KEY: &str = "messageDelayLevel=1s 5s 10s 15s 20s 30s\n";
 
+/// With these keys, brokers keep users and copy them from each other.
+const USER_KEYS: &str = r#"authenticationEnabled=true
+initAuthenticationUser={"username":"admin","password":"the first one"}
+innerClientAuthenticationCredentials={"accessKey":"brokers","secretKey":"their own"}
+"#;
+
 /// With these intervals, progress is saved more often than the commit log is flushed.
 const SHORT_INTERVALS: &str = "\
 messageDelayLevel=1s 1s 1s 1s 1s 1s
@@ -165,7 +193,7 @@ const FAULTS: [Fault; 13] = [
     Fault::KillProcess,
     Fault::PowerCut,
     Fault::CutInCall,
-    Fault::FlushStalls,
+    Fault::DiskStalls,
     Fault::StallThenCut,
     Fault::WorkHangs,
     Fault::DiskFull,
@@ -196,12 +224,12 @@ impl Plan {
             kinds.push(Kind::Transaction);
         }
         let groups = (0..1 + dice.below(3)).map(|group| {
-            use ConsumeMode::{Pop, Pull, Push};
-            let mode = *dice.pick(&[Pop, Push, Push, Pop, Push, Pull]);
+            use ConsumeMode::{OwnOffsets, Pop, Pull, Push};
+            let mode = *dice.pick(&[Pop, Push, Push, Pop, Push, Pull, OwnOffsets]);
             Group {
                 name: format!("G{group}"),
                 mode,
-                members: 1 + dice.below(2) as u32,
+                members: if mode == OwnOffsets { 1 } else { 1 + dice.below(2) as u32 },
                 fails_one_in: *dice.pick(&[0, 0, 10, 3]),
                 begins_ms: if dice.one_in(4) { dice.below(20_000) as i64 } else { 0 },
                 waits_ms: *dice.pick(&[0, 0, 0, 8000]),
@@ -230,6 +258,8 @@ impl Plan {
             groups,
             has_nasty_client: dice.one_in(4),
             has_short_lived_topic: dice.one_in(4),
+            tables: [Table::Topics, Table::Groups, Table::Users][..*dice.pick(&[0, 0, 2, 3])]
+                .to_vec(),
             faults,
             faulty_ms: 10_000 + dice.below(30_000) as i64,
             fault_every_ms: *dice.pick(&[2000, 10_000]),
@@ -247,33 +277,57 @@ impl Plan {
         let mut dice = Random(seed ^ 0xB0B);
         let mut own = vec![CutOff, OneWay, Partition, Freeze, LeadMoves, CrashInMove];
         match brokers {
-            Brokers::Single => return plan,
-            Brokers::Pair | Brokers::AsyncPair => own.push(CopyLost),
+            Brokers::Single => own = vec![Freeze, CopyRestored],
+            Brokers::Proxied => {
+                own = vec![CutOff, OneWay, Freeze, MasterGoesDark, ProxyRestarts];
+                plan.use_grpc();
+            }
+            Brokers::Pair | Brokers::AsyncPair => {
+                own.extend([CopyLost, PromotedByHand, CopyRestored])
+            }
             Brokers::ActingPair => own.push(LongOutage),
             // With `ASYNC_FLUSH` another member may lose the only other copy before it is flushed.
-            Brokers::Group if plan.flush == Flush::Sync => own.extend([AllLosePower, CopyLost]),
-            Brokers::Group => own.push(AllLosePower),
+            Brokers::Group if plan.flush == Flush::Sync => {
+                own.extend([AllLosePower, MemberReplaced, CopyLost])
+            }
+            Brokers::Group => own.extend([AllLosePower, MemberReplaced]),
             Brokers::Controlled => {
-                own.extend([AllLosePower, ControllerRestarts]);
+                own.extend([AllLosePower, ControllerRestarts, CopyRestored]);
                 // An election may undo the last deletion of a topic.
                 plan.has_short_lived_topic = false;
             }
         }
+        own.push(BitFlips);
         plan.faults.extend((0..dice.below(3)).map(|_| *dice.pick(&own)));
+        if plan.faults.contains(&BitFlips) {
+            // These faults could remove the only right copy.
+            let removes = [CopyLost, PromotedByHand, CopyRestored, MemberReplaced];
+            plan.faults.retain(|fault| !removes.contains(fault));
+        }
+        // Older tables bring a deleted topic back.
+        let has_older_tables = |fault: &Fault| matches!(fault, PromotedByHand | CopyRestored);
+        plan.has_short_lived_topic &= !plan.faults.iter().any(has_older_tables);
         plan
     }
 
-    /// A history of a few seconds, in which faults follow each other closely. So they meet stores
-    /// that are almost empty, and brokers that have not yet recovered from the last fault.
-    ///
-    /// One seed in 25 has a pair and one in 101 a group, because these cost more time.
-    pub fn short(seed: u64) -> Self {
-        let mut plan = match seed {
-            _ if seed.is_multiple_of(101) => Self::of_brokers(Brokers::Group, seed),
-            _ if seed.is_multiple_of(25) => Self::of_brokers(Brokers::Pair, seed),
-            _ => Self::of(seed),
-        };
-        plan.faults.retain(|fault| *fault != Fault::Partition);
+    /// Leaves out what the models of gRPC clients cannot do.
+    fn use_grpc(&mut self) {
+        self.has_short_lived_topic = false;
+        self.faults.retain(|fault| *fault != Fault::OffsetsReset);
+        self.groups.iter_mut().for_each(|group| group.mode = ConsumeMode::Pop);
+        for kind in &mut self.kinds {
+            *kind = match *kind {
+                Kind::Delayed(ms) | Kind::Timer(ms) => Kind::Timer(ms),
+                Kind::Plain | Kind::Transaction => Kind::Plain,
+            };
+        }
+    }
+
+    /// Makes the history last a few seconds, in which faults follow each other closely. So they meet
+    /// stores that are almost empty, and brokers that have not yet recovered from the last fault.
+    pub fn shortened(self) -> Self {
+        let (seed, mut plan) = (self.seed, self);
+        plan.faults.retain(|fault| !fault.is_long());
         plan.pace = 10;
         plan.conf = SHORT_INTERVALS.to_owned();
         plan.faulty_ms /= 15;
@@ -313,6 +367,7 @@ impl Plan {
             groups: vec![group],
             has_nasty_client: false,
             has_short_lived_topic: false,
+            tables: Vec::new(),
             faults: Vec::new(),
             faulty_ms: 30_000,
             fault_every_ms: 5000,
@@ -338,12 +393,17 @@ impl Plan {
         let ordered_groups = ordered.map(|group| group.name.clone()).collect();
         let copies = match self.brokers {
             // The master may be the only member of its sync-state set.
-            Brokers::Single | Brokers::Controlled => Copies::One,
+            Brokers::Single | Brokers::Proxied | Brokers::Controlled => Copies::One,
             Brokers::Pair => Copies::Pair { is_sync: true },
             Brokers::AsyncPair | Brokers::ActingPair => Copies::Pair { is_sync: false },
             Brokers::Group => Copies::Majority,
         };
-        Promises { ordered_groups, copies, ..self.promises.clone() }
+        let tables_kept = match self.brokers {
+            Brokers::Single | Brokers::Proxied => vec![Table::Topics, Table::Groups, Table::Users],
+            Brokers::Controlled => Vec::new(),
+            _ => vec![Table::Topics, Table::Groups],
+        };
+        Promises { ordered_groups, copies, tables_kept, ..self.promises.clone() }
     }
 
     /// The lines of the configuration file that all brokers have.
@@ -354,8 +414,9 @@ impl Plan {
             Flush::Sync => "SYNC_FLUSH",
         };
         let acts = self.brokers == Brokers::ActingPair;
+        let users = if self.tables.contains(&Table::Users) { USER_KEYS } else { "" };
         format!(
-            "flushDiskType={flush}\nenableSlaveActingMaster={acts}\n{DELAY_LEVELS_KEY}{}",
+            "flushDiskType={flush}\nenableSlaveActingMaster={acts}\n{users}{DELAY_LEVELS_KEY}{}",
             self.conf
         )
     }

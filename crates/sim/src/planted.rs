@@ -50,6 +50,8 @@ pub enum Planted {
     FenceCoversOnlySends,
     /// A master that hands its role over takes a refusal for the fate of all its attempts.
     RefusalUndoesEarlierAttempt,
+    /// A proxy does not notice that a broker has gone silent.
+    SilentBrokersStayInUse,
 }
 
 impl Planted {

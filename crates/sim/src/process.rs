@@ -1,9 +1,10 @@
 //! A process: its tasks, its clock, and its end.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::net::IpAddr;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Poll, ready};
 
@@ -11,8 +12,14 @@ use skua_protocol::Millis;
 use skua_store::disk::SimDisk;
 
 use crate::network::Endpoint;
+use crate::threads::{self, Blocked, Polled, Task};
 use crate::world::channel::Signal;
 use crate::world::{Owner, World};
+
+thread_local! {
+    /// The host whose task runs, or has run last. It is the source of a log line.
+    pub static RUNNING_HOST: Cell<Option<IpAddr>> = const { Cell::new(None) };
+}
 
 /// What stays of a machine when its process ends.
 pub struct Host {
@@ -21,6 +28,8 @@ pub struct Host {
     pub disk: SimDisk,
     /// Milliseconds by which the wall clock is ahead.
     pub clock_error_ms: Cell<i64>,
+    /// When the stall of the disk ends, if there is one.
+    pub stall_ends: Cell<Option<Millis>>,
 }
 
 impl Host {
@@ -51,8 +60,10 @@ pub struct Process {
     is_killed: Cell<bool>,
     /// Until this time no task runs, as after SIGSTOP.
     pub frozen_until: Cell<Millis>,
-    /// Until when the threads with these names wait, as they do for a slow disk.
+    /// Until when the threads with these names do not get the processor.
     hangs: RefCell<Vec<(&'static str, Millis)>>,
+    /// The tasks that wait inside a call, each by a number of its own.
+    blocked: RefCell<BTreeMap<Owner, Blocked>>,
 }
 
 impl Process {
@@ -65,6 +76,7 @@ impl Process {
             is_killed: Cell::new(false),
             frozen_until: Cell::new(Millis(0)),
             hangs: RefCell::default(),
+            blocked: RefCell::default(),
         })
     }
 
@@ -95,29 +107,83 @@ impl Process {
     /// Ends all tasks and connections.
     pub fn kill(&self) {
         self.is_killed.set(true);
+        self.unblock();
         self.world().kill(self.owner);
         self.exited.give();
     }
 
+    /// Lets the blocked calls of a killed process fail, so that they release their locks.
+    fn unblock(&self) {
+        let mut blocked: Vec<_> = self.blocked.take().into_values().collect();
+        if !blocked.is_empty() {
+            self.host.disk.go_down();
+        }
+        // A task that is dropped may need one of these locks.
+        let mut returned = Vec::new();
+        while !blocked.is_empty() {
+            let count = blocked.len();
+            for call in std::mem::take(&mut blocked) {
+                match call.resume() {
+                    Polled::Blocked(call) => blocked.push(call),
+                    Polled::Returned(task, _) => returned.push(task),
+                }
+            }
+            assert!(blocked.len() < count, "{count} threads wait for each other's locks");
+        }
+    }
+
+    /// True if a call into the server may have to wait for the disk or for a lock.
+    pub fn may_block(&self) -> bool {
+        self.host.stall_ends.get().is_some() || !self.blocked.borrow().is_empty()
+    }
+
     pub fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
         let process = self.clone();
-        self.world().spawn(self.owner, async move {
-            let (mut task, mut frozen) = (pin!(task), None);
-            let run = poll_fn(|context| {
-                let Host { world, disk, .. } = &*process.host;
-                if process.is_killed.get() || process.exit.borrow().is_some() {
-                    return Poll::Pending;
+        // `Err` has the key of a task that is blocked.
+        let mut state: Option<Result<Task, Owner>> = Some(Ok(Box::pin(task)));
+        let mut pause = None;
+        let run = poll_fn(move |context| {
+            let Host { world, disk, stall_ends, .. } = &*process.host;
+            if process.is_killed.get() || process.exit.borrow().is_some() {
+                return Poll::Pending;
+            }
+            if world.now() < process.frozen_until.get() {
+                let sleep = pause.insert(world.sleep_until(process.frozen_until.get()));
+                ready!(Pin::new(sleep).poll(context));
+            }
+            disk.set_time(process.host.now());
+            RUNNING_HOST.set(Some(process.host.ip));
+            let polled = match state.take().expect("a task that has ended is not polled") {
+                Ok(task) if process.may_block() => threads::poll(task, context.waker().clone()),
+                Ok(mut task) => {
+                    let polled = task.as_mut().poll(context);
+                    Polled::Returned(task, polled)
                 }
-                if world.now() < process.frozen_until.get() {
-                    let sleep = frozen.insert(world.sleep_until(process.frozen_until.get()));
-                    ready!(Pin::new(sleep).poll(context));
+                Err(key) => {
+                    let call = process.blocked.borrow_mut().remove(&key).expect("it is blocked");
+                    let polled = call.resume();
+                    // The task may have been woken while it was blocked.
+                    if matches!(polled, Polled::Returned(..)) {
+                        context.waker().wake_by_ref();
+                    }
+                    polled
                 }
-                disk.set_time(process.host.now());
-                let polled = task.as_mut().poll(context);
-                if process.is_alive() { polled } else { Poll::Pending }
-            });
-            run.await;
+            };
+            match polled {
+                Polled::Returned(task, polled) => {
+                    state = Some(Ok(task));
+                    if process.is_alive() { polled } else { Poll::Pending }
+                }
+                Polled::Blocked(call) => {
+                    let key = world.new_owner();
+                    process.blocked.borrow_mut().insert(key, call);
+                    state = Some(Err(key));
+                    let again = world.now().plus(1).max(stall_ends.get().unwrap_or(Millis(0)));
+                    Pin::new(pause.insert(world.sleep_until(again))).poll(context)
+                }
+            }
         });
+        self.world().spawn(self.owner, run);
     }
 
     pub fn endpoint(self: &Rc<Self>, silence_limit_ms: Option<i64>) -> Endpoint {
@@ -137,10 +203,8 @@ impl Process {
     }
 
     pub fn hangs_until(&self, thread: &str) -> Millis {
-        // These threads flush the log, too.
-        let flushes = matches!(thread, "checkpoint" | "raft-sync");
         let hangs = self.hangs.borrow();
-        let own = hangs.iter().filter(|(name, _)| *name == thread || flushes && *name == "flush");
+        let own = hangs.iter().filter(|(name, _)| *name == thread);
         own.map(|(_, until)| *until).max().unwrap_or(Millis(0))
     }
 

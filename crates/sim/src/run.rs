@@ -5,6 +5,7 @@ use crate::cluster::Cluster;
 use crate::history::{History, What};
 use crate::machine::{Machine, Site};
 use crate::network::Network;
+use crate::operator::Operator;
 use crate::plan::Plan;
 use crate::wire::Ports;
 use crate::world::{OPERATOR, START, World};
@@ -34,16 +35,18 @@ pub fn run(plan: &Plan) -> Outcome {
     let site =
         Site { world: world.clone(), history: history.clone(), ports, planted: plan.planted };
     let cluster = Cluster::new(&site, plan);
+    let operator = Operator::new(&cluster);
     world.spawn(OPERATOR, cluster.clone().begin());
+    world.spawn(OPERATOR, operator.clone().look_after_brokers());
     world.run_until(START.plus(20_000), || cluster.is_ready.get());
 
     let faults = world.new_owner();
     if !plan.faults.is_empty() {
-        world.spawn(faults, cluster.clone().fail());
+        world.spawn(faults, operator.clone().fail());
     }
     world.run_until(world.now().plus(plan.faulty_ms), || false);
-    if cluster.is_in_long_fault.get() {
-        world.run_until(world.now().plus(HEALED_WITHIN_MS), || !cluster.is_in_long_fault.get());
+    if operator.is_in_long_fault.get() {
+        world.run_until(world.now().plus(HEALED_WITHIN_MS), || !operator.is_in_long_fault.get());
     }
     let faults_end = world.now();
     world.kill(faults);
@@ -53,6 +56,8 @@ pub fn run(plan: &Plan) -> Outcome {
     // Connections that a fault has silenced need some time to end.
     while !checker.has_served_since_faults() && world.now() < faults_end.plus(SERVED_WITHIN_MS) {
         world.run_until(world.now().plus(world.paced(SENDS_AFTER_MS)), || false);
+        // A store can still fail at the end of a stall.
+        cluster.heal();
         checker.read(&history.events());
     }
     cluster.sending_ends.set(true);
@@ -63,6 +68,7 @@ pub fn run(plan: &Plan) -> Outcome {
         world.run_until(world.now().plus(world.paced(LOOK_EVERY_MS)), || false);
         checker.read(&history.events());
         let is_done = checker.missing(&promises).is_empty()
+            && !operator.is_busy.get()
             && cluster.is_copied()
             && cluster.topic_without_route().is_none();
         if world.now() >= last || is_done {
@@ -72,13 +78,17 @@ pub fn run(plan: &Plan) -> Outcome {
     if !is_done && let Some(topic) = cluster.topic_without_route() {
         history.note(What::NoRoute { topic });
     }
-    for copy in &cluster.servers.brokers[1..] {
+    if !is_done && operator.is_busy.get() {
+        history.note(What::CommandHangs);
+    }
+    let replicas = cluster.replicas();
+    for copy in replicas.iter().skip(1) {
         let is_whole = cluster.is_copied();
         if !is_whole {
             let state = |machine: &Machine| {
                 machine.running().map(|running| (running.store.appended(), running.queue_ends()))
             };
-            let (first, own) = (state(&cluster.servers.brokers[0]), state(copy));
+            let (first, own) = (state(&replicas[0]), state(copy));
             history.note(What::Note(format!("ends of log and queues: {first:?} and {own:?}")));
         }
         history.note(What::Follows { slave: copy.name.clone(), is_whole });
@@ -86,7 +96,7 @@ pub fn run(plan: &Plan) -> Outcome {
     checker.read(&history.events());
     let violations = checker.finish(&promises);
     let steps = world.polls();
-    cluster.servers.all().for_each(|machine| machine.remove());
+    cluster.servers.end();
     world.end();
     Outcome { history, violations, steps }
 }

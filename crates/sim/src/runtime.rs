@@ -12,12 +12,13 @@ use std::time::Duration;
 use send_wrapper::SendWrapper;
 use skua_config::{Settings, properties};
 use skua_node::runtime::{
-    Accepted, Borrowing, Caller, Connected, Executor, Instant, Listener, Network, Runtime, System,
+    Accepted, Borrowing, Caller, CallerOptions, Connected, Executor, Instant, Listener, Network,
+    Runtime, System,
 };
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 use skua_raft::GroupOptions;
-use skua_remoting::{CallError, DialError, SILENCE_LIMIT, ServerCheck};
+use skua_remoting::{CallError, DialError, SILENCE_LIMIT};
 use skua_store::{Step, StoreOptions, TimerOptions};
 
 use crate::network::{ByteStream, Endpoint, Socket};
@@ -218,9 +219,10 @@ impl Network for Shared {
         Box::pin(std::future::ready(None))
     }
 
-    fn caller(&self, check: Option<Arc<dyn ServerCheck>>) -> Arc<dyn Caller> {
+    /// Requests of the other server are dropped, because no simulated client of a proxy answers any.
+    fn caller(&self, options: CallerOptions) -> Arc<dyn Caller> {
         let pool = Pool::new(&self.ports, &self.process, self.endpoint(false), drop);
-        let calls = Calls { shared: self.clone(), pool, check, registered: RefCell::default() };
+        let calls = Calls { shared: self.clone(), pool, options, registered: RefCell::default() };
         Arc::new(SimCaller(SendWrapper::new(calls)))
     }
 }
@@ -255,15 +257,16 @@ struct SimCaller(SendWrapper<Calls>);
 struct Calls {
     shared: Shared,
     pool: Pool,
-    check: Option<Arc<dyn ServerCheck>>,
+    options: CallerOptions,
     /// The name servers that have got a registration, for [`Planted::RegistersOnce`].
     registered: RefCell<BTreeSet<SocketAddr>>,
 }
 
 impl Calls {
     async fn connection(&self, to: SocketAddr, ms: i64) -> Result<Rc<Connection>, NoAnswer> {
-        let connection = self.pool.connection(to, ms).await?;
-        if let Some(check) = self.check.as_ref().filter(|_| !connection.is_checked.get()) {
+        let connect_ms = self.options.connect_timeout_ms.map_or(ms, |limit| ms.min(limit as i64));
+        let connection = self.pool.connection(to, connect_ms).await?;
+        if let Some(check) = self.options.check.as_ref().filter(|_| !connection.is_checked.get()) {
             let answer = self.pool.call_on(&connection, check.request(to), ms).await;
             if !answer.is_ok_and(|answer| check.judge(&answer).is_ok()) {
                 self.pool.retire(&connection);
@@ -282,6 +285,11 @@ impl Calls {
         if self.shared.planted == Some(Planted::RegistersOnce)
             && request.code == RequestCode::RegisterBroker as i32
             && !self.registered.borrow_mut().insert(to)
+        {
+            return Ok(Command::success());
+        }
+        if self.shared.planted == Some(Planted::SilentBrokersStayInUse)
+            && request.code == RequestCode::CheckClientConfig as i32
         {
             return Ok(Command::success());
         }

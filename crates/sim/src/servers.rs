@@ -1,15 +1,16 @@
 //! The servers of a run, and their configuration files.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 
 use skua_config::Role;
+use skua_store::disk::Crash;
 
 use crate::machine::{Machine, Site, ip, port_of};
 use crate::plan::{Brokers, Plan};
 
 /// The smallest possible file sizes, so that a short history fills several files.
 const SMALL_FILES: &str = "\
-brokerName=broker-a
 storePathRootDir=/store
 storePathCommitLog=/store/commitlog
 mappedFileSizeCommitLog=131072
@@ -25,19 +26,29 @@ cleanFileForciblyEnable=false
 const BROKERS: u8 = 1;
 const CONTROLLERS: u8 = 51;
 const NAME_SERVERS: u8 = 101;
+const PROXY: u8 = 151;
+
+/// The port on which the members of a Raft group talk to each other.
+pub const MEMBER_PORT: u16 = 40_911;
 
 pub struct Servers {
+    site: Site,
+    /// The lines of the configuration file that all brokers have.
+    shared_conf: String,
     /// The first broker is the master at the start, unless the master is elected.
-    pub brokers: Vec<Rc<Machine>>,
+    brokers: RefCell<Vec<Rc<Machine>>>,
+    /// Former members of a group.
+    removed: RefCell<Vec<Rc<Machine>>>,
     pub controllers: Vec<Rc<Machine>>,
     pub name_servers: Vec<Rc<Machine>>,
+    pub proxy: Option<Rc<Machine>>,
 }
 
 impl Servers {
     pub fn new(site: &Site, plan: &Plan) -> Self {
         let (brokers, controllers) = match plan.brokers {
             Brokers::Single => (1, 0),
-            Brokers::Pair | Brokers::AsyncPair | Brokers::ActingPair => (2, 0),
+            Brokers::Pair | Brokers::AsyncPair | Brokers::ActingPair | Brokers::Proxied => (2, 0),
             Brokers::Group => (3, 0),
             Brokers::Controlled => site.world.pick(&[(2, 1), (2, 1), (3, 1), (2, 3)]),
         };
@@ -47,32 +58,27 @@ impl Servers {
         };
         let peers =
             |first, count, port| list(count, |nth| format!("n{nth}-{}:{port}", ip(first + nth)));
-        let broker = |nth: u8| {
-            let mode = match (plan.brokers, nth) {
-                (Brokers::Single, _) => String::new(),
-                (Brokers::Pair, 0) => "brokerRole=SYNC_MASTER\nbrokerId=0".to_owned(),
-                (Brokers::AsyncPair | Brokers::ActingPair, 0) => {
-                    "brokerRole=ASYNC_MASTER\nbrokerId=0".to_owned()
-                }
-                (Brokers::Pair | Brokers::AsyncPair | Brokers::ActingPair, _) => {
-                    "brokerRole=SLAVE\nbrokerId=1".to_owned()
-                }
-                (Brokers::Group, _) => format!(
-                    "enableDLegerCommitLog=true\ndLegerSelfId=n{nth}\ndLegerPeers={}",
-                    peers(BROKERS, brokers, 40_911)
-                ),
-                (Brokers::Controlled, _) => format!(
-                    "enableControllerMode=true\nallAckInSyncStateSet=true\ncontrollerAddr={}",
-                    addrs(CONTROLLERS, controllers, Role::Controller)
-                ),
-            };
-            let (own, namesrv) =
-                (ip(BROKERS + nth), addrs(NAME_SERVERS, name_servers, Role::NameServer));
-            let conf = format!(
-                "{SMALL_FILES}brokerIP1={own}\nbrokerIP2={own}\nnamesrvAddr={namesrv}\n{}{mode}\n",
-                plan.broker_conf()
-            );
-            Machine::new(site, Role::Broker, &format!("n{nth}"), BROKERS + nth, conf)
+        let namesrv =
+            format!("namesrvAddr={}\n", addrs(NAME_SERVERS, name_servers, Role::NameServer));
+        let mode = |nth: u8| match (plan.brokers, nth) {
+            (Brokers::Single, _) | (Brokers::Proxied, 0) => String::new(),
+            (Brokers::Proxied, _) => "brokerName=broker-b".to_owned(),
+            (Brokers::Pair, 0) => "brokerRole=SYNC_MASTER\nbrokerId=0".to_owned(),
+            (Brokers::AsyncPair | Brokers::ActingPair, 0) => {
+                "brokerRole=ASYNC_MASTER\nbrokerId=0".to_owned()
+            }
+            (Brokers::Pair | Brokers::AsyncPair | Brokers::ActingPair, _) => {
+                "brokerRole=SLAVE\nbrokerId=1".to_owned()
+            }
+            (Brokers::Group, _) => member_conf(nth, &peers(BROKERS, brokers, MEMBER_PORT)),
+            (Brokers::Controlled, _) => format!(
+                "enableControllerMode=true\nallAckInSyncStateSet=true\ncontrollerAddr={}",
+                addrs(CONTROLLERS, controllers, Role::Controller)
+            ),
+        };
+        let proxy = || {
+            let conf = format!("{namesrv}enableTopicMessageTypeCheck=false\n");
+            Machine::new(site, Role::Proxy, "the proxy", PROXY, conf)
         };
         let controller = |nth: u8| {
             let conf = format!(
@@ -94,16 +100,68 @@ impl Servers {
                 if plan.brokers == Brokers::ActingPair { "supportActingMaster=true" } else { "" };
             Machine::new(site, Role::NameServer, &name, NAME_SERVERS + nth, conf.to_owned())
         };
-        Self {
-            brokers: (0..brokers).map(broker).collect(),
+        let servers = Self {
+            site: site.clone(),
+            shared_conf: format!("{SMALL_FILES}{namesrv}{}", plan.broker_conf()),
+            brokers: RefCell::default(),
+            removed: RefCell::default(),
             controllers: (0..controllers).map(controller).collect(),
             name_servers: (0..name_servers).map(name_server).collect(),
-        }
+            proxy: (plan.brokers == Brokers::Proxied).then(proxy),
+        };
+        (0..brokers).for_each(|nth| drop(servers.add_broker(nth, &mode(nth))));
+        servers
     }
 
-    pub fn all(&self) -> impl Iterator<Item = &Rc<Machine>> {
-        self.name_servers.iter().chain(&self.controllers).chain(&self.brokers)
+    fn add_broker(&self, nth: u8, mode: &str) -> Rc<Machine> {
+        let own = ip(BROKERS + nth);
+        let name = if mode.contains("brokerName") { "" } else { "brokerName=broker-a\n" };
+        let conf = format!("{name}brokerIP1={own}\nbrokerIP2={own}\n{}{mode}\n", self.shared_conf);
+        let machine =
+            Machine::new(&self.site, Role::Broker, &format!("n{nth}"), BROKERS + nth, conf);
+        self.brokers.borrow_mut().push(machine.clone());
+        machine
     }
+
+    /// A new machine for a Raft group. Its file lists itself and the other members.
+    pub fn add_member(&self) -> Rc<Machine> {
+        let nth = (self.brokers.borrow().len() + self.removed.borrow().len()) as u8;
+        let peers = format!("{};n{nth}-{}:{MEMBER_PORT}", self.peers(), ip(BROKERS + nth));
+        self.add_broker(nth, &member_conf(nth, &peers))
+    }
+
+    /// Switches off a member that has left its group, and corrects the files of the others.
+    pub fn remove_member(&self, old: &Rc<Machine>) {
+        self.brokers.borrow_mut().retain(|machine| !Rc::ptr_eq(machine, old));
+        self.removed.borrow_mut().push(old.clone());
+        old.crash(Crash::Process);
+        let peers = self.peers();
+        self.brokers().iter().for_each(|machine| machine.set_keys(&[("dLegerPeers", &peers)]));
+    }
+
+    fn peers(&self) -> String {
+        let peer =
+            |machine: &Rc<Machine>| format!("{}-{}:{MEMBER_PORT}", machine.name, machine.host.ip);
+        self.brokers().iter().map(peer).collect::<Vec<_>>().join(";")
+    }
+
+    pub fn brokers(&self) -> Vec<Rc<Machine>> {
+        self.brokers.borrow().clone()
+    }
+
+    pub fn all(&self) -> Vec<Rc<Machine>> {
+        let others = self.name_servers.iter().chain(&self.controllers).chain(&self.proxy);
+        others.cloned().chain(self.brokers()).collect()
+    }
+
+    /// Frees the memory at the end of a run.
+    pub fn end(&self) {
+        self.all().iter().chain(&*self.removed.borrow()).for_each(|machine| machine.remove());
+    }
+}
+
+fn member_conf(nth: u8, peers: &str) -> String {
+    format!("enableDLegerCommitLog=true\ndLegerSelfId=n{nth}\ndLegerPeers={peers}")
 }
 
 fn list(count: u8, item: impl Fn(u8) -> String) -> String {

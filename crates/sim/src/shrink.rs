@@ -36,6 +36,7 @@ fn smaller(plan: &Plan) -> Vec<Plan> {
     };
     with(&|plan| plan.has_nasty_client = false);
     with(&|plan| plan.has_short_lived_topic = false);
+    with(&|plan| plan.tables.clear());
     with(&|plan| plan.producers = 1);
     with(&|plan| plan.topics.truncate(1));
     with(&|plan| plan.topics.iter_mut().for_each(|(_, queues)| *queues = 1));

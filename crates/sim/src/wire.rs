@@ -107,7 +107,8 @@ impl Ports {
     ) -> Option<Command> {
         let server = self.server(from, to).ok()?;
         let Server { process, service, .. } = &*server;
-        if !process.is_alive() || process.world().now() < process.frozen_until.get() {
+        let is_frozen = process.world().now() < process.frozen_until.get();
+        if !process.is_alive() || is_frozen || process.may_block() {
             return None;
         }
         let id = ConnectionId(process.world().new_owner().0);

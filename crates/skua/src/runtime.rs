@@ -10,14 +10,14 @@ use std::time::Duration;
 use skua_broker::Machine;
 use skua_config::Settings;
 use skua_node::runtime::{
-    Accepted, Borrowing, Caller, Connected, Executor, Instant, Listener, Network, Runtime, System,
+    Accepted, Borrowing, Caller, CallerOptions, Connected, Executor, Instant, Listener, Network,
+    Proxied, Runtime, System,
 };
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis};
 use skua_remoting::tls::{ClientTls, ServerTls};
 use skua_remoting::{
-    BindOptions, CallError, Client, ClientOptions, DialError, Limits, ServerCheck, descriptors,
-    dial,
+    BindOptions, CallError, Client, ClientOptions, DialError, Limits, descriptors, dial,
 };
 use skua_store::{RealDisk, Step, StoreOptions, run_steps};
 use tokio::net::TcpListener;
@@ -148,9 +148,19 @@ impl Network for Tcp {
         Box::pin(skua_admin::doctor::http_get(addr, path, limit))
     }
 
-    fn caller(&self, check: Option<Arc<dyn ServerCheck>>) -> Arc<dyn Caller> {
-        let limits = Limits { frame_len_max: TABLE_LEN_MAX, ..Limits::default() };
-        Arc::new(Remoting(Client::new(ClientOptions { limits, check, ..self.calls.clone() })))
+    fn caller(&self, options: CallerOptions) -> Arc<dyn Caller> {
+        let CallerOptions { check, connect_timeout_ms, proxied } = options;
+        let connect_timeout_ms = connect_timeout_ms.unwrap_or(self.calls.connect_timeout_ms);
+        let own = ClientOptions { check, connect_timeout_ms, ..self.calls.clone() };
+        let Some(Proxied { hook, handler }) = proxied else {
+            let limits = Limits { frame_len_max: TABLE_LEN_MAX, ..Limits::default() };
+            return Arc::new(Remoting(Client::new(ClientOptions { limits, ..own })));
+        };
+        let options = ClientOptions { hook, ..own };
+        Arc::new(Remoting(match handler {
+            Some(handler) => Client::with_handler(options, handler),
+            None => Client::new(options),
+        }))
     }
 }
 

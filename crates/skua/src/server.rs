@@ -52,9 +52,10 @@ pub fn namesrv(args: NameServer) -> anyhow::Result<()> {
         warn_of_openness(&settings, "namesrv.conf");
         let role = NameServerRole::start(settings.clone(), &tls)?;
         health.watch(role.watched());
-        let controller = match settings.has_controller() {
-            true => Some(start_controller(settings, &health).await?),
-            false => None,
+        let controller = if settings.has_controller() {
+            Some(start_controller(settings, &health).await?)
+        } else {
+            None
         };
         health.all_started();
         tell!("The Name Server boot success. serializeType=JSON, address {}", role.local_addr());

@@ -19,6 +19,17 @@ const OWN_MAGIC: [u8; 4] = *b"SKUA";
 const OWN_VERSION: u32 = 2;
 const OWN_LEN: usize = 4 + 4 + 6 * 8 + 4;
 
+/// How the last run ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LastRun {
+    Closed,
+    Killed,
+    /// A sync failed in the last run. The kernel treats such pages as clean although they are not
+    /// on the disk. Everything that this start relies on is written again, because later syncs
+    /// would not save it.
+    DiskFailed,
+}
+
 /// Content of the checkpoint file. Times are milliseconds since 1970, 0 for never.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
@@ -156,8 +167,8 @@ fn decode_own(bytes: &[u8], checkpoint: &Checkpoint) -> Option<Marks> {
 }
 
 fn put(into: &mut [u8], fields: &[u64]) {
-    for (place, field) in into.chunks_exact_mut(8).zip(fields) {
-        place.copy_from_slice(&field.to_be_bytes());
+    for (chunk, field) in into.chunks_exact_mut(8).zip(fields) {
+        chunk.copy_from_slice(&field.to_be_bytes());
     }
 }
 

@@ -16,6 +16,7 @@ mod folders;
 mod heal;
 mod read;
 mod replica;
+mod search;
 mod sums;
 mod truncate;
 mod window;
@@ -32,19 +33,21 @@ use skua_protocol::{Millis, PhysicalOffset};
 
 use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult, Listed, WriteBy};
 use crate::error::{Failure, OpenError};
+use crate::file_names::base_of;
 use crate::handles::{FileKey, Handles};
 use crate::options::StoreOptions;
+use crate::other_copies::OtherCopies;
 use crate::signal::Signal;
 use crate::watermark::Epoch;
 use window::{ActiveWindow, HotWindow, Prepared};
 
-pub(crate) use append::{AppendPart, Appended, ExpectedOffset};
+pub(crate) use append::{AppendPart, Appended, ExpectedOffset, QueueOffsets};
 pub(crate) use blocks::{Block, GAP_MAX, LOOK_GAP_MAX, worth_blocks};
 pub(crate) use extent::Extent;
 pub use extent::LOG_EXTENT_FILE;
 pub(crate) use heal::PIECE_MAX;
-pub use heal::{Fetched, Healed, OtherCopies};
-pub use sums::CHECKSUMS_FOLDER;
+pub use heal::{Healed, LogHealth};
+pub(crate) use search::{MAGIC_AT, MAGIC_LEN, NextRecord};
 pub(crate) use sums::{SUM_BLOCK, Sums, summed_files};
 
 pub(crate) use folders::Folders;
@@ -432,15 +435,6 @@ impl CommitLog {
         let file = self.file(base)?;
         file.write_at(bytes, at - base)?;
         file.sync()
-    }
-}
-
-/// Returns the offset that a file's name says; `None` if the name is not 20 digits.
-pub(crate) fn base_of(name: &str) -> Option<u64> {
-    if name.len() == 20 && name.bytes().all(|byte| byte.is_ascii_digit()) {
-        name.parse().ok()
-    } else {
-        None
     }
 }
 

@@ -10,16 +10,13 @@
 
 use std::ops::Range;
 
-use memchr::memmem;
-use skua_protocol::record::{MAGIC_V1, MAGIC_V2, Record};
 use skua_protocol::{Millis, PhysicalOffset};
 
 use crate::checkpoint::Checkpoint;
-use crate::commit_log::CommitLog;
+use crate::checkpoint::LastRun;
+use crate::commit_log::{CommitLog, MAGIC_AT, MAGIC_LEN, NextRecord};
 use crate::disk::{DiskResult, Wait};
 use crate::error::{Damage, ReadError};
-use crate::recovery::LastRun;
-use crate::torn;
 
 /// A disk writes a sector as a whole or not at all.
 const SECTOR: u64 = 512;
@@ -32,11 +29,8 @@ const HEAD_ZEROS: u64 = 2;
 /// In a short record the first three bytes may be zero, so they are no sign that the sector was
 /// saved.
 const HEAD_ZEROS_MOST: u64 = 3;
-/// Bytes searched at a time.
+/// Bytes read at a time.
 const STEP: u64 = 1 << 20;
-/// Position of the magic in a record.
-const MAGIC_AT: u64 = 4;
-const MAGIC_LEN: u64 = 4;
 
 /// An offset of the log where no valid record begins.
 #[derive(Debug)]
@@ -70,8 +64,8 @@ pub(crate) fn judge(
     let was_flushed = checkpoint.own.is_some_and(|marks| at.end < marks.flushed);
     // Skua's log has no remains. An older record in it is from a clock that was set back.
     let since = if was_flushed { Millis(0) } else { at.last_timestamp };
-    let next = next_record(log, at.end, since)?;
-    let damage = |next: Option<&Next>| {
+    let next = log.next_record(at.end, since)?;
+    let damage = |next: Option<&NextRecord>| {
         let base = log.file_of(at.end).unwrap_or(at.end);
         let reason = if at.reason.is_empty() { "no record begins there" } else { at.reason };
         Verdict::Damage(Damage {
@@ -113,66 +107,6 @@ fn is_unfinished(log: &CommitLog, at: u64) -> DiskResult<bool> {
     }
 }
 
-/// A record after the invalid offset.
-#[derive(Debug)]
-struct Next {
-    offset: u64,
-    timestamp: Millis,
-}
-
-/// Returns the offset of the first whole record after `at`.
-pub(crate) fn next_offset(log: &CommitLog, at: u64) -> DiskResult<Option<u64>> {
-    Ok(next_record(log, at, Millis(0))?.map(|next| next.offset))
-}
-
-/// Returns the first whole record after `end` that is not older than `since`. Older records are
-/// remains, because Java does not clear what it cuts.
-fn next_record(log: &CommitLog, end: u64, since: Millis) -> DiskResult<Option<Next>> {
-    let mut record = Vec::new();
-    let mut found = None;
-    for base in log.files() {
-        let file_end = base + log.file_size();
-        if file_end <= end {
-            continue;
-        }
-        log.search(base, end.max(base) - base, STEP, MAGIC_LEN - 1, &mut |start, bytes| {
-            for at in magics(bytes) {
-                let Some(offset) = (base + start + at).checked_sub(MAGIC_AT) else { continue };
-                if offset <= end {
-                    continue;
-                }
-                match log.record_at(offset, None, &mut record) {
-                    Ok(()) => {}
-                    Err(ReadError::Disk(cause)) => return Err(cause),
-                    Err(_) => continue,
-                }
-                let Ok(parsed) = Record::parse_with(&record, true) else { continue };
-                let timestamp = parsed.store_timestamp();
-                if timestamp >= since && !torn::has_lost_sector(&parsed, offset) {
-                    found = Some(Next { offset, timestamp });
-                    return Ok(true);
-                }
-            }
-            Ok(false)
-        })?;
-        if found.is_some() {
-            break;
-        }
-    }
-    Ok(found)
-}
-
-/// Returns the positions in `bytes` of the magic numbers of records, ascending.
-fn magics(bytes: &[u8]) -> impl Iterator<Item = u64> + '_ {
-    // Both magic numbers have the same first three bytes.
-    const _: () = assert!(MAGIC_V1 >> 8 == MAGIC_V2 >> 8);
-    const COMMON: [u8; 3] = [(MAGIC_V1 >> 24) as u8, (MAGIC_V1 >> 16) as u8, (MAGIC_V1 >> 8) as u8];
-    let last = [MAGIC_V1 as u8, MAGIC_V2 as u8];
-    memmem::find_iter(bytes, &COMMON)
-        .filter(move |at| bytes.get(at + COMMON.len()).is_some_and(|byte| last.contains(byte)))
-        .map(|at| at as u64)
-}
-
 /// Returns true if a sector in `range` looks as if it never reached the disk. A whole record
 /// follows the range, so the sector in which it begins was saved.
 fn has_lost_sector(log: &CommitLog, range: Range<u64>) -> DiskResult<bool> {
@@ -194,15 +128,15 @@ fn has_lost_sector(log: &CommitLog, range: Range<u64>) -> DiskResult<bool> {
             Err(_) => break,
         }
         let mut rest = &bytes[..];
-        let mut place = in_file;
+        let mut position = in_file;
         while !rest.is_empty() {
-            let share = (SECTOR - place % SECTOR).min(rest.len() as u64);
+            let share = (SECTOR - position % SECTOR).min(rest.len() as u64);
             let (sector, later) = rest.split_at(share as usize);
             let zeros = sector.iter().rev().take_while(|byte| **byte == 0).count() as u64;
             if zeros >= LOST_LEAST || (zeros == share && share > HEAD_ZEROS) {
                 return Ok(true);
             }
-            (rest, place) = (later, place + share);
+            (rest, position) = (later, position + share);
         }
         at = base + to;
     }

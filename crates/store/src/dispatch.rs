@@ -3,30 +3,26 @@
 
 use std::sync::{Arc, OnceLock};
 
-use skua_protocol::properties::{DELAY, INNER_NUM, Properties};
+use skua_protocol::names::SCHEDULE_TOPIC;
+use skua_protocol::properties::{INNER_NUM, Properties};
 use skua_protocol::record::{self, Peek, Record, RecordError};
-use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, TopicQueue};
 
 use crate::commit_log::CommitLog;
 use crate::consume_queue::{
-    BatchSlot, ExtensionUnit, Queues, RecentQueues, Slot, has_place, inner_messages,
-    is_storable_topic,
+    BatchSlot, ExtensionUnit, Queues, RecentQueues, Slot, gets_queue_entry, inner_messages,
+    tags_code,
 };
 use crate::disk::DiskError;
 use crate::error::ReadError;
+use crate::file_names::is_storable_topic;
 use crate::index::{KeyProperties, Keys};
 use crate::multi_dispatch::MultiDispatch;
-use crate::options::deliver_time;
-use crate::torn;
-
-// Queue entries of this topic contain the delivery time instead of a tags code.
-pub use skua_protocol::names::SCHEDULE_TOPIC;
+use crate::record_check::{RECORD_LEN_MAX, Trust, check};
 
 /// Maximum number of records in one round. Limits the memory, and how long the first record waits
 /// for the last.
 const ROUND_RECORDS: usize = 1024;
-/// A size above this is damage: it is more than any useful maximum message size.
-pub(crate) const RECORD_LEN_MAX: usize = 256 << 20;
 /// Bytes of log read at a time.
 const ROUND_BYTES: usize = 1 << 20;
 
@@ -42,40 +38,6 @@ pub struct Arrival<'a> {
     /// Offset of the record in the log.
     pub physical_offset: PhysicalOffset,
     pub size: u32,
-}
-
-/// How much a record must be checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trust {
-    /// The store wrote the record since it was opened, so its checksums need no check.
-    Own,
-    /// The bytes may be a torn record, or no record.
-    Check(Checks),
-}
-
-/// Which checksums must be right.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Checks {
-    /// Check the checksum of the body (`checkCRCOnRecover`).
-    pub crc: bool,
-    /// Check the checksum of the whole record, if it has one.
-    pub seal: bool,
-    /// Every record must have that checksum (`forceVerifyPropCRC`).
-    pub seal_is_there: bool,
-}
-
-impl Checks {
-    pub(crate) fn check(self, record: &Record<'_>) -> Result<(), RecordError> {
-        if !self.crc {
-            return Ok(());
-        }
-        record.check_crc()?;
-        match record::check_seal(record.bytes()) {
-            Some(checked) if self.seal => checked,
-            None if self.seal_is_there => Err(RecordError::NoSeal),
-            _ => Ok(()),
-        }
-    }
 }
 
 /// Why a round of dispatch ended.
@@ -317,7 +279,7 @@ impl Dispatcher {
         position: u64,
         queues: &Queues,
     ) -> Result<(), DiskError> {
-        if !has_place(record.sys_flag()) {
+        if !gets_queue_entry(record.sys_flag()) {
             return Ok(());
         }
         let (Ok(queue_id), Ok(queue_offset)) =
@@ -342,12 +304,12 @@ impl Dispatcher {
         let bits = self.bits.as_ref().and_then(|bits| bits.get());
         let bits = bits.and_then(|bits| bits(record.topic(), record.properties()));
         let bits: Box<[u8]> = bits.unwrap_or_default().into();
-        for (topic, queue_id, queue_offset) in self.multi_dispatch.places(record) {
+        for (TopicQueue { topic, queue }, queue_offset) in self.multi_dispatch.more_queues(record) {
             if !is_storable_topic(topic) || queues.was_deleted(topic, position) {
                 continue;
             }
             self.batch.push(PendingEntry {
-                queue: self.recent.get(queues, topic, queue_id)?,
+                queue: self.recent.get(queues, topic, queue)?,
                 queue_offset,
                 slot: Slot { physical_offset: position, size: record.size() as i32, tags_code },
                 store_timestamp: record.store_timestamp(),
@@ -413,19 +375,6 @@ impl Dispatcher {
     }
 }
 
-/// Returns the tags code for the record's queue entry: the hash of its tags, or the delivery time
-/// of a delayed message.
-pub(crate) fn tags_code(record: &Record<'_>, delay_levels: &[i64]) -> i64 {
-    let deliver = || {
-        let level = record.properties().get(DELAY)?.parse().ok()?;
-        deliver_time(delay_levels, level, record.store_timestamp())
-    };
-    match record.topic() {
-        SCHEDULE_TOPIC => deliver().map_or_else(|| record.tags_code(), |time| time.0),
-        _ => record.tags_code(),
-    }
-}
-
 #[derive(Debug)]
 struct Walked {
     position: u64,
@@ -443,22 +392,4 @@ enum Next {
     /// Continue in the next file.
     File,
     Stop(Option<RecordError>),
-}
-
-/// Parses the record that was stored at `position`, and checks it as `trust` demands.
-pub(crate) fn check(bytes: &[u8], position: u64, trust: Trust) -> Result<Record<'_>, RecordError> {
-    let record = Record::parse(bytes)?;
-    let Trust::Check(checks) = trust else { return Ok(record) };
-    checks.check(&record)?;
-    // The CRC may cover only the body. These checks detect most torn records.
-    let in_place = u64::try_from(record.physical_offset()) == Ok(position);
-    if !in_place
-        || record.store_timestamp().0 <= 0
-        || !is_storable_topic(record.topic())
-        || torn::has_lost_sector(&record, position)
-    {
-        let size = record.size();
-        return Err(RecordError::BadLength { part: "the fixed part", length: 0, size });
-    }
-    Ok(record)
 }

@@ -1,5 +1,6 @@
 //! Errors of the store.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -7,7 +8,6 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::record::RecordError;
 
 use crate::disk::DiskError;
-use crate::start_check::Obstacle;
 
 /// Why the store refuses messages for now: the disk usage and its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -15,6 +15,20 @@ use crate::start_check::Obstacle;
 pub struct DiskFull {
     pub used_percent: u8,
     pub limit_percent: u8,
+}
+
+/// A file or folder that prevents the start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Obstacle {
+    pub path: PathBuf,
+    /// The text for the operator: the cause, and how to solve it.
+    pub what: String,
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.path.display(), self.what)
+    }
 }
 
 /// Why the store could not be opened.

@@ -4,20 +4,22 @@
 //! offset or time. The store starts no threads. The process gives it one for each
 //! [`Worker`].
 //!
-//! Where to read on: `append.rs` and `commit_log.rs` store a message, `dispatch.rs` adds it to its
-//! queue, `read.rs` serves consumers, `start_check.rs` and `recovery.rs` are what a start does,
-//! `disk/` is the only access to files.
+//! `store/` has the methods of [`Store`]. The other modules are its parts, and do not know it.
+//!
+//! Where to read on: `store/append.rs` and `commit_log.rs` store a message, `dispatch.rs` adds it to
+//! its queue, `store/read.rs` serves consumers, `start_check.rs` and `recovery.rs` are what a start
+//! does, `disk/` is the only access to files.
 
-mod append;
 mod checkpoint;
 mod commit_log;
-mod compaction;
 mod config_files;
 mod consume_queue;
 mod damage;
 pub mod disk;
 mod dispatch;
 mod error;
+mod file_names;
+mod file_walk;
 mod flush;
 mod handles;
 mod index;
@@ -25,46 +27,49 @@ pub mod inspect;
 mod log_end;
 mod multi_dispatch;
 mod options;
-mod read;
+mod other_copies;
+mod record_check;
 mod recovery;
-mod replica;
 mod retention;
-mod scrub;
 mod set_aside;
 mod signal;
 mod start_check;
 mod store;
-mod time;
 mod timer;
 mod torn;
-mod unchecked;
-mod walk;
 mod watermark;
 
-pub use append::{Receipt, note_appends};
-pub use commit_log::{CHECKSUMS_FOLDER, Fetched, Healed, LOG_EXTENT_FILE, OtherCopies};
+pub use commit_log::{Healed, LOG_EXTENT_FILE, LogHealth};
 pub use config_files::ConfigFiles;
-pub use consume_queue::{Entry, is_storable_topic};
+pub use consume_queue::Entry;
 pub use disk::{Disk, DiskError, RealDisk, WriteBy};
-pub use dispatch::{Arrival, BitMap, SCHEDULE_TOPIC};
+pub use dispatch::{Arrival, BitMap};
 pub use error::{
-    AppendError, Damage, DiskFull, Failure, FlushError, OpenError, ReadError, ReplicateError,
-    Unconfirmed,
+    AppendError, Damage, DiskFull, Failure, FlushError, Obstacle, OpenError, ReadError,
+    ReplicateError, Unconfirmed,
 };
+pub use file_names::{CHECKSUMS_FOLDER, IMPORT_MARK, is_storable_topic};
 pub use flush::Flushed;
 pub use index::{Found, KeyKind, KeyQuery};
+pub use log_end::{OnFlush, OnRound};
 pub use multi_dispatch::{MultiDispatch, is_lmq};
-pub use options::{FileSize, FlushRules, IndexOptions, OnDamage, StoreOptions, TransferRules};
-pub use read::{BitMapFilter, MoreFilters, Read, ReadLimits, ReadStatus, RecordFilter};
+pub use options::{
+    FileSize, FlushRules, IndexOptions, OnDamage, StoreOptions, TimerOptions, TransferRules,
+};
+pub use other_copies::{Fetched, OtherCopies};
 pub use recovery::Recovered;
-pub use replica::{OnFlush, OnRound};
-pub use retention::{DiskUse, NeededFrom, RetentionRules};
-pub use scrub::{LogHealth, heal_log};
+pub use retention::RetentionRules;
 pub use set_aside::{REFILL_MARK, SetAsideError, aside_name, is_of_member, move_aside};
 pub use signal::{Step, run_steps};
-pub use start_check::{Obstacle, check_start, check_tables};
-pub use store::{IMPORT_MARK, OnArrival, OnTimerDelivery, Store, Worker};
-pub use time::Boundary;
-pub use timer::{DueAction, TIMER_TOPIC, TimerCheckpoint, TimerOptions, TimerState, copy_timer};
-pub use unchecked::UncheckedRecord;
-pub use watermark::{Confirmed, EndedQueue, Epoch, LeadershipCheck};
+pub use skua_protocol::names::SCHEDULE_TOPIC;
+pub use start_check::{check_start, check_tables};
+pub use store::append::{Receipt, note_appends};
+pub use store::read::{BitMapFilter, MoreFilters, Read, ReadLimits, ReadStatus, RecordFilter};
+pub use store::retention::{DiskUse, NeededFrom};
+pub use store::scrub::heal_log;
+pub use store::time::Boundary;
+pub use store::unchecked::UncheckedRecord;
+pub use store::watermark::EndedQueue;
+pub use store::{OnArrival, OnTimerDelivery, Store, Worker};
+pub use timer::{DueAction, TIMER_TOPIC, TimerCheckpoint, TimerState, copy_timer};
+pub use watermark::{Confirmed, Epoch, LeadershipCheck};

@@ -12,9 +12,14 @@ use crate::commit_log::CommitLog;
 use crate::disk::{Disk, DiskError, DiskResult};
 use crate::error::{Failure, FlushError};
 use crate::flush::FlushMark;
-use crate::replica::{OnFlush, OnRound};
 use crate::signal::Signal;
 use crate::watermark::Watermark;
+
+/// Called in every flush, to make durable what belongs to the log but is not in its files.
+pub type OnFlush = Box<dyn Fn() -> DiskResult<()> + Send + Sync>;
+/// Called when the log has grown, or when a request needs to know whether this broker is still the
+/// leader. Runs on the thread that appends or asks, so it must not wait.
+pub type OnRound = Box<dyn Fn() + Send + Sync>;
 
 pub(crate) struct LogEnd {
     pub disk: Arc<dyn Disk>,

@@ -4,12 +4,12 @@
 //! there, which the store assigns (Java: `LmqDispatch`, `MultiDispatchUtils`). Names that begin
 //! with `%LMQ%` are light queues: topics with one queue that nobody has to create.
 
-use skua_protocol::QueueId;
 use skua_protocol::names::{
     CHECK_MAX_TIME_TOPIC, HALF_TOPIC, LMQ_PREFIX, RETRY_PREFIX, SCHEDULE_TOPIC, SYSTEM_TOPIC_PREFIX,
 };
 use skua_protocol::properties::{INNER_MULTI_DISPATCH, INNER_MULTI_QUEUE_OFFSET};
 use skua_protocol::record::{NewRecord, Record};
+use skua_protocol::{QueueId, TopicQueue};
 
 /// Id of the only queue of a light queue's topic.
 pub(crate) const LMQ_QUEUE_ID: QueueId = QueueId(0);
@@ -42,7 +42,7 @@ impl MultiDispatch {
     }
 
     /// Returns the additional queues of a record, and its queue offset in each.
-    pub(crate) fn places<'a>(self, record: &Record<'a>) -> Vec<(&'a str, QueueId, u64)> {
+    pub(crate) fn more_queues<'a>(self, record: &Record<'a>) -> Vec<(TopicQueue<&'a str>, u64)> {
         if !self.dispatch || !allows(record.topic()) {
             return Vec::new();
         }
@@ -62,7 +62,7 @@ impl MultiDispatch {
             .zip(offsets.split(SEPARATOR))
             .filter_map(|(name, offset)| {
                 let queue_id = if self.lmq && is_lmq(name) { LMQ_QUEUE_ID } else { own };
-                Some((name, queue_id, offset.parse().ok()?))
+                Some((TopicQueue { topic: name, queue: queue_id }, offset.parse().ok()?))
             })
             .collect()
     }

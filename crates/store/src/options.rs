@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use skua_protocol::Millis;
 
-use crate::commit_log::OtherCopies;
 use crate::disk::{WINDOW_ALIGNMENT, WriteBy};
-use crate::dispatch::Checks;
 use crate::error::OpenError;
 use crate::multi_dispatch::MultiDispatch;
+use crate::other_copies::OtherCopies;
+use crate::record_check::Checks;
 use crate::retention::RetentionRules;
-use crate::timer::TimerOptions;
+
+/// Number of slots of half a turn: the seconds of a week (Java: `TIMER_WHEEL_TTL_DAY`).
+const WEEK_SLOTS: u32 = 7 * 24 * 3600;
 
 /// Length of all files of one kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +29,36 @@ impl FileSize {
         match self {
             Self::Exactly(size) => size,
             Self::AsFound { otherwise } => found.filter(|size| *size > 0).unwrap_or(otherwise),
+        }
+    }
+}
+
+/// The timer's options.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimerOptions {
+    /// Milliseconds of a slot (`timerPrecisionMs`).
+    pub precision_ms: i64,
+    /// Slots of half a turn of the wheel.
+    pub slots: u32,
+    /// Maximum number of slots ahead into which a message is put (`timerRollWindowSlot`).
+    pub roll_window: u32,
+    /// Bytes of a timer log file (`mappedFileSizeTimerLog`).
+    pub log_file_size: FileSize,
+    /// Milliseconds between two flushes (`timerFlushIntervalMs`).
+    pub flush_interval_ms: i64,
+    /// Deliver due messages. False on a slave, because its master does this.
+    pub delivers: bool,
+}
+
+impl Default for TimerOptions {
+    fn default() -> Self {
+        Self {
+            precision_ms: 1000,
+            slots: WEEK_SLOTS,
+            roll_window: 2 * 24 * 3600,
+            log_file_size: FileSize::AsFound { otherwise: 100 << 20 },
+            flush_interval_ms: 1000,
+            delivers: true,
         }
     }
 }

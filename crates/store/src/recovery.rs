@@ -14,25 +14,16 @@ use skua_protocol::record::{
 };
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
+use crate::checkpoint::LastRun;
 use crate::checkpoint::{Checkpoint, CheckpointFile};
 use crate::commit_log::{CommitLog, END_OF_FILE_LEN, Healed};
 use crate::consume_queue::Queues;
 use crate::damage::{self, Break, Verdict};
 use crate::disk::{Disk, DiskError};
-use crate::dispatch::{Checks, DispatchError, Dispatcher, Stop, Trust};
+use crate::dispatch::{DispatchError, Dispatcher, Stop};
 use crate::error::{Damage, OpenError, ReadError};
 use crate::options::OnDamage;
-
-/// How the last run ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LastRun {
-    Closed,
-    Killed,
-    /// A sync failed in the last run. The kernel treats such pages as clean although they are not
-    /// on the disk. Everything that this start relies on is written again, because later syncs
-    /// would not save it.
-    DiskFailed,
-}
+use crate::record_check::{Checks, Trust};
 
 /// Result of recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

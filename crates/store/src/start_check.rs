@@ -7,29 +7,12 @@
 mod foreign;
 mod missing;
 
-use std::fmt;
-use std::path::PathBuf;
-
-use crate::commit_log::{Folders, base_of, check_log_files, log_file_size};
+use crate::commit_log::{Folders, check_log_files, log_file_size};
 use crate::consume_queue::{FileSizes, found_file_size};
 use crate::disk::Disk;
-use crate::error::OpenError;
+use crate::error::{Obstacle, OpenError};
+use crate::file_names::{IMPORT_MARK, base_of};
 use crate::options::StoreOptions;
-use crate::store::IMPORT_MARK;
-
-/// A file or folder that prevents the start.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Obstacle {
-    pub path: PathBuf,
-    /// The text for the operator: the cause, and how to solve it.
-    pub what: String,
-}
-
-impl fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.path.display(), self.what)
-    }
-}
 
 /// Returns an error if the store must not be opened with these options. Changes nothing.
 ///

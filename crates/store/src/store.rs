@@ -1,7 +1,20 @@
 //! The store as a whole: open, status, the files thread, close.
 
+pub(crate) mod append;
+mod compaction;
 mod dispatch_thread;
 mod flush_thread;
+mod index_thread;
+mod query;
+pub(crate) mod read;
+mod replica;
+pub(crate) mod retention;
+pub(crate) mod scrub;
+pub(crate) mod time;
+mod timer_thread;
+pub(crate) mod unchecked;
+mod walk;
+pub(crate) mod watermark;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -10,11 +23,11 @@ use std::task::Context;
 use std::time::Duration;
 
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, TopicQueue};
 
+use crate::checkpoint::LastRun;
 use crate::checkpoint::{Checkpoint, CheckpointFile};
 use crate::commit_log::CommitLog;
-use crate::compaction::Compaction;
 use crate::config_files::ConfigFiles;
 use crate::consume_queue::{Queues, check_storable};
 use crate::disk::{Disk, DiskError, DiskLock, DiskResult, Space};
@@ -25,22 +38,20 @@ use crate::handles::Handles;
 use crate::index::{Index, Keys};
 use crate::log_end::LogEnd;
 use crate::options::StoreOptions;
-use crate::recovery::{LastRun, Recovered, Recovery};
-use crate::retention::Retention;
-use crate::scrub::Scrub;
+use crate::recovery::{Recovered, Recovery};
 use crate::signal::{Signal, run_steps};
 use crate::start_check::check_start;
 use crate::timer::Timer;
-use crate::unchecked::UncheckedRecord;
 use crate::watermark::Watermark;
+use compaction::Compaction;
+use retention::Retention;
+use scrub::Scrub;
+use unchecked::UncheckedRecord;
 
 /// Longest sleep of a thread that waits to be woken.
 const LONG_SLEEP: Duration = Duration::from_secs(3600);
 /// Milliseconds between two rounds of the files thread if nobody wakes it.
 const FILES_INTERVAL_MS: u64 = 1000;
-
-/// Name of a file in the store's root that exists while another store's log is being imported.
-pub const IMPORT_MARK: &str = "import-unfinished";
 
 /// Called with messages of one queue that have become readable.
 pub type OnArrival = Box<dyn Fn(&[Arrival<'_>]) + Send + Sync>;
@@ -213,8 +224,8 @@ impl Store {
         let watermark = Arc::new(Watermark::new(&options, recovered.dispatched));
         let open_index = |index| {
             let (disk, handles) = (Arc::clone(&disk), Arc::clone(&handles));
-            let held = log.min()..recovered.end;
-            Index::open(&options, index, disk, handles, &checkpoint, last_run, held)
+            let log_range = log.min()..recovered.end;
+            Index::open(&options, index, disk, handles, &checkpoint, last_run, log_range)
         };
         let index = options.index.map(open_index).transpose()?;
         dispatcher.keys = index.is_some().then(Keys::default);
@@ -368,7 +379,7 @@ impl Store {
 
     /// Returns topics and queue ids that have or had messages. Lists directories, so it is too slow
     /// for requests of clients.
-    pub fn queue_list(&self) -> DiskResult<Vec<(String, QueueId)>> {
+    pub fn queue_list(&self) -> DiskResult<Vec<TopicQueue<String>>> {
         self.queues.list()
     }
 

@@ -17,12 +17,9 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use skua_protocol::sync::{Wait, Wakers, lock};
-use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 
-use crate::consume_queue::is_storable_topic;
-use crate::disk::{DiskError, DiskResult};
-use crate::error::{Failure, ReplicateError, Unconfirmed};
-use crate::{Store, StoreOptions};
+use crate::error::Unconfirmed;
+use crate::options::StoreOptions;
 use leadership::LeadershipChecks;
 
 pub use leadership::LeadershipCheck;
@@ -92,7 +89,7 @@ impl Watermark {
         Self { by, confirmed: AtomicU64::new(ended_at.unwrap_or(u64::MAX)), state }
     }
 
-    fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.by != ConfirmedBy::Nobody
     }
 
@@ -105,7 +102,7 @@ impl Watermark {
     }
 
     /// Advances the confirmed offset and wakes everyone who waited for it.
-    fn confirm(&self, end: u64) {
+    pub(crate) fn confirm(&self, end: u64) {
         let mut state = lock(&self.state);
         self.confirmed.fetch_max(end, Ordering::SeqCst);
         if state.ended_at.is_some() {
@@ -116,6 +113,59 @@ impl Watermark {
         served.for_each(Waker::wake);
     }
 
+    pub(crate) fn is_controlled(&self) -> bool {
+        self.by == ConfirmedBy::SyncStateSet
+    }
+
+    /// `log_end` is called under the lock, so that the remembered ends only grow.
+    pub(crate) fn confirm_records(&self, until: u64, log_end: impl FnOnce() -> u64) -> bool {
+        let mut state = lock(&self.state);
+        let (ends, end) = (&mut state.ends, log_end());
+        if ends.back() < Some(&end) {
+            ends.truncate(ENDS_MAX - 1);
+            ends.push_back(end);
+        }
+        let reached = ends.partition_point(|end| *end <= until);
+        let end = ends.drain(..reached).next_back().filter(|end| *end > self.confirmed());
+        drop(state);
+        end.inspect(|end| self.confirm(*end)).is_some()
+    }
+
+    pub(crate) fn confirmed_when(self: &Arc<Self>, end: u64, epoch: Epoch) -> Confirmed {
+        Confirmed { watermark: Arc::clone(self), epoch, wait: Wait::until(end) }
+    }
+
+    pub(crate) fn is_confirmed(
+        &self,
+        end: u64,
+        epoch: Option<Epoch>,
+    ) -> Option<Result<(), Unconfirmed>> {
+        if !self.is_on() {
+            return Some(Ok(()));
+        }
+        let Some(epoch) = epoch else { return Some(Err(Unconfirmed)) };
+        let state = lock(&self.state);
+        state.outcome(epoch, end, self.confirmed())
+    }
+
+    /// Calls `act` unless the epoch has ended. The epoch cannot end during the call.
+    pub(crate) fn in_open_epoch(&self, act: impl FnOnce(Epoch)) {
+        let state = lock(&self.state);
+        if state.ended_at.is_none() {
+            act(state.epoch);
+        }
+    }
+
+    pub(crate) fn epoch(&self) -> Option<Epoch> {
+        let state = lock(&self.state);
+        (self.is_on() && state.ended_at.is_none()).then_some(state.epoch)
+    }
+
+    /// Forgets the earlier ends of the log, because the log was truncated.
+    pub(crate) fn forget_ends(&self) {
+        lock(&self.state).ends.clear();
+    }
+
     /// Sets the confirmed offset of an empty log that now begins at `at`.
     pub(crate) fn restart(&self, at: u64) {
         if self.is_on() {
@@ -123,7 +173,7 @@ impl Watermark {
         }
     }
 
-    fn begin(&self) -> Epoch {
+    pub(crate) fn begin(&self) -> Epoch {
         let mut state = lock(&self.state);
         state.epoch.0 += 1;
         state.ended_at = None;
@@ -134,7 +184,7 @@ impl Watermark {
     }
 
     /// Ends the epoch. Everyone who still waits gets the error [`Unconfirmed`].
-    fn end(&self) {
+    pub(crate) fn end(&self) {
         let mut state = lock(&self.state);
         if state.ended_at.is_some() {
             return;
@@ -148,7 +198,7 @@ impl Watermark {
 }
 
 /// Future that is ready when records of an epoch are confirmed, or when this broker can no longer
-/// know whether they will be. See [`Store::confirmed_when`].
+/// know whether they will be. See [`Store::confirmed_when`](crate::Store::confirmed_when).
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
 pub struct Confirmed {
@@ -180,263 +230,5 @@ impl Drop for Confirmed {
         if self.wait.was_registered() {
             lock(&self.watermark.state).waiting.remove(&self.wait);
         }
-    }
-}
-
-/// A queue whose messages have all expired, and the queue offset of its next message.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EndedQueue {
-    pub topic: String,
-    pub queue_id: QueueId,
-    pub next: QueueOffset,
-}
-
-/// Turns a disk error into a temporary one if the disk is full. Any other disk error stops all
-/// writes.
-fn no_space_or(failed: &dyn Fn(DiskError) -> Failure) -> impl Fn(DiskError) -> ReplicateError {
-    |cause| match cause.is_temporary() {
-        true => ReplicateError::NoSpace(cause),
-        false => failed(cause).into(),
-    }
-}
-
-impl Store {
-    /// Returns the queue and its next offset if it had messages and all of them are before `min`.
-    pub fn ended_queue(
-        &self,
-        topic: &str,
-        queue_id: QueueId,
-        min: PhysicalOffset,
-    ) -> DiskResult<Option<EndedQueue>> {
-        if self.queues.is_batch(topic) {
-            return Ok(None);
-        }
-        let queue = self.queues.get(topic, queue_id)?;
-        let next = queue.max();
-        let ended = next > 0 && queue.physical_end() <= min.0;
-        let topic = topic.to_owned();
-        Ok(ended.then_some(EndedQueue { topic, queue_id, next: QueueOffset(next) }))
-    }
-
-    /// Returns true in a group that elects its master.
-    pub fn is_raft(&self) -> bool {
-        self.watermark.is_raft()
-    }
-
-    /// Returns true in controller mode.
-    pub fn is_controlled(&self) -> bool {
-        self.watermark.by == ConfirmedBy::SyncStateSet
-    }
-
-    /// Like [`confirm`](Self::confirm), for an offset that may lie inside a record or after the end of
-    /// the log, as the offsets of Java's brokers do. The confirmed offset stops at an end that the log
-    /// had during one of these calls. Returns true if it has advanced.
-    pub fn confirm_records(&self, until: PhysicalOffset) -> bool {
-        let mut state = lock(&self.watermark.state);
-        let (ends, end) = (&mut state.ends, self.end.copyable());
-        if ends.back() < Some(&end) {
-            ends.truncate(ENDS_MAX - 1);
-            ends.push_back(end);
-        }
-        let reached = ends.partition_point(|end| *end <= until.0);
-        let end = ends.drain(..reached).next_back().filter(|end| *end > self.watermark.confirmed());
-        drop(state);
-        end.inspect(|end| self.watermark.confirm(*end)).is_some()
-    }
-
-    /// Makes the dispatch thread look for confirmed records.
-    pub fn wake_dispatch(&self) {
-        self.end.dispatch_wanted.wake();
-    }
-
-    /// Returns the confirmed offset; the end of the log if there is no watermark.
-    pub fn confirmed(&self) -> PhysicalOffset {
-        PhysicalOffset(self.watermark.confirmed().min(self.log.appended()))
-    }
-
-    /// Waits until the group has agreed on the records before `end` that were appended in `epoch`
-    /// ([`Receipt::epoch`](crate::Receipt::epoch)). Without a watermark the future is ready at once.
-    /// Returns an error if this broker stops being leader first; the messages may then be kept or
-    /// lost.
-    pub fn confirmed_when(&self, end: PhysicalOffset, epoch: Epoch) -> Confirmed {
-        Confirmed { watermark: Arc::clone(&self.watermark), epoch, wait: Wait::until(end.0) }
-    }
-
-    /// Like [`confirmed_when`](Self::confirmed_when), but does not wait: `None` if it is not
-    /// decided yet. `epoch` is what [`epoch`](Self::epoch) returned before the append.
-    ///
-    /// For records that the broker writes on its own. Their work is done only when they are
-    /// confirmed, because a leader that loses its leadership also loses records that no other
-    /// member has.
-    pub fn is_confirmed(
-        &self,
-        end: PhysicalOffset,
-        epoch: Option<Epoch>,
-    ) -> Option<Result<(), Unconfirmed>> {
-        if !self.watermark.is_on() {
-            return Some(Ok(()));
-        }
-        let Some(epoch) = epoch else { return Some(Err(Unconfirmed)) };
-        let state = lock(&self.watermark.state);
-        state.outcome(epoch, end.0, self.watermark.confirmed())
-    }
-
-    /// Advances the confirmed offset to `end`: the group has agreed on everything before it. The
-    /// caller must call [`dispatch_here`](Self::dispatch_here) soon, because this wakes no other
-    /// thread.
-    pub fn confirm(&self, end: PhysicalOffset) {
-        if !self.watermark.is_on() || end.0 <= self.watermark.confirmed() {
-            return;
-        }
-        self.watermark.confirm(end.0);
-    }
-
-    /// Opens the log for appends as leader. Returns the new epoch and the offset of the first
-    /// append. Returns `None` if some records are not confirmed or not dispatched yet, because new
-    /// queue offsets follow those in the queues.
-    pub fn open_appends(&self) -> Option<(Epoch, PhysicalOffset)> {
-        let dispatcher = lock(&self.dispatcher);
-        let end = self.log.appended();
-        if dispatcher.position < end || self.watermark.confirmed() < end {
-            return None;
-        }
-        let open = || {
-            for queue in self.queues.loaded() {
-                queue.reset_next();
-            }
-            self.watermark.begin()
-        };
-        Some((self.log.open_appends(end, open)?, PhysicalOffset(end)))
-    }
-
-    /// Refuses appends from now on. When this returns, no append is running and everyone who waited
-    /// for confirmation has an answer.
-    pub fn close_appends(&self) {
-        if self.watermark.is_on() {
-            self.log.close_appends();
-            self.watermark.end();
-        }
-    }
-
-    /// Refuses appends for a while. Everyone who waits for confirmation continues to wait.
-    pub fn pause_appends(&self) {
-        if self.watermark.is_on() {
-            self.log.close_appends();
-        }
-    }
-
-    /// Accepts appends again after [`pause_appends`](Self::pause_appends), in the same epoch.
-    pub fn resume_appends(&self) {
-        let state = lock(&self.watermark.state);
-        if state.ended_at.is_none() {
-            self.log.resume_appends(state.epoch);
-        }
-    }
-
-    /// Returns the current epoch; `None` if appends are closed or there is no watermark.
-    pub fn epoch(&self) -> Option<Epoch> {
-        let state = lock(&self.watermark.state);
-        (self.watermark.is_on() && state.ended_at.is_none()).then_some(state.epoch)
-    }
-
-    /// Returns true unless the watermark is closed for appends. Another reason, such as a full disk, may
-    /// still refuse them.
-    pub fn takes_appends(&self) -> bool {
-        !self.watermark.is_on() || lock(&self.watermark.state).ended_at.is_none()
-    }
-
-    /// Deletes the whole log, which then begins empty at `at`, the start of a file. `at` must be
-    /// after the end of the old log, unless nothing in the old log is confirmed. `ended` are queues
-    /// whose messages are all before `at`: they continue with their old queue offsets.
-    pub fn restart_log(
-        &self,
-        at: PhysicalOffset,
-        ended: &[EndedQueue],
-    ) -> Result<(), ReplicateError> {
-        if !at.0.is_multiple_of(self.log.file_size()) {
-            return Err(ReplicateError::NoFileStart(at.0));
-        }
-        let mut dispatcher = lock(&self.dispatcher);
-        let mut checkpoint = lock(&self.checkpoint);
-        let end = self.log.appended();
-        let nothing_seen = self.watermark.confirmed() <= self.log.min();
-        if !self.watermark.is_on() || (at.0 < end && !nothing_seen) {
-            return Err(ReplicateError::NotTheEnd { at: at.0, end });
-        }
-        let failed = |cause| self.failed(cause);
-        if at.0 < end {
-            // The old queue entries would be mistaken for those of the messages that are stored
-            // again.
-            self.queues.delete_all().map_err(failed)?;
-            self.disk.sync_dir(&self.options.root).map_err(failed)?;
-        }
-        if let Some(own) = &mut checkpoint.own {
-            // Otherwise the next start would report the missing records as damage.
-            (own.flushed, own.dispatched) = (0, 0);
-            self.checkpoint_file.write(&*self.disk, &checkpoint).map_err(failed)?;
-            self.disk.sync_dir(&self.options.root).map_err(failed)?;
-        }
-        let _flushing = self.end.pause_flushing();
-        self.log.restart_log(at.0).map_err(failed)?;
-        self.end.mark.retract(at.0);
-        self.end.mark.advance(at.0);
-        dispatcher.position = at.0;
-        lock(&self.dispatched).0 = at.0;
-        self.watermark.restart(at.0);
-        self.log.make_first(at.0)?;
-        // Do this last. If it fails, the log is still empty, and the code that fills it asks for
-        // the ended queues again.
-        for EndedQueue { topic, queue_id, next } in ended {
-            if !is_storable_topic(topic) || self.queues.is_batch(topic) {
-                continue;
-            }
-            let queue = self.queues.get(topic, *queue_id).map_err(no_space_or(&failed))?;
-            self.queues.continue_queue_at(&queue, next.0).map_err(no_space_or(&failed))?;
-        }
-        self.queues.flush(0).map_err(failed)?;
-        Ok(())
-    }
-
-    /// Stops all writes after a disk error, and notes the error for the next start.
-    fn failed(&self, cause: DiskError) -> Failure {
-        self.fail(cause.clone());
-        self.log.fail(cause)
-    }
-
-    /// Removes all records from `to` on, durably.
-    ///
-    /// # Panics
-    /// If one of them is confirmed or dispatched, because somebody may have read it.
-    pub fn truncate_to(&self, to: PhysicalOffset) -> Result<(), ReplicateError> {
-        let to = to.0;
-        // The locks keep dispatch, checkpoints and flushes from running in the meantime.
-        let dispatcher = lock(&self.dispatcher);
-        let mut checkpoint = lock(&self.checkpoint);
-        if to >= self.log.appended() {
-            return Ok(());
-        }
-        assert!(
-            self.watermark.is_on() && to >= self.watermark.confirmed() && to >= dispatcher.position,
-            "truncation to {to}, but confirmed are {} and dispatched {}",
-            self.watermark.confirmed(),
-            dispatcher.position
-        );
-        let failed = |cause| self.failed(cause);
-        if let Some(own) = &mut checkpoint.own
-            && own.flushed > to
-        {
-            // Otherwise the next start would report the missing records as damage.
-            own.flushed = to;
-            self.checkpoint_file.write(&*self.disk, &checkpoint).map_err(failed)?;
-            self.disk.sync_dir(&self.options.root).map_err(failed)?;
-        }
-        let _flushing = self.end.pause_flushing();
-        self.end.mark.retract(to);
-        lock(&self.watermark.state).ends.clear();
-        self.queues.cut_deleted(to);
-        self.log.truncate(to).map_err(failed)?;
-        let (flushed, end) = (self.end.mark.get(), self.log.appended());
-        assert!(flushed <= end, "the truncated log ends at {end}, but {flushed} counts as flushed");
-        Ok(())
     }
 }

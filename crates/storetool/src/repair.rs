@@ -5,6 +5,7 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use skua_protocol::TopicQueue;
 use skua_store::inspect::{Directory, Piece};
 use skua_store::{Disk, OnDamage, OpenError, RealDisk, Store, check_start};
 
@@ -73,8 +74,8 @@ pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outco
     }
     let store = Store::open(options, Arc::new(RealDisk), now())?;
     // Reading a queue's maximum offset removes entries that are not in the log.
-    for (topic, id) in store.queue_list()? {
-        store.max_offset(&topic, id);
+    for TopicQueue { topic, queue } in store.queue_list()? {
+        store.max_offset(&topic, queue);
     }
     let found = store.recovered();
     store.close()?;

@@ -36,9 +36,10 @@ pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outco
             options.other_copies = Some(Arc::new(LogFolder(peer.clone())));
         }
         let bytes = heal_log(&options, Arc::new(RealDisk))?.healed_bytes;
-        match args.json {
-            true => writeln!(out, "{}", json!({ "healedBytes": bytes }))?,
-            false => writeln!(out, "{bytes} bytes of the commit log were replaced")?,
+        if args.json {
+            writeln!(out, "{}", json!({ "healedBytes": bytes }))?
+        } else {
+            writeln!(out, "{bytes} bytes of the commit log were replaced")?
         }
     }
     let directory = open(&args.location, locate)?;

@@ -69,9 +69,8 @@ fn is_refusal(answer: &Value) -> bool {
 }
 
 fn values(place: &str, java: Option<&Value>, skua: Option<&Value>, out: &mut Vec<Difference>) {
-    let below = |name: &str| match place.ends_with(':') {
-        true => format!("{place}{name}"),
-        false => format!("{place}.{name}"),
+    let below = |name: &str| {
+        if place.ends_with(':') { format!("{place}{name}") } else { format!("{place}.{name}") }
     };
     match (java, skua) {
         (Some(Value::Object(j)), Some(Value::Object(s))) => {

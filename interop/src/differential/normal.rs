@@ -57,9 +57,10 @@ pub fn mask_fields(value: &Value) -> Value {
             members
                 .iter()
                 .map(|(name, value)| {
-                    let value = match of_the_run(name) && !value.is_object() {
-                        true => "<of the run>".into(),
-                        false => mask_fields(value),
+                    let value = if of_the_run(name) && !value.is_object() {
+                        "<of the run>".into()
+                    } else {
+                        mask_fields(value)
                     };
                     (name.clone(), value)
                 })
@@ -222,10 +223,13 @@ impl Normal {
                 items.sort_by_cached_key(Value::to_string);
                 items.into()
             }
-            Value::String(text) => match text.starts_with('{') {
-                true => self.body(text.as_bytes(), 0, Some("json")),
-                false => self.text(&text).into(),
-            },
+            Value::String(text) => {
+                if text.starts_with('{') {
+                    self.body(text.as_bytes(), 0, Some("json"))
+                } else {
+                    self.text(&text).into()
+                }
+            }
             Value::Number(n) => match (n.as_i64(), n.as_f64()) {
                 (Some(n), _) => self.number(n),
                 (None, Some(n)) if n.fract() == 0.0 => self.number(n as i64),

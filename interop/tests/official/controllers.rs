@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skua_interop::wire::{self, Connection};
 use skua_interop::{
-    Admin, Broker, Client, ControlledCluster, Controllers, Driver, Kind, Namesrv, Relay, Scene,
-    Tuning, check, wait_until,
+    Admin, Broker, Client, Controllers, Driver, Kind, Namesrv, Relay, Scene, Tuning, check,
+    wait_until,
 };
 
 use super::access::{ACCESS, ADMIN, as_user, signed};
@@ -276,32 +276,4 @@ fn javas_brokers_and_mqadmin_work_with_skuas_controllers() {
     let sent = driver.sent("orders");
     driver.wait_got_all(&sent);
     check::at_their_offsets(&sent, &driver.got("c"));
-}
-
-#[test]
-fn new_controllers_adopt_skuas_brokers() {
-    let mut cluster = ControlledCluster::start((Kind::Skua, 1), &[Kind::Skua; 2], &[]);
-    let master = cluster.wait_in_sync(2);
-    let (addr, group) = (cluster.brokers[master].addr.clone(), &mut cluster.controllers);
-    wait_until("a send", LIMIT, || wire::send(&addr, "kept").then_some(()));
-    let id = group.replicas("broker-a")["masterBrokerId"].clone();
-    group.destroy(0);
-    // One broker restarts meanwhile, and the other goes on running.
-    cluster.brokers[1 - master].process.kill();
-    cluster.brokers[1 - master].launch_again();
-    group.launch(0);
-    wait_until("both brokers at the new controller", LIMIT, || {
-        (group.replicas("broker-a").to_string().matches("\"alive\":true").count() == 2)
-            .then_some(())
-    });
-    assert_eq!(group.replicas("broker-a")["masterBrokerId"], Value::Null);
-    let line = format!("electMaster -a {} -c DefaultCluster -bn broker-a -b {id}", group.addr());
-    // The broker may be registering again just now.
-    wait_until("the election", LIMIT, || {
-        Admin::Skua.run(&line.split(' ').collect::<Vec<_>>());
-        group.replicas("broker-a")["masterBrokerId"].as_i64()
-    });
-    let addr = &cluster.brokers[cluster.wait_in_sync(2)].addr;
-    wait_until("a send", LIMIT, || wire::send(addr, "kept").then_some(()));
-    cluster.wait_same_logs();
 }

@@ -1,22 +1,24 @@
 //! Acknowledged messages survive `kill -9`. `SKUA_KILLS=100` sets the number of kills in each flush
-//! mode; the default is 20.
+//! mode; the default is 5, and 20 in the soak.
 
 use skua_interop::{Broker, Client, Driver, Kind, Namesrv, Scene, Tuning, check};
 
-const KILLS: usize = 20;
+const KILLS: usize = 5;
+const KILLS_IN_SOAK: usize = 20;
 /// The least number of acknowledged messages between two kills.
 const SENDS: usize = 300;
 
-fn rounds() -> usize {
+fn rounds(usual: usize) -> usize {
     if let Some(kills) = std::env::var("SKUA_KILLS").ok().and_then(|text| text.parse().ok()) {
         return kills;
     }
     // A Java broker needs half a minute to start, so a few rounds must be enough to check the test
     // itself.
-    if Kind::under_test() == Kind::Java { 3 } else { KILLS }
+    if Kind::under_test() == Kind::Java { 3 } else { usual }
 }
 
-fn acknowledged_survives(flush: &'static str) {
+fn acknowledged_survives(flush: &'static str, kills: usize) {
+    let kills = rounds(kills);
     let scene = Scene::new();
     let kind = Kind::under_test();
     let namesrv = Namesrv::start(&scene, kind);
@@ -26,7 +28,7 @@ fn acknowledged_survives(flush: &'static str) {
     let mut driver = Driver::start(&scene, Client::Java5, &namesrv.addr);
     driver.run("producer p group=producers timeout=3000");
     driver.run("flood p topic=crash prefix=m threads=8 size=200");
-    for _ in 0..rounds() {
+    for _ in 0..kills {
         let before = driver.events("sent").len();
         driver.wait("more acknowledged", |events| {
             events.iter().filter(|e| e.word == "sent").count() >= before + SENDS
@@ -40,7 +42,7 @@ fn acknowledged_survives(flush: &'static str) {
     driver.run("halt p");
 
     let sent = driver.sent("crash");
-    println!("{} kills with {flush}: {} messages acknowledged", rounds(), sent.len());
+    println!("{kills} kills with {flush}: {} messages acknowledged", sent.len());
     driver.run("scan scanner topic=crash");
     let got = driver.got("scanner");
     check::dense(&got);
@@ -54,10 +56,17 @@ fn acknowledged_survives(flush: &'static str) {
 
 #[test]
 fn acknowledged_messages_survive_kills_in_the_midst_of_sends_with_asynchronous_flush() {
-    acknowledged_survives("flushDiskType=ASYNC_FLUSH");
+    acknowledged_survives("flushDiskType=ASYNC_FLUSH", KILLS);
 }
 
 #[test]
 fn acknowledged_messages_survive_kills_in_the_midst_of_sends_with_synchronous_flush() {
-    acknowledged_survives("flushDiskType=SYNC_FLUSH");
+    acknowledged_survives("flushDiskType=SYNC_FLUSH", KILLS);
+}
+
+#[test]
+#[ignore = "the simulation has these faults, too; `./test slow` runs it"]
+fn acknowledged_messages_survive_many_kills() {
+    acknowledged_survives("flushDiskType=ASYNC_FLUSH", KILLS_IN_SOAK);
+    acknowledged_survives("flushDiskType=SYNC_FLUSH", KILLS_IN_SOAK);
 }

@@ -1,4 +1,4 @@
-//! Masters and slaves whose logs are damaged or have diverged. Nobody helps them.
+//! Logs that are damaged or have diverged: what the tools show and repair, and the slave of a Java master.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -6,11 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::json;
-use skua_interop::{
-    Broker, ControlledCluster, Kind, Namesrv, Scene, Tuning, skua, wait_until, wire,
-};
+use skua_interop::{Broker, Kind, Namesrv, Scene, Tuning, skua, wait_until, wire};
 
-use crate::replication_strangers::{SLAVE, member, wait_code, wait_followed, written_twice};
+use crate::replication_strangers::{SLAVE, member, wait_code, written_twice};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -88,9 +86,9 @@ fn tool(args: &[&str]) -> (i32, String) {
 }
 
 #[test]
-fn master_and_slave_heal_each_other() {
+fn metrics_and_tools_show_damage_and_a_command_repairs_it() {
     let scene = Scene::new();
-    let (namesrv, mut master, mut slave) = written_twice(&scene);
+    let (namesrv, master, mut slave) = written_twice(&scene);
     fill(&master.addr);
     let (right, log) = (consume(&master.addr), master.log());
     wait_summed(&master.store());
@@ -108,20 +106,6 @@ fn master_and_slave_heal_each_other() {
     assert!(metric(&master, "skua_storage_healed_bytes") > 0.0);
     assert!(metric(&master, "skua_storage_damaged") < 1.0);
 
-    master.process.kill();
-    damage_files(&master.store());
-    fs::remove_dir_all(master.store().join("consumequeue/codes/0")).expect("a queue");
-    master.start_again(Kind::Skua);
-    wait_followed(&master);
-    assert!(consume(&master.addr) == right);
-    wait_same_log(&master, &slave);
-
-    // Nobody reads at the slave.
-    slave.stop();
-    damage_files(&slave.store());
-    slave.start_again(Kind::Skua);
-    wait_same_log(&master, &slave);
-
     slave.stop();
     let store = slave.store().display().to_string();
     damage_header(&slave.store());
@@ -136,42 +120,6 @@ fn master_and_slave_heal_each_other() {
     let folder = master.commit_log().display().to_string();
     assert_eq!(tool(&["store", "verify", &store, "--repair-from", &folder]).0, 0);
     assert!(slave.log() == log && master.log() == log);
-
-    // Without checksums the master cannot notice this. Its slave must keep the intact copy.
-    master.stop();
-    fs::remove_dir_all(master.store().join("checksums")).expect("deleted");
-    let last = log.last_key_value().expect("a file").1.len() as u64;
-    open(&master.store(), 3).write_all_at(b"!", last - 2).expect("a property");
-    master.start_again(Kind::Skua);
-    slave.start_again(Kind::Skua);
-    wait_until("the refusal", LIMIT, || {
-        slave.process.output().contains("one copy is damaged").then_some(())
-    });
-    assert!(slave.log() == log);
-}
-
-#[test]
-fn replicas_in_controller_mode_heal_each_other() {
-    let mut cluster = ControlledCluster::start((Kind::Skua, 1), &[Kind::Skua; 2], &[]);
-    let first = cluster.wait_in_sync(2);
-    let broker = &mut cluster.brokers[first];
-    wait_code(broker, 0);
-    fill(&broker.addr);
-    let right = consume(&broker.addr);
-    wait_summed(&broker.store());
-    damage_header(&broker.store());
-    wait_until("all messages", LIMIT, || (consume(&broker.addr) == right).then_some(()));
-
-    broker.process.kill();
-    damage_files(&broker.store());
-    fs::write(broker.store().join("epochFileCheckpoint"), "damaged").expect("written");
-    wait_until("another master", LIMIT, || cluster.state().filter(|(new, _)| *new != first));
-    cluster.brokers[first].launch_again();
-    let master = cluster.wait_in_sync(2);
-    wait_code(&cluster.brokers[master], 0);
-    cluster.wait_same_logs();
-    assert!(metric(&cluster.brokers[first], "skua_storage_healed_bytes") > 1e6);
-    assert!(consume(&cluster.brokers[master].addr).starts_with(&right));
 }
 
 #[test]

@@ -275,11 +275,13 @@ fn run(role: &'static str, is_double: bool) {
 }
 
 #[test]
+#[ignore = "the simulation has these faults, too; `./test slow` runs it"]
 fn what_was_written_twice_survives_a_bad_network_and_then_the_loss_of_the_master() {
     run("brokerRole=SYNC_MASTER", true);
 }
 
 #[test]
+#[ignore = "the simulation has these faults, too; `./test slow` runs it"]
 fn an_asynchronous_slave_catches_up_over_a_bad_network() {
     run("brokerRole=ASYNC_MASTER", false);
 }

@@ -1,6 +1,6 @@
-//! A group of three brokers that elects its master, with real processes, official clients and
-//! faults. `SEED=n` repeats a run, and `FAULTS=n` sets the number of faults. `FAILOVER=n` prints
-//! the time from the end of a leader to the next successful send, n times (`./test figures how_long`).
+//! A group of brokers that elects its master, with real processes, and the commands for it.
+//! `FAILOVER=n` prints the time from the end of a leader to the next successful send, n times
+//! (`./test figures how_long`).
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,10 +10,9 @@ use serde_json::{Value, json};
 use skua_interop::{
     Client, Driver, Kind, Namesrv, Process, Scene, check, log_files, skua, wait_until, wire,
 };
-use skua_seeds::{Random, number};
+use skua_seeds::number;
 
 const LIMIT: Duration = Duration::from_secs(120);
-const FAULTS: u64 = 5;
 
 pub(super) struct Node {
     pub addr: String,
@@ -143,11 +142,6 @@ impl Group {
         });
     }
 
-    fn crash(&mut self, node: usize) {
-        self.nodes[node].process.kill();
-        self.restart(node);
-    }
-
     pub fn restart(&mut self, node: usize) {
         let process = start(&self.nodes[node].dir, &self.namesrv.addr);
         self.nodes[node].process = process;
@@ -238,202 +232,23 @@ pub(super) fn check_history(group: &Group, drivers: &[&Driver], topic: &str) {
 }
 
 #[test]
-fn a_group_takes_messages_and_its_logs_are_the_same() {
-    let group = Group::start(3, "");
-    group.make_topic("agreed");
-    let mut driver = Driver::start(&group.scene, Client::Java5, &group.namesrv.addr);
-    driver.run("producer p group=producers timeout=10000");
-    driver.run("consumer c group=readers topic=agreed kind=concurrent");
-    driver.run("send p topic=agreed mode=sync count=300 prefix=m size=3000");
-    driver.wait_got("c", 300);
-    check_history(&group, &[&driver], "agreed");
-    // The members in the list that mqadmin shows.
-    let list = wire::cluster_list(&group.namesrv.addr).expect("a name server");
-    assert_eq!(list.matches("127.0.0.1:").count(), 3, "{list}");
-}
-
-#[test]
-fn another_member_leads_at_a_word_and_no_send_fails() {
-    let group = Group::start(3, "");
-    group.make_topic("moved");
-    let mut driver = Driver::start(&group.scene, Client::Java5, &group.namesrv.addr);
-    driver.run("producer p group=producers timeout=3000 retries=0");
-    driver.run("flood p topic=moved prefix=m threads=4 size=300");
-    wait_sent(&driver, 200);
-    for _ in 0..2 {
-        let leader = group.wait_leader();
-        let to = (leader + 1) % 3;
-        let output = skua()
-            .args(["raft", "transfer", "--json", "-n", &group.namesrv.addr, "-b", "group"])
-            .arg(format!("n{to}"))
-            .output()
-            .expect("skua runs");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        wait_sent(&driver, 200);
-        assert_eq!(group.wait_leader(), to);
-    }
-    driver.run("halt p");
-    assert_eq!(driver.events("lost").len(), 0, "{:?}", driver.events("lost"));
-    check_history(&group, &[&driver], "moved");
-}
-
-#[test]
-fn nothing_acknowledged_is_lost_over_faults() {
-    let seed = number("SEED").unwrap_or(1);
-    let faults = number("FAULTS").unwrap_or(FAULTS);
-    eprintln!("SEED={seed}");
-    let mut random = Random(seed);
+fn the_last_member_becomes_the_group_if_an_operator_agrees() {
     let mut group = Group::start(3, "");
-    group.make_topic("faults");
-    let mut java = Driver::start(&group.scene, Client::Java5, &group.namesrv.addr);
-    java.run("producer p group=producers timeout=3000 retries=0");
-    java.run("flood p topic=faults prefix=j threads=4 size=300");
-    wait_sent(&java, 100);
-    for nth in 0..faults {
-        let leader = group.wait_leader();
-        let other = (leader + 1 + random.below(2) as usize) % 3;
-        match random.below(5) {
-            0 => group.crash(leader),
-            1 => group.crash(other),
-            2 => {
-                // The pause is longer than the election timeout.
-                group.nodes[leader].process.freeze();
-                std::thread::sleep(Duration::from_millis(1500 + random.below(1500)));
-                group.nodes[leader].process.thaw();
-            }
-            3 => {
-                group.nodes[other].process.freeze();
-                std::thread::sleep(Duration::from_millis(random.below(2500)));
-                group.nodes[other].process.thaw();
-            }
-            _ => {
-                group.nodes[leader].process.terminate();
-                group.nodes[leader].process.wait(LIMIT);
-                group.restart(leader);
-            }
-        }
-        // A client with an old route would wait half a minute for the next one, so a new client
-        // sends.
-        let leader = group.wait_leader();
-        let mut other = Driver::start(&group.scene, Client::Go, &group.namesrv.addr);
-        other.run("producer q group=others timeout=3000");
-        eprintln!("fault {nth}: n{leader} leads");
-        wait_until("a send", LIMIT, || {
-            other
-                .try_run(&format!("send q topic=faults mode=sync count=20 prefix=g{nth}-{}", nth))
-                .ok()
-        });
-        java.wait("it is heard", |_| true);
-    }
-    java.run("halt p");
-    check_history(&group, &[&java], "faults");
-}
-
-#[test]
-fn offsets_and_delayed_messages_go_on_at_the_new_leader() {
-    let mut group = Group::start(3, "");
-    group.make_topic("goeson");
-    let mut driver = Driver::start(&group.scene, Client::Java5, &group.namesrv.addr);
-    driver.run("producer p group=producers timeout=10000");
-    driver.run("send p topic=goeson mode=sync count=20 prefix=now");
-    let leader = group.wait_leader();
-    let followers: Vec<_> = (0..3).filter(|node| *node != leader).collect();
-    let fields = json!({ "consumerGroup": "TOOLS_CONSUMER", "topic": "goeson", "queueId": "0" });
-    let committed = |addr: &str| {
-        let (header, _) = wire::call(addr, 14, fields.clone(), &[])?;
-        header["extFields"]["offset"].as_str()?.parse::<i64>().ok()
-    };
-    let mut commit = fields.clone();
-    commit["commitOffset"] = "2".into();
-    wire::call(&group.nodes[leader].addr, 15, commit, &[]).expect("taken");
-    for node in followers {
-        wait_until("the offset at a follower", LIMIT, || {
-            (committed(&group.nodes[node].addr) == Some(2)).then_some(())
-        });
-    }
-    driver.run("send p topic=goeson mode=sync count=20 prefix=later delay=2");
-    group.nodes[leader].process.kill();
-    let next =
-        wait_until("another leader", LIMIT, || group.leader().filter(|next| *next != leader));
-    assert_eq!(committed(&group.nodes[next].addr), Some(2));
-    wait_until("the delayed messages", LIMIT, || {
-        let mut scanner = Driver::start(&group.scene, Client::Java5, &group.namesrv.addr);
-        scanner.try_run("scan s topic=goeson").ok()?;
-        let got = scanner.got("s");
-        (check::first_deliveries(&got).len() == 40).then_some(())
-    });
-    group.restart(leader);
-    group.wait_same_logs();
-    // Two members are lost for ever. If an operator agrees, the third one is the whole group.
+    let last = group.wait_leader();
+    wait_until("a send", LIMIT, || wire::send(&group.nodes[last].addr, "goeson").then_some(()));
     group.nodes.iter_mut().for_each(|node| node.process.kill());
-    let file = group.nodes[next].dir.join("broker.conf");
+    let file = group.nodes[last].dir.join("broker.conf");
     let restore = |more: &[&str]| {
         let mut command = skua();
         command.args(["raft", "restore", "-c"]).arg(&file).args(more);
-        command.current_dir(&group.nodes[next].dir).status().expect("skua runs").success()
+        command.current_dir(&group.nodes[last].dir).status().expect("skua runs").success()
     };
     assert!(!restore(&[]), "not without a word about the loss");
     assert!(restore(&["--accept-loss"]));
-    group.restart(next);
+    group.restart(last);
     wait_until("a send to the one that is left", LIMIT, || {
-        wire::send(&group.nodes[next].addr, "goeson").then_some(())
+        wire::send(&group.nodes[last].addr, "goeson").then_some(())
     });
-}
-
-#[test]
-fn members_come_and_go_while_clients_send() {
-    let mut group = Group::start(3, "");
-    group.make_topic("members");
-    let mut driver = Driver::start(&group.scene, Client::Java5, &group.namesrv.addr);
-    driver.run("producer p group=producers timeout=10000");
-    driver.run("flood p topic=members prefix=m threads=2 size=300 pause=1");
-    wait_sent(&driver, 200);
-    // One member is down meanwhile. When it starts again, the leader is one that it does not know.
-    let leader = group.wait_leader();
-    let (away, gone) = ((leader + 1) % 3, (leader + 2) % 3);
-    group.nodes[away].process.kill();
-    let address = group.newcomer(3);
-    assert_eq!(group.change(&["add", "n3", &address]), 4);
-    wait_sent(&driver, 100);
-    assert_eq!(group.change(&["remove", &format!("n{gone}")]), 3);
-    group.nodes[gone].process.kill();
-    wait_sent(&driver, 100);
-    group.change(&["transfer", "n3"]);
-    wait_sent(&driver, 100);
-    group.restart(away);
-    wait_sent(&driver, 100);
-    driver.run("halt p");
-    group.nodes.remove(gone);
-    check_history(&group, &[&driver], "members");
-}
-
-#[test]
-fn a_single_brokers_directory_becomes_a_groups_in_place() {
-    let mut group = Group::start(1, "");
-    assert!(group.status(0).expect("a status")["warning"].as_str().is_some());
-    group.make_topic("inplace");
-    let file = group.nodes[0].dir.join("broker.conf");
-    let text = fs::read_to_string(&file).expect("its file");
-    group.nodes[0].process.terminate();
-    group.nodes[0].process.wait(LIMIT);
-    fs::remove_dir_all(group.nodes[0].dir.join("store")).expect("its store");
-    // First, the broker runs alone.
-    let alone = text.replace("enableDLegerCommitLog=true", "enableDLegerCommitLog=false");
-    fs::write(&file, alone).expect("written");
-    group.restart(0);
-    wait_until("a send", LIMIT, || wire::send(&group.nodes[0].addr, "inplace").then_some(()));
-    for _ in 0..20 {
-        assert!(wire::send(&group.nodes[0].addr, "inplace"));
-    }
-    group.nodes[0].process.terminate();
-    group.nodes[0].process.wait(LIMIT);
-    fs::write(&file, text).expect("written");
-    group.restart(0);
-    group.wait_leader();
-    wait_until("a send", LIMIT, || wire::send(&group.nodes[0].addr, "inplace").then_some(()));
-    let mut scanner = Driver::start(&group.scene, Client::Java5, &group.namesrv.addr);
-    scanner.run("scan s topic=inplace");
-    assert_eq!(scanner.got("s").len(), 22);
 }
 
 #[test]

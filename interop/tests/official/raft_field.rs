@@ -145,9 +145,10 @@ impl Field {
         command.arg("raft").args(&words[..1]);
         command.args(["--json", "-n", &self.namesrv.addr, "-b", "group"]).args(&words[1..]);
         let output = command.output().expect("skua runs");
-        match output.status.success() {
-            true => Ok(()),
-            false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(String::from_utf8_lossy(&output.stderr).into_owned())
         }
     }
 

@@ -199,9 +199,10 @@ fn fail_over(side: &mut Side, driver: &Driver) -> Times {
         for addr in &others {
             scope.spawn(|| {
                 while !is_over() && killed.elapsed() < LIMIT {
-                    match send(addr) {
-                        true => is_first(Instant::now()),
-                        false => thread::sleep(Duration::from_millis(5)),
+                    if send(addr) {
+                        is_first(Instant::now())
+                    } else {
+                        thread::sleep(Duration::from_millis(5))
                     }
                 }
             });

@@ -107,6 +107,7 @@ fn longest_stop(sent: &[Event]) -> Duration {
 }
 
 #[test]
+#[ignore = "the simulation has these faults, too; `./test slow` runs it"]
 fn nothing_acknowledged_is_lost_over_faults_of_every_kind() {
     let net = Net::start();
     let seed = number("SEED").unwrap_or(1);

@@ -1,8 +1,7 @@
-//! Masters and slaves of Skua and Java. Logs must be equal byte for byte, and slaves must copy the
-//! tables. Also tests double writing, and consumers that continue at the slave.
+//! Masters and slaves of Skua and Java. Logs must be equal byte for byte. Also tests official consumers
+//! that continue at the slave, and the command that lets a slave start afresh.
 
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
@@ -117,11 +116,6 @@ fn is_followed(master: &Broker) -> bool {
 }
 
 #[test]
-fn a_skua_slave_of_a_skua_master() {
-    pair([Kind::Skua, Kind::Skua]);
-}
-
-#[test]
 fn a_skua_slave_of_a_java_master() {
     pair([Kind::Java, Kind::Skua]);
 }
@@ -129,38 +123,6 @@ fn a_skua_slave_of_a_java_master() {
 #[test]
 fn a_java_slave_of_a_skua_master() {
     pair([Kind::Skua, Kind::Java]);
-}
-
-/// The response code of a send.
-fn code(broker: &Broker, properties: &str) -> i64 {
-    let fields = json!({
-        "a": "interop", "b": "codes", "c": "TBW102", "d": "4", "e": "0", "f": "0",
-        "g": "1700000000000", "h": "0", "i": properties, "j": "0", "k": "false", "l": "0",
-        "m": "false",
-    });
-    let (header, _) = wire::call(&broker.addr, 310, fields, b"body").expect("an answer");
-    header["code"].as_i64().expect("a code")
-}
-
-#[test]
-fn double_write_says_what_it_could_not_do() {
-    let scene = Scene::new();
-    let namesrv = Namesrv::start(&scene, Kind::Skua);
-    let settings = ["brokerRole=SYNC_MASTER", "slaveTimeout=4000"];
-    let master = master(&scene, Kind::Skua, &namesrv.addr, &settings);
-    assert_eq!(code(&master, ""), 11, "no slave: SLAVE_NOT_AVAILABLE");
-    let mut slave = slave(&scene, Kind::Skua, &namesrv.addr, &[]);
-    wait_until("the slave", LIMIT, || is_followed(&master).then_some(()));
-    assert_eq!(code(&master, ""), 0);
-    slave.process.freeze();
-    assert_eq!(code(&master, ""), 12, "the slave is late: FLUSH_SLAVE_TIMEOUT");
-    assert_eq!(code(&master, "WAIT\u{1}false\u{2}"), 0);
-    slave.process.thaw();
-    wait_until("the slave", LIMIT, || is_followed(&master).then_some(()));
-    assert_eq!(code(&master, ""), 0);
-    slave.stop();
-    wait_until("the slave gone", LIMIT, || (!is_followed(&master)).then_some(()));
-    assert_eq!(code(&master, ""), 11);
 }
 
 #[test]
@@ -196,86 +158,10 @@ fn a_consumer_carries_on_from_the_slave_and_its_offsets_come_back() {
     });
 }
 
-#[test]
-fn offsets_committed_at_the_slave_come_back_and_never_go_back() {
-    let scene = Scene::new();
-    let namesrv = Namesrv::start(&scene, Kind::Skua);
-    let mut master = master(&scene, Kind::Skua, &namesrv.addr, &[]);
-    let slave = slave(&scene, Kind::Skua, &namesrv.addr, &[]);
-    wait_until("the slave", LIMIT, || is_followed(&master).then_some(()));
-    // The broker does not keep offsets after the end of a queue.
-    (0..10).for_each(|_| assert_eq!(code(&master, ""), 0));
-    let commit = |broker: &Broker, offset: i64| {
-        let fields = json!({
-            "consumerGroup": "TOOLS_CONSUMER", "topic": "codes", "queueId": "0",
-            "commitOffset": offset.to_string(),
-        });
-        let (header, _) = wire::call(&broker.addr, 15, fields, &[])?;
-        (header["code"] == 0).then_some(())
-    };
-    let committed = |broker: &Broker| {
-        let fields = json!({ "consumerGroup": "TOOLS_CONSUMER", "topic": "codes", "queueId": "0" });
-        let (header, _) = wire::call(&broker.addr, 14, fields, &[])?;
-        header["extFields"]["offset"].as_str()?.parse::<i64>().ok()
-    };
-    commit(&master, 7).expect("taken");
-    wait_until("the offset at the slave", Duration::from_secs(5), || {
-        (committed(&slave) == Some(7)).then_some(())
-    });
-    master.stop();
-    commit(&slave, 9).expect("taken");
-    master.start_again(Kind::Skua);
-    wait_until("the offset at the master", LIMIT, || (committed(&master) == Some(9)).then_some(()));
-    // Only a commit at the master can move an offset back. The slave then copies it.
-    commit(&master, 3).expect("taken");
-    wait_until("the slave to follow", LIMIT, || (committed(&slave) == Some(3)).then_some(()));
-    assert_eq!(committed(&master), Some(3));
-}
-
-#[test]
-fn a_slave_with_another_log_is_named_and_left_as_it_is() {
-    let scene = Scene::new();
-    let namesrv = Namesrv::start(&scene, Kind::Skua);
-    let mut master = master(&scene, Kind::Skua, &namesrv.addr, &[]);
-    let mut slave = slave(&scene, Kind::Skua, &namesrv.addr, &[]);
-    assert_eq!(code(&master, ""), 0);
-    wait_same_log(&master, &slave);
-    slave.stop();
-    // The master gets a new log.
-    master.stop();
-    fs::remove_dir_all(master.store()).expect("the master's store");
-    master.start_again(Kind::Skua);
-    for _ in 0..5 {
-        assert_eq!(code(&master, ""), 0);
-    }
-    let before = slave.log();
-    slave.start_again(Kind::Skua);
-    wait_until("the word of it", LIMIT, || {
-        slave.process.output().contains("has diverged").then_some(())
-    });
-    assert!(!is_followed(&master));
-    assert_eq!(slave.log(), before);
-}
-
-#[test]
-fn an_empty_skua_slave_gets_the_first_file_too() {
-    let scene = Scene::new();
-    let namesrv = Namesrv::start(&scene, Kind::Skua);
-    let master = master(&scene, Kind::Skua, &namesrv.addr, &[]);
-    let mut driver = Driver::start(&scene, Client::Java5, &namesrv.addr);
-    driver.run("producer p group=producers");
-    wait_until("the topic", LIMIT, || wire::send(&master.addr, "filled").then_some(()));
-    send(&mut driver, "filled", "m", 900);
-    assert!(master.log().len() > 2);
-    let slave = slave(&scene, Kind::Skua, &namesrv.addr, &[]);
-    wait_same_log(&master, &slave);
-    assert!(Path::new(&slave.commit_log()).join("0".repeat(20)).exists());
-}
-
-/// The first and the next queue offset of a queue (codes 31 and 30).
-fn bounds(broker: &Broker, topic: &str, queue: i32) -> Option<[i64; 2]> {
+/// The first and the next queue offset of the queue of `send_body` (codes 31 and 30).
+fn bounds(broker: &Broker) -> Option<[i64; 2]> {
     let ask = |code| {
-        let fields = json!({ "topic": topic, "queueId": queue.to_string() });
+        let fields = json!({ "topic": "codes", "queueId": "0" });
         let (header, _) = wire::call(&broker.addr, code, fields, &[])?;
         header["extFields"]["offset"].as_str()?.parse::<i64>().ok()
     };
@@ -288,13 +174,13 @@ fn a_slave_that_was_away_too_long_is_told_the_command_and_then_filled_from_the_f
     let namesrv = Namesrv::start(&scene, Kind::Skua);
     let mut master = master(&scene, Kind::Skua, &namesrv.addr, &[]);
     let mut slave = slave(&scene, Kind::Skua, &namesrv.addr, &["slaveRefill=NEVER"]);
-    wait_until("the topic", LIMIT, || wire::send(&master.addr, "refilled").then_some(()));
-    let mut driver = Driver::start(&scene, Client::Java5, &namesrv.addr);
-    driver.run("producer p group=producers timeout=20000");
-    send(&mut driver, "refilled", "before", 100);
+    let send = |count| {
+        (0..count).for_each(|_| assert_eq!(wire::send_body(&master.addr, &[b'x'; 30_000]), 0))
+    };
+    send(10);
     wait_same_log(&master, &slave);
     slave.stop();
-    send(&mut driver, "refilled", "meanwhile", 900);
+    send(90);
     master.stop();
     // The first file of the master expires. The slave has nothing else.
     assert!(master.log().len() > 2);
@@ -314,10 +200,8 @@ fn a_slave_that_was_away_too_long_is_told_the_command_and_then_filled_from_the_f
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     slave.start_again(Kind::Skua);
     wait_same_log(&master, &slave);
-    for queue in 0..4 {
-        wait_until("the same bounds of queues", LIMIT, || {
-            let bounds = bounds(&master, "refilled", queue)?;
-            (bounds[0] > 0 && self::bounds(&slave, "refilled", queue)? == bounds).then_some(())
-        });
-    }
+    wait_until("the same bounds of the queue", LIMIT, || {
+        let ours = bounds(&master)?;
+        (ours[0] > 0 && bounds(&slave)? == ours).then_some(())
+    });
 }

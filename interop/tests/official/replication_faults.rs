@@ -317,18 +317,21 @@ fn run(name: &str, mut group: Group, loses_master: bool) {
 }
 
 #[test]
+#[ignore = "the simulation has these faults, too; `./test slow` runs it"]
 fn what_was_written_twice_survives_the_loss_of_the_master_after_faults() {
     let group = Group::pair("brokerRole=SYNC_MASTER", "flushDiskType=ASYNC_FLUSH");
     run("double write", group, true);
 }
 
 #[test]
+#[ignore = "the simulation has these faults, too; `./test slow` runs it"]
 fn what_two_brokers_have_on_disk_survives_the_loss_of_the_master_after_faults() {
     let group = Group::pair("brokerRole=SYNC_MASTER", "flushDiskType=SYNC_FLUSH");
     run("double write, SYNC_FLUSH", group, true);
 }
 
 #[test]
+#[ignore = "the simulation has these faults, too; `./test slow` runs it"]
 fn an_asynchronous_slave_catches_up_after_faults() {
     let group = Group::pair("brokerRole=ASYNC_MASTER", "flushDiskType=ASYNC_FLUSH");
     run("asynchronous", group, false);

@@ -75,46 +75,8 @@ fn pair([of_master, of_slave]: [Kind; 2]) {
 }
 
 #[test]
-fn a_slow_master_sends_to_its_slave() {
-    pair([Kind::Skua, Kind::Skua]);
-}
-
-#[test]
 fn a_slow_java_master_sends_to_a_skua_slave() {
     pair([Kind::Java, Kind::Skua]);
-}
-
-/// A slave that has all messages in memory sends the consumer back to its master at once. Both
-/// deliver messages.
-#[test]
-fn a_slave_that_has_all_in_memory_sends_back_to_the_master() {
-    let scene = Scene::new();
-    let namesrv = Namesrv::start(&scene, Kind::Skua);
-    let master = member(&scene, Kind::Skua, "broker-a", &namesrv.addr, &[]);
-    wire::make_topic(&master.addr, TOPIC, 1);
-    let own = [
-        "brokerName=broker-a",
-        "brokerId=1",
-        "brokerRole=SLAVE",
-        "accessMessageInMemoryMaxRatio=100",
-    ];
-    let slave = member(&scene, Kind::Skua, "slave", &namesrv.addr, &own);
-    for _ in 0..COUNT {
-        assert!(wire::send(&master.addr, TOPIC));
-    }
-    wait_until("all of it at the slave", LIMIT, || wire::is_followed(&master.addr).then_some(()));
-    // Returns the broker that the answer to a pull recommends.
-    let pull = |broker: &Broker| {
-        let fields = json!({
-            "consumerGroup": "readers", "topic": TOPIC, "queueId": "0", "queueOffset": "0",
-            "maxMsgNums": "32", "sysFlag": "4", "commitOffset": "0", "suspendTimeoutMillis": "0",
-            "subscription": "*", "subVersion": "0", "expressionType": "TAG",
-        });
-        let (header, _) = wire::call(&broker.addr, 11, fields, &[])?;
-        (header["code"] == 0).then(|| header["extFields"]["suggestWhichBrokerId"].clone())
-    };
-    wait_until("a pull at the slave", LIMIT, || pull(&slave));
-    assert_eq!([pull(&master), pull(&slave)], [Some(json!("1")), Some(json!("0"))]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Moves the role of the master to its slave, by hand and by one command, while clients send.
+//! Moves the role of the master to its slave, by one command, while clients send.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -82,15 +82,16 @@ fn wait_sent(driver: &Driver, more: usize) {
 
 /// Moves the role there and back while clients send. No send may fail, and no message may be lost
 /// or stored twice.
-fn there_and_back(client: Client, role: &'static str) {
-    let pair = Pair::start(role);
+#[test]
+fn one_command_moves_the_role_there_and_back_while_java_sends() {
+    let pair = Pair::start("brokerRole=ASYNC_MASTER");
     let topic = "moved";
     let made = skua()
         .args(["mqadmin", "updateTopic", "-c", "DefaultCluster", "-t", topic])
         .args(["-n", &pair.namesrv.addr])
         .status();
     assert!(made.is_ok_and(|status| status.success()));
-    let mut driver = Driver::start(&pair.scene, client, &pair.namesrv.addr);
+    let mut driver = Driver::start(&pair.scene, Client::Java5, &pair.namesrv.addr);
     driver.run("producer p group=producers timeout=3000 retries=0");
     let mut reader = Driver::start(&pair.scene, Client::Java5, &pair.namesrv.addr);
     reader.run(&format!("consumer c group=readers topic={topic} kind=concurrent"));
@@ -128,30 +129,6 @@ fn there_and_back(client: Client, role: &'static str) {
 }
 
 #[test]
-fn one_command_moves_the_role_there_and_back_while_java_sends() {
-    there_and_back(Client::Java5, "brokerRole=ASYNC_MASTER");
-}
-
-#[test]
-fn one_command_moves_the_role_of_a_double_writing_master_while_go_sends() {
-    there_and_back(Client::Go, "brokerRole=SYNC_MASTER");
-}
-
-#[test]
-fn a_moved_role_stays_over_restarts() {
-    let mut pair = Pair::start("brokerRole=SYNC_MASTER");
-    wait_until("a send", LIMIT, || wire::send(&pair.a.addr, "kept").then_some(()));
-    pair.switch();
-    pair.a.crash();
-    pair.b.crash();
-    wait_until("the slave of the new master", LIMIT, || is_followed(&pair.b).then_some(()));
-    assert!(wire::send(&pair.b.addr, "kept"));
-    assert!(!wire::send(&pair.a.addr, "kept"), "it does not remember having been master");
-    let ids = pair.ids();
-    assert_eq!(ids.get(&pair.b.addr).map(String::as_str), Some("0"), "{ids:?}");
-}
-
-#[test]
 fn what_cannot_be_moved_says_why() {
     let mut pair = Pair::start("brokerRole=ASYNC_MASTER");
     let run = |more: &[&str]| {
@@ -172,19 +149,4 @@ fn what_cannot_be_moved_says_why() {
     assert!(wire::send(&pair.a.addr, "late"), "the master goes on");
     pair.b.process.thaw();
     pair.b.stop();
-}
-
-#[test]
-fn a_slave_started_again_as_master_takes_its_place() {
-    let mut pair = Pair::start("brokerRole=SYNC_MASTER");
-    wait_until("a send", LIMIT, || wire::send(&pair.a.addr, "byhand").then_some(()));
-    pair.a.stop();
-    pair.b.stop();
-    pair.b.set(&["brokerRole=SYNC_MASTER", "brokerId=0"]);
-    pair.b.start_again(Kind::Skua);
-    pair.a.set(&["brokerRole=SLAVE", "brokerId=1"]);
-    pair.a.start_again(Kind::Skua);
-    wait_until("the old master as slave", LIMIT, || is_followed(&pair.b).then_some(()));
-    assert!(wire::send(&pair.b.addr, "byhand"));
-    wait_until("the logs to be the same", LIMIT, || (pair.a.log() == pair.b.log()).then_some(()));
 }

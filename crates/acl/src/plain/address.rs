@@ -73,31 +73,28 @@ impl Addresses {
 }
 
 fn ranges(text: &str) -> Option<Vec<RangeInclusive<u16>>> {
-    match text.contains(':') {
-        false => {
-            let parts: Option<Vec<_>> =
-                text.split('.').map(|part| range(part.trim(), 10, 255)).collect();
-            parts.filter(|parts| parts.len() == 4 && is_wild_after_range(parts, 255))
-        }
-        true => {
-            let sides: Vec<&str> = text.split("::").collect();
-            let side = |text: &str| -> Option<Vec<_>> {
-                let parts = text.split(':').filter(|_| !text.is_empty());
-                parts.map(|part| range(part.trim(), 16, u16::MAX)).collect()
-            };
-            let parts = match sides[..] {
-                [whole] => side(whole)?,
-                [left, right] => {
-                    let (mut left, right) = (side(left)?, side(right)?);
-                    let missing = 8_usize.checked_sub(left.len() + right.len())?;
-                    left.extend(std::iter::repeat_n(0..=0, missing));
-                    left.extend(right);
-                    left
-                }
-                _ => return None,
-            };
-            Some(parts).filter(|parts| parts.len() == 8 && is_wild_after_range(parts, u16::MAX))
-        }
+    if text.contains(':') {
+        let sides: Vec<&str> = text.split("::").collect();
+        let side = |text: &str| -> Option<Vec<_>> {
+            let parts = text.split(':').filter(|_| !text.is_empty());
+            parts.map(|part| range(part.trim(), 16, u16::MAX)).collect()
+        };
+        let parts = match sides[..] {
+            [whole] => side(whole)?,
+            [left, right] => {
+                let (mut left, right) = (side(left)?, side(right)?);
+                let missing = 8_usize.checked_sub(left.len() + right.len())?;
+                left.extend(std::iter::repeat_n(0..=0, missing));
+                left.extend(right);
+                left
+            }
+            _ => return None,
+        };
+        Some(parts).filter(|parts| parts.len() == 8 && is_wild_after_range(parts, u16::MAX))
+    } else {
+        let parts: Option<Vec<_>> =
+            text.split('.').map(|part| range(part.trim(), 10, 255)).collect();
+        parts.filter(|parts| parts.len() == 4 && is_wild_after_range(parts, 255))
     }
 }
 

@@ -116,9 +116,10 @@ impl NodeCounter {
 
     fn copy(&mut self, nodes: usize) -> Result<(), String> {
         self.copies += nodes;
-        match self.copies > COPIES_MAX {
-            true => Err(format!("anchors and aliases make more than {COPIES_MAX} nodes")),
-            false => Ok(()),
+        if self.copies > COPIES_MAX {
+            Err(format!("anchors and aliases make more than {COPIES_MAX} nodes"))
+        } else {
+            Ok(())
         }
     }
 }
@@ -284,9 +285,10 @@ fn read_resources(account: &mut Account, yaml: &Yaml) -> Result<(), FileError> {
             Some(namespace) => format!("{namespace}{}{resource}", super::NAMESPACE_SEPARATOR),
             None => resource,
         };
-        let table = match kind.eq_ignore_ascii_case("GROUP") {
-            true => &mut account.groups,
-            false => &mut account.topics,
+        let table = if kind.eq_ignore_ascii_case("GROUP") {
+            &mut account.groups
+        } else {
+            &mut account.topics
         };
         table.insert(name, Permission::parse(&permission));
     }

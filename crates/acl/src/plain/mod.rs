@@ -162,9 +162,10 @@ impl Account {
     fn permits(&self, access: &Access) -> bool {
         let is_group = access.kind == ResourceType::Group;
         let publish = access.actions.contains(&Action::Pub);
-        let (own, default, of_namespace) = match is_group {
-            true => (&self.groups, self.default_group, 1),
-            false => (&self.topics, self.default_topic, 0),
+        let (own, default, of_namespace) = if is_group {
+            (&self.groups, self.default_group, 1)
+        } else {
+            (&self.topics, self.default_topic, 0)
         };
         // To read a single message, the right to publish or to subscribe is enough.
         let looks = access.actions == [Action::Get];

@@ -166,11 +166,10 @@ impl Cluster {
         }
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         let command = self.client.call(addr, request, timeout_ms).await.map_err(|cause| {
-            let cause = match skua_config::addresses::is_valid(addr) {
-                true => cause.to_string(),
-                false => format!(
-                    "`{addr}` is not an address: write host:port, and `;` between name servers"
-                ),
+            let cause = if skua_config::addresses::is_valid(addr) {
+                cause.to_string()
+            } else {
+                format!("`{addr}` is not an address: write host:port, and `;` between name servers")
             };
             Failure::Call { addr: addr.to_owned(), cause }
         })?;

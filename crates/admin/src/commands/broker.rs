@@ -222,13 +222,12 @@ async fn update_config(context: &Context<'_>) -> Result<(), Failure> {
 
 /// Sends a request without fields to the brokers of `-b` or `-c`, or to all brokers.
 async fn clean(context: &Context<'_>, code: RequestCode) -> Result<(), Failure> {
-    let addrs = match context.has("b") || context.has("c") {
-        true => context.members().await?,
-        false => {
-            let info = context.cluster.info().await?;
-            let brokers = info.broker_addr_table.values();
-            brokers.flat_map(|broker| broker.broker_addrs.values().cloned()).collect()
-        }
+    let addrs = if context.has("b") || context.has("c") {
+        context.members().await?
+    } else {
+        let info = context.cluster.info().await?;
+        let brokers = info.broker_addr_table.values();
+        brokers.flat_map(|broker| broker.broker_addrs.values().cloned()).collect()
     };
     for addr in addrs {
         let request = Command::raw_request(code, Fields::new());

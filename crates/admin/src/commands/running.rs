@@ -267,10 +267,8 @@ async fn consumer_status(context: &Context<'_>) -> Result<(), Failure> {
             }
         };
         // JSON contains the details; as text they go to a file, as with Java's tool.
-        let file = match context.json() {
-            true => None,
-            false => Some(save(now, &connection.client_id, &info)?),
-        };
+        let file =
+            if context.json() { None } else { Some(save(now, &connection.client_id, &info)?) };
         clients.push(Client {
             client_id: connection.client_id.clone(),
             version: text::version_name(connection.version),

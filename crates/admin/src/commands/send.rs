@@ -261,11 +261,10 @@ async fn cluster_times(context: &Context<'_>) -> Result<(), Failure> {
                 // Milliseconds, without the first send because that also connects.
                 let rt = later as f64 / f64::from(amount.saturating_sub(1).max(1));
                 let now = time::to_second(time::now());
-                let text = match as_log {
-                    true => format!("{now}|{room}|{cluster}|{name}|{}\n", rt.round()),
-                    false => {
-                        format!("{cluster:<24}  {name:<24}  {rt:<8.2}  {sent:<16}  {failed:<16}\n")
-                    }
+                let text = if as_log {
+                    format!("{now}|{room}|{cluster}|{name}|{}\n", rt.round())
+                } else {
+                    format!("{cluster:<24}  {name:<24}  {rt:<8.2}  {sent:<16}  {failed:<16}\n")
                 };
                 let answer = json!({"cluster": cluster, "brokerName": name, "rt": rt,
                     "successCount": sent, "failCount": failed});

@@ -216,9 +216,10 @@ impl<'c, 'a> Brokers<'c, 'a> {
         parts.keys().try_for_each(|name| self.master(name).map(drop))?;
         plan.resume(&self.parts().await?);
         let mut told = BTreeSet::new();
-        self.send(plan, &mut told).await.map_err(|cause| match told.is_empty() {
-            true => cause,
-            false => {
+        self.send(plan, &mut told).await.map_err(|cause| {
+            if told.is_empty() {
+                cause
+            } else {
                 let told: Vec<String> = told.into_iter().collect();
                 Failure::other(format!(
                     "{cause} (the new mapping has reached {} only: go on with the same command \

@@ -105,18 +105,18 @@ pub async fn changes(cluster: &Cluster, asked: &Asked) -> Result<Value, Failure>
     all.sort_by_key(|(_, change)| std::cmp::Reverse(change.time));
     let fits = search(&asked.search);
     let mut rows: Vec<(Change, Vec<&String>)> = Vec::new();
-    let mut places = HashMap::<String, usize>::new();
+    let mut row_of = HashMap::<String, usize>::new();
     for (addr, change) in all {
         let Change { user, action, target, old, new, .. } = &change;
         let text = format!("{user}\n{action}\n{target}\n{old}\n{new}");
-        match places.get(&text).map(|at| &mut rows[*at]) {
+        match row_of.get(&text).map(|at| &mut rows[*at]) {
             Some((same, at))
                 if same.time.abs_diff(change.time) < SAME_MS && !at.contains(&addr) =>
             {
                 at.push(addr);
             }
             _ if fits(&text) => {
-                places.insert(text, rows.len());
+                row_of.insert(text, rows.len());
                 rows.push((change, vec![addr]));
             }
             _ => {}

@@ -13,9 +13,9 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Millis, ResponseCode};
 
-use super::figures::Group;
-use super::figures::subscriptions::{CLIENTS_TIME, filters, running};
 use super::lists::group_row;
+use super::metrics::Group;
+use super::metrics::subscriptions::{CLIENTS_TIME, filters, running};
 use super::{Asked, Deletion, Seen, changed_meanwhile, leading, topics};
 use crate::client::{Cluster, several};
 use crate::failure::Failure;
@@ -49,23 +49,24 @@ async fn existing(
     name: &str,
 ) -> Result<Vec<(String, SubscriptionGroupConfig)>, Failure> {
     let found = configs(cluster, &brokers(cluster, &[]).await?, name).await?;
-    match found.is_empty() {
-        true => Err(Failure::other(format!("no broker has the group {name}"))),
-        false => Ok(found),
+    if found.is_empty() {
+        Err(Failure::other(format!("no broker has the group {name}")))
+    } else {
+        Ok(found)
     }
 }
 
 pub async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<Value, Failure> {
-    let figures = &seen.figures;
+    let metrics = &seen.metrics;
     let mut new = Group::default();
-    let group = match figures.groups.get(name) {
+    let group = match metrics.groups.get(name) {
         Some(group) => group,
         None => {
             new.config = existing(cluster, name).await?.swap_remove(0).1;
             &new
         }
     };
-    let addrs = brokers(cluster, &figures.without).await?;
+    let addrs = brokers(cluster, &metrics.without).await?;
     let stats = cluster.progress(&addrs, name, None).await?;
     let queues = stats.offset_table.iter().map(|(queue, at)| {
         json!({
@@ -79,13 +80,13 @@ pub async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<Value, F
         })
     });
     let rates = group.topics.iter().map(|(topic, (_, rate))| {
-        (topic, json!({ "in": figures.topics.get(topic).and_then(|of| of.sent), "out": rate }))
+        (topic, json!({ "in": metrics.topics.get(topic).and_then(|of| of.sent), "out": rate }))
     });
     let oldest = oldest_waiting(cluster, &addrs, name, &stats).await;
     Ok(json!({
         "oldest": oldest,
-        "row": group_row(figures, name, group),
-        "times": figures.history.times(),
+        "row": group_row(metrics, name, group),
+        "times": metrics.history.times(),
         "queues": queues.collect::<Vec<_>>(),
         "rates": rates.collect::<BTreeMap<_, _>>(),
         "settings": Settings::of(&group.config),
@@ -116,7 +117,7 @@ async fn oldest_waiting(
 /// Asks each client for its subscriptions, because a broker knows only the newest of a group.
 pub async fn clients(cluster: &Cluster, seen: &Seen, group: &str) -> Result<Value, Failure> {
     let mut clients = BTreeMap::new();
-    for addr in brokers(cluster, &seen.figures.without).await? {
+    for addr in brokers(cluster, &seen.metrics.without).await? {
         for client in cluster.consumers(&addr, group).await?.connection_set {
             clients.insert(client.client_id.clone(), (addr.clone(), client));
         }
@@ -145,7 +146,7 @@ pub async fn clients(cluster: &Cluster, seen: &Seen, group: &str) -> Result<Valu
         row
     }))
     .await;
-    for (client, at) in seen.figures.groups.get(group).iter().flat_map(|group| &group.gone) {
+    for (client, at) in seen.metrics.groups.get(group).iter().flat_map(|group| &group.gone) {
         if !clients.contains_key(&client.client_id) {
             let mut row = row(client);
             row["left"] = json!(at);

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 use skua_protocol::request::AuthListUser;
 
-use super::figures::{Figures, Group, Topic};
+use super::metrics::{Group, Metrics, Topic};
 use super::{Asked, Seen};
 use crate::client::Cluster;
 use crate::doctor::rules::{Bounds, Finding, Level};
@@ -17,16 +17,16 @@ const SUGGESTED: usize = 8;
 const ABOUT_ACCESS: &str = "access-differs";
 
 pub async fn overview(cluster: &Cluster, seen: &Seen, asked: &Asked, user: Option<&str>) -> Value {
-    let Seen { health, figures } = seen;
+    let Seen { health, metrics } = seen;
     let limit = asked.limit.unwrap_or(Bounds::default().lag_messages) as f64;
     let mut sees_users = health.findings.iter().any(|(finding, _)| finding.code == ABOUT_ACCESS);
     for node in health.nodes.iter().filter(|node| node.silent.is_none()) {
         sees_users =
             sees_users && cluster.broker(&node.addr, &AuthListUser { filter: None }).await.is_ok();
     }
-    let group = |of: &Finding| figures.groups.get(&of.of).filter(|_| of.code.starts_with("group-"));
+    let group = |of: &Finding| metrics.groups.get(&of.of).filter(|_| of.code.starts_with("group-"));
     let lag = |of: &Finding| group(of).and_then(|group| group.lag);
-    let differing = figures.groups.iter().filter_map(|(name, group)| {
+    let differing = metrics.groups.iter().filter_map(|(name, group)| {
         let since = group.differs?;
         let finding = Finding {
             level: Level::Warning,
@@ -49,10 +49,10 @@ pub async fn overview(cluster: &Cluster, seen: &Seen, asked: &Asked, user: Optio
     let shown = findings.iter().take(PAGE).map(|(finding, since)| {
         let mut row = json!(finding);
         row["since"] = json!(since);
-        row["group"] = group(finding).map(|of| group_row(figures, &finding.of, of)).into();
+        row["group"] = group(finding).map(|of| group_row(metrics, &finding.of, of)).into();
         row
     });
-    let groups = || figures.groups.values().filter(|group| !group.system);
+    let groups = || metrics.groups.values().filter(|group| !group.system);
     let past = &health.history;
     json!({
         "time": health.time,
@@ -65,14 +65,14 @@ pub async fn overview(cluster: &Cluster, seen: &Seen, asked: &Asked, user: Optio
         "groups": groups().count(),
         "lagging": groups().filter(|group| group.lag > Some(limit)).count(),
         "dead": groups().filter_map(|group| group.dead).sum::<f64>(),
-        "without": figures.without,
+        "without": metrics.without,
         "times": past.times(),
         "in": past.line(|point| point.sent),
         "out": past.line(|point| point.delivered),
         "behind": past.line(|point| point.behind),
         "disk": past.line(|point| point.disk),
-        "lagTimes": figures.history.times(),
-        "lag": figures.history.line(|point| point.lag),
+        "lagTimes": metrics.history.times(),
+        "lag": metrics.history.line(|point| point.lag),
     })
 }
 
@@ -83,7 +83,7 @@ pub fn find(seen: &Seen, asked: &Asked) -> Value {
         names.sort_by_key(|(system, name)| (*system, name.len()));
         json!(names.iter().take(SUGGESTED).map(|(_, name)| name).collect::<Vec<_>>())
     };
-    let Figures { topics, groups, .. } = &*seen.figures;
+    let Metrics { topics, groups, .. } = &*seen.metrics;
     json!({
         "topics": best(topics.iter().map(|(name, topic)| (topic.system, name)).collect()),
         "groups": best(groups.iter().map(|(name, group)| (group.system, name)).collect()),
@@ -91,7 +91,7 @@ pub fn find(seen: &Seen, asked: &Asked) -> Value {
 }
 
 pub fn topics(seen: &Seen, asked: &Asked) -> Value {
-    let rows = seen.figures.topics.iter().filter(|(_, topic)| {
+    let rows = seen.metrics.topics.iter().filter(|(_, topic)| {
         (asked.system || !topic.system) && (asked.kind.is_empty() || asked.kind == topic.kind)
     });
     let rows = sorted(rows, asked, |topic| match &*asked.sort {
@@ -102,11 +102,11 @@ pub fn topics(seen: &Seen, asked: &Asked) -> Value {
         "queues" => Some(topic.queues.into()),
         _ => topic.sent,
     });
-    paged(&rows, asked.page, |(name, topic)| topic_row(&seen.figures, name, topic))
+    paged(&rows, asked.page, |(name, topic)| topic_row(&seen.metrics, name, topic))
 }
 
 pub fn groups(seen: &Seen, asked: &Asked) -> Value {
-    let rows = seen.figures.groups.iter().filter(|(_, group)| {
+    let rows = seen.metrics.groups.iter().filter(|(_, group)| {
         (asked.system || !group.system) && (asked.kind != "dead" || group.dead > Some(0.0))
     });
     let rows = sorted(rows, asked, |group| match &*asked.sort {
@@ -117,20 +117,20 @@ pub fn groups(seen: &Seen, asked: &Asked) -> Value {
         "dead" => group.dead,
         _ => group.lag,
     });
-    paged(&rows, asked.page, |(name, group)| group_row(&seen.figures, name, group))
+    paged(&rows, asked.page, |(name, group)| group_row(&seen.metrics, name, group))
 }
 
-pub fn topic_row(figures: &Figures, name: &str, topic: &Topic) -> Value {
+pub fn topic_row(metrics: &Metrics, name: &str, topic: &Topic) -> Value {
     let mut row = json!(topic);
     row["name"] = name.into();
-    row["trend"] = figures.history.line(|point| Some(point.rates(name)?[0])).into();
+    row["trend"] = metrics.history.line(|point| Some(point.rates(name)?[0])).into();
     row
 }
 
-pub fn group_row(figures: &Figures, name: &str, group: &Group) -> Value {
+pub fn group_row(metrics: &Metrics, name: &str, group: &Group) -> Value {
     let mut row = json!(group);
     row["name"] = name.into();
-    row["trend"] = figures.history.line(|point| point.lag_of(name)).into();
+    row["trend"] = metrics.history.line(|point| point.lag_of(name)).into();
     // JSON has no infinity.
     row["caughtUp"] = group.caught_up_in().map(|s| if s.is_finite() { s } else { -1.0 }).into();
     row["gone"] = group.gone.len().into();

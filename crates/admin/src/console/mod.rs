@@ -6,12 +6,12 @@
 
 mod access;
 mod brokers;
-mod figures;
 mod groups;
 mod health;
 mod history;
 mod lists;
 mod messages;
+mod metrics;
 mod sending;
 mod topics;
 mod watch;
@@ -213,9 +213,10 @@ struct Deletion {
 
 impl Deletion {
     fn confirmed(&self) -> Result<&str, Failure> {
-        match self.name == self.typed {
-            true => Ok(&self.name),
-            false => Err(Failure::other(format!("nothing was deleted: type {}", self.name))),
+        if self.name == self.typed {
+            Ok(&self.name)
+        } else {
+            Err(Failure::other(format!("nothing was deleted: type {}", self.name)))
         }
     }
 }

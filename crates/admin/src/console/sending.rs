@@ -75,37 +75,38 @@ impl Selection {
             .ok_or_else(|| Failure::other(format!("{topic} has no queue {id} at {broker}")))?;
         let consumer = Consumer::new(cluster, topic, "*");
         let found = stored::read(&consumer, &queue, *first..first.saturating_add(count)).await?;
-        match found.is_empty() {
-            true => Err(Failure::other(format!("{topic} has no message at offset {first}"))),
-            false => Ok((queue, found)),
+        if found.is_empty() {
+            Err(Failure::other(format!("{topic} has no message at offset {first}")))
+        } else {
+            Ok((queue, found))
         }
     }
 }
 
 /// Sends a copy of a message to its topic: to the same queue, if that can still be written.
-pub async fn again(cluster: &Cluster, place: Selection) -> Result<Value, Failure> {
-    let (queue, found) = place.read(cluster, &place.topic, 1).await?;
-    let producer = Producer::new(cluster, &place.topic, PRODUCER_GROUP).await?;
+pub async fn again(cluster: &Cluster, selection: Selection) -> Result<Value, Failure> {
+    let (queue, found) = selection.read(cluster, &selection.topic, 1).await?;
+    let producer = Producer::new(cluster, &selection.topic, PRODUCER_GROUP).await?;
     let queue = producer.queues().iter().find(|own| **own == queue);
     Ok(told(&producer.send(&copy(&found[0])?, queue).await?))
 }
 
 /// Sends dead letters to a retry topic of their group, because only that group reads it. Clients
 /// see each message under its original topic.
-pub async fn dead_letters(cluster: &Cluster, place: Selection) -> Result<Value, Failure> {
-    let count = place.count.unwrap_or(1);
+pub async fn dead_letters(cluster: &Cluster, selection: Selection) -> Result<Value, Failure> {
+    let count = selection.count.unwrap_or(1);
     if !(1..=LETTERS_MAX).contains(&count) {
         return Err(Failure::other(format!("count must be 1 to {LETTERS_MAX}, not {count}")));
     }
-    let (queue, letters) = place.read(cluster, &dlq_topic(&place.group), count).await?;
+    let (queue, letters) = selection.read(cluster, &dlq_topic(&selection.group), count).await?;
     let mut producers = BTreeMap::new();
     for (done, letter) in letters.iter().enumerate() {
         let sent = async {
             let topic = stored::first_topic(letter)?;
             let mut message = copy(letter)?;
-            message.properties.extend(stored::retry_properties(&place.group, topic));
+            message.properties.extend(stored::retry_properties(&selection.group, topic));
             if let Entry::Vacant(free) = producers.entry(topic) {
-                let retries = retries(cluster, &queue.addr, &place.group, topic).await?;
+                let retries = retries(cluster, &queue.addr, &selection.group, topic).await?;
                 free.insert(Producer::new(cluster, &retries, PRODUCER_GROUP).await?);
             }
             producers[topic].send(&message, None).await?.confirmed()

@@ -6,8 +6,8 @@ use skua_protocol::ResponseCode;
 use skua_protocol::body::{TopicConfig, TopicStats};
 use skua_protocol::request::GetTopicConfig;
 
-use super::figures::{Topic, kind};
 use super::lists::{group_row, topic_row};
+use super::metrics::{Topic, kind};
 use super::{Deletion, Seen, changed_meanwhile};
 use crate::client::{self, Cluster, ROUTE_RETRY, route};
 use crate::failure::Failure;
@@ -91,20 +91,20 @@ fn settings(parts: &[Part]) -> Value {
 }
 
 pub async fn show(cluster: &Cluster, seen: &Seen, name: &str) -> Result<Value, Failure> {
-    let figures = &seen.figures;
-    let parts = parts(cluster, name, &figures.without).await?;
-    let groups = figures.groups.iter();
+    let metrics = &seen.metrics;
+    let parts = parts(cluster, name, &metrics.without).await?;
+    let groups = metrics.groups.iter();
     let mut readers: Vec<_> = groups.filter_map(|of| Some((of, of.1.topics.get(name)?))).collect();
     readers.sort_by_key(|(_, (lag, _))| -lag);
     let groups = readers.iter().take(READERS_MAX).map(|((name, group), (lag, rate))| {
-        let mut row = group_row(figures, name, group);
+        let mut row = group_row(metrics, name, group);
         (row["lag"], row["rate"]) = (json!(lag), json!(rate));
         row
     });
     Ok(json!({
-        "row": topic_row(figures, name, figures.topics.get(name).unwrap_or(&Topic::default())),
-        "times": figures.history.times(),
-        "out": figures.history.line(|point| Some(point.rates(name)?[1])),
+        "row": topic_row(metrics, name, metrics.topics.get(name).unwrap_or(&Topic::default())),
+        "times": metrics.history.times(),
+        "out": metrics.history.line(|point| Some(point.rates(name)?[1])),
         "readers": readers.len(),
         "groups": groups.collect::<Vec<_>>(),
         "queues": queues(&parts),
@@ -154,9 +154,10 @@ pub async fn create(cluster: &Cluster, new: New) -> Result<Value, Failure> {
 
 pub async fn masters(cluster: &Cluster, name: &str) -> Result<Vec<String>, Failure> {
     let masters = route::masters_of(&cluster.info().await?, name)?;
-    match masters.is_empty() {
-        true => Err(Failure::other(format!("the cluster {name} has no master"))),
-        false => Ok(masters),
+    if masters.is_empty() {
+        Err(Failure::other(format!("the cluster {name} has no master")))
+    } else {
+        Ok(masters)
     }
 }
 

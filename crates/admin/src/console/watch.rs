@@ -11,8 +11,8 @@ use skua_protocol::request::GetProducerConnectionList;
 use skua_protocol::sync::lock;
 use skua_remoting::ClientOptions;
 
-use super::figures::{Figures, Meter};
 use super::health::Health;
+use super::metrics::{Meter, Metrics};
 use super::{Account, Console, TIMEOUT, accepted, is_denied};
 use crate::client::{self, Cluster};
 use crate::failure::Failure;
@@ -32,13 +32,13 @@ const TICK: Duration = Duration::from_millis(200);
 /// The newest measurements.
 pub(super) struct Seen {
     pub health: Arc<Health>,
-    pub figures: Arc<Figures>,
+    pub metrics: Arc<Metrics>,
 }
 
 #[derive(Default)]
 struct State {
     health: Option<Arc<Health>>,
-    figures: Option<Arc<Figures>>,
+    metrics: Option<Arc<Metrics>>,
     visited: Option<Instant>,
     /// When an action of the console changed the cluster.
     changed: Option<Instant>,
@@ -91,8 +91,8 @@ impl Watches {
         let begun = Instant::now();
         lock(&watch).visited = Some(begun);
         while begun.elapsed() < FIRST {
-            if let State { health: Some(health), figures: Some(figures), .. } = &*lock(&watch) {
-                return Ok(Seen { health: health.clone(), figures: figures.clone() });
+            if let State { health: Some(health), metrics: Some(metrics), .. } = &*lock(&watch) {
+                return Ok(Seen { health: health.clone(), metrics: metrics.clone() });
             }
             tokio::time::sleep(TICK / 4).await;
         }
@@ -171,7 +171,7 @@ impl Pace {
         let often = OFTEN.max(begun.elapsed() * (1 + REST));
         let is_due = |state: &mut State| {
             let watched = state.visited.is_some_and(|at| at.elapsed() < OFTEN * 3);
-            let urgent = state.changed > Some(begun) || state.figures.is_none();
+            let urgent = state.changed > Some(begun) || state.metrics.is_none();
             // Brokers log each refusal.
             let seldom = if state.refused { SELDOM * 10 } else { SELDOM };
             let pause = if watched { often } else { often.max(seldom) };
@@ -196,10 +196,11 @@ impl Pace {
                 last = Some(Arc::new(Health::after(&last.unwrap_or_default(), cluster).await));
                 self.with(|state| state.health.clone_from(&last))?;
             }
-            match last.is_none() && !refused {
+            if last.is_none() && !refused {
                 // The cluster may be starting.
-                true => tokio::time::sleep(TICK * 5).await,
-                false => self.rest(begun).await?,
+                tokio::time::sleep(TICK * 5).await
+            } else {
+                self.rest(begun).await?
             }
         }
     }
@@ -211,8 +212,8 @@ impl Pace {
                 tokio::time::sleep(TICK).await;
             }
             let begun = Instant::now();
-            if let Ok(figures) = meter.measure(cluster).await {
-                self.with(|state| state.figures = Some(figures))?;
+            if let Ok(metrics) = meter.measure(cluster).await {
+                self.with(|state| state.metrics = Some(metrics))?;
             }
             self.rest(begun).await?;
         }

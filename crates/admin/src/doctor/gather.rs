@@ -259,9 +259,10 @@ fn rule(subject: &str, mut entry: PolicyEntryInfo) -> String {
     entry.source_ips.sort();
     let decision = entry.decision.unwrap_or_default();
     let resource = entry.resource.unwrap_or_default();
-    let from = match entry.source_ips.is_empty() {
-        true => String::new(),
-        false => format!(" from {}", entry.source_ips.join("+")),
+    let from = if entry.source_ips.is_empty() {
+        String::new()
+    } else {
+        format!(" from {}", entry.source_ips.join("+"))
     };
     format!("{subject} {decision} {} {resource}{from}", entry.actions.join("+"))
 }

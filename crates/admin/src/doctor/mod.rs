@@ -65,10 +65,7 @@ struct Report<'a> {
 }
 
 pub fn run(args: &Args) -> ExitCode {
-    let asked = match args.offline {
-        true => Vec::new(),
-        false => split_addresses(&args.namesrv),
-    };
+    let asked = if args.offline { Vec::new() } else { split_addresses(&args.namesrv) };
     if asked.is_empty() && !args.offline {
         return crate::fail("doctor", "no name server address: give -n HOST:PORT", 2);
     }
@@ -88,9 +85,10 @@ pub fn run(args: &Args) -> ExitCode {
         brokers: facts.brokers.len(),
         findings: &findings,
     };
-    let text = match args.json {
-        true => serde_json::to_string(&report).map(|text| text + "\n"),
-        false => Ok(text(&report)),
+    let text = if args.json {
+        serde_json::to_string(&report).map(|text| text + "\n")
+    } else {
+        Ok(text(&report))
     };
     match text {
         Ok(text) => {

@@ -36,10 +36,8 @@ pub struct Surroundings<'a> {
 pub fn main(args: Vec<String>, name_servers: Option<String>) -> ExitCode {
     let (out, err) = (std::io::stdout().lock(), std::io::stderr().lock());
     // Programs that read the answer get the names as they are.
-    let mut out: Box<dyn Write> = match out.is_terminal() {
-        true => Box::new(Harmless(out)),
-        false => Box::new(out),
-    };
+    let mut out: Box<dyn Write> =
+        if out.is_terminal() { Box::new(Harmless(out)) } else { Box::new(out) };
     let mut err = Harmless(err);
     let status = run(
         &args,

@@ -167,9 +167,10 @@ impl Wanted {
 }
 
 fn readable(topic: &str, queues: Vec<Queue>) -> Result<Vec<Queue>, Failure> {
-    match queues.is_empty() {
-        true => Err(Failure::other(format!("topic {topic} has no queue that can be read"))),
-        false => Ok(queues),
+    if queues.is_empty() {
+        Err(Failure::other(format!("topic {topic} has no queue that can be read")))
+    } else {
+        Ok(queues)
     }
 }
 

@@ -144,9 +144,10 @@ impl Tool {
     }
 
     fn print(&self, value: &impl Serialize, text: &str) {
-        match self.json {
-            true => crate::say(&(skua_protocol::json::to_string(value) + "\n")),
-            false => crate::say(text),
+        if self.json {
+            crate::say(&(skua_protocol::json::to_string(value) + "\n"))
+        } else {
+            crate::say(text)
         }
     }
 

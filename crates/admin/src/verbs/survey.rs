@@ -118,8 +118,8 @@ impl GroupSummary {
             sum.out_per_second += stats.consume_tps;
             for (queue, of) in &stats.offset_table {
                 sum.lag += lag(of);
-                let place = format!("{} {}", queue.broker_name, queue.topic);
-                *sum.committed.entry(place).or_default() += of.consumer_offset;
+                let key = format!("{} {}", queue.broker_name, queue.topic);
+                *sum.committed.entry(key).or_default() += of.consumer_offset;
                 sum.topics.insert(queue.topic.clone());
             }
         }
@@ -147,9 +147,10 @@ impl Filter {
 impl Tool {
     pub async fn brokers(&self) -> Result<Vec<BrokerData>, Failure> {
         let brokers = self.cluster.info().await?.broker_addr_table;
-        match brokers.is_empty() {
-            true => Err(Failure::other("no broker is registered with the name server")),
-            false => Ok(brokers.into_values().collect()),
+        if brokers.is_empty() {
+            Err(Failure::other("no broker is registered with the name server"))
+        } else {
+            Ok(brokers.into_values().collect())
         }
     }
 

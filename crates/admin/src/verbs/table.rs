@@ -21,9 +21,10 @@ pub fn table<const N: usize>(
     for row in rows {
         for (at, cell) in row.iter().enumerate() {
             let gap = " ".repeat(widths[at] - width(cell));
-            let _ = match titles[at].starts_with('>') {
-                true => write!(text, "{gap}{cell}  "),
-                false => write!(text, "{cell}{gap}  "),
+            let _ = if titles[at].starts_with('>') {
+                write!(text, "{gap}{cell}  ")
+            } else {
+                write!(text, "{cell}{gap}  ")
             };
         }
         text.truncate(text.trim_end().len());
@@ -46,10 +47,7 @@ pub fn facts<'a>(pairs: impl IntoIterator<Item = (&'a str, String)>) -> String {
 pub fn one_line(text: &str) -> String {
     let mut line = String::new();
     for letter in text.chars() {
-        match letter.is_control() {
-            true => line.extend(letter.escape_default()),
-            false => line.push(letter),
-        }
+        if letter.is_control() { line.extend(letter.escape_default()) } else { line.push(letter) }
     }
     line
 }
@@ -69,9 +67,10 @@ pub fn counted(count: i64, noun: &str) -> String {
 }
 
 pub fn rate(per_second: f64) -> String {
-    match per_second > 0.0 && per_second < 10.0 {
-        true => format!("{per_second:.1}"),
-        false => number(per_second.round() as i64),
+    if per_second > 0.0 && per_second < 10.0 {
+        format!("{per_second:.1}")
+    } else {
+        number(per_second.round() as i64)
     }
 }
 

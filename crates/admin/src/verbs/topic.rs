@@ -243,9 +243,10 @@ async fn describe(tool: &Tool, topic: &str) -> Result<(), Failure> {
     });
     let queues = table(["BROKER", ">QUEUE", ">FIRST", ">END", ">MESSAGES", "LAST MESSAGE"], rows);
     let rows = groups.iter().map(|of| [of.group.clone(), number(of.lag), rate(of.out_per_second)]);
-    let groups = match groups.is_empty() {
-        true => "No group reads this topic.\n".to_owned(),
-        false => table(["GROUP", ">LAG", ">OUT/S"], rows),
+    let groups = if groups.is_empty() {
+        "No group reads this topic.\n".to_owned()
+    } else {
+        table(["GROUP", ">LAG", ">OUT/S"], rows)
     };
     tool.print(&value, &[head, brokers, queues, groups].join("\n"));
     Ok(())

@@ -12,6 +12,7 @@ use skua_protocol::{Command, QueueId, RequestCode, ResponseCode, json};
 use skua_store::disk::SimDisk;
 
 use super::sent_back::DOUBT_MS;
+use crate::group_queue::GroupQueue;
 use crate::slave_tables::SlaveTables;
 use crate::test_broker::{LOSES_POWER, START, TestBroker, ready};
 use crate::test_peer::TestPeer;
@@ -48,7 +49,11 @@ fn commit(offset: i64) -> UpdateConsumerOffset {
 }
 
 fn committed(test: &TestBroker) -> i64 {
-    test.broker.tables.offsets.committed("g", "T", 0).unwrap_or(0)
+    test.broker
+        .tables
+        .offsets
+        .committed(GroupQueue { topic: "T", group: "g", queue: 0 })
+        .unwrap_or(0)
 }
 
 fn end(test: &TestBroker) -> i64 {
@@ -102,15 +107,26 @@ fn delayed_messages_outlive_a_cut_after_their_delivery() {
 fn offsets_after_the_end_of_a_queue_are_set_to_that_end_for_good() {
     let test = on(1, "messageDelayLevel=1s");
     test.send("T", 0, "", "old");
-    test.broker.tables.offsets.commit("g", "T", 0, 6, test.now);
-    test.broker.tables.offsets.commit("g", "none", 3, 6, test.now);
-    test.broker.tables.offsets.commit("CID_RMQ_SYS_REVIVE_GROUP", "revive", 0, 9, test.now);
+    test.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 6, test.now);
+    test.broker.tables.offsets.commit(
+        GroupQueue { topic: "none", group: "g", queue: 3 },
+        6,
+        test.now,
+    );
+    test.broker.tables.offsets.commit(
+        GroupQueue { topic: "revive", group: "CID_RMQ_SYS_REVIVE_GROUP", queue: 0 },
+        9,
+        test.now,
+    );
     let files = test.store.config_files();
     let delays =
         br#"{"dataVersion":{"counter":1,"stateVersion":0,"timestamp":1},"offsetTable":{1:7}}"#;
     let test = test.restart_after(|| files.write(crate::delay::FILE, delays).expect("written"));
     assert_eq!((committed(&test), end(&test)), (1, 1));
-    assert_eq!(test.broker.tables.offsets.committed("g", "none", 3), Some(0));
+    assert_eq!(
+        test.broker.tables.offsets.committed(GroupQueue { topic: "none", group: "g", queue: 3 }),
+        Some(0)
+    );
     assert_eq!(test.broker.delay.progress(&test.store), []);
     assert_eq!(test.store.max_offset(SCHEDULE_TOPIC, QueueId(0)), None);
     for n in 0..8 {
@@ -229,7 +245,7 @@ fn a_consumer_that_asked_since_begins_where_it_was_told() {
     test.request(&commit(2));
     let test = test.crash();
     test.send("T", 0, "", "newer");
-    test.broker.tables.offsets.commit("g", "T", 0, 3, test.now);
+    test.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 3, test.now);
     let ask = QueryConsumerOffset {
         consumer_group: "g".into(),
         topic: "T".into(),

@@ -24,10 +24,10 @@ use crate::delay::DelayLevels;
 use crate::escaped::{ENTRIES_MAX, Escaped, Key};
 use crate::group_queue::GroupQueue;
 use crate::identity::Identity;
-use crate::outside::Outside;
 use crate::pop::PopState;
 use crate::pop::record::Ack;
 use crate::role::RoleState;
+use crate::runtime::BrokerRuntime;
 use crate::settings::LiveSettings;
 use crate::static_topics::StaticTopics;
 use crate::tables::Tables;
@@ -66,7 +66,7 @@ pub(crate) struct ActingSlave<'a> {
     pub(super) identity: &'a Identity,
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
-    pub(super) outside: &'a dyn Outside,
+    pub(super) runtime: &'a dyn BrokerRuntime,
     pub(super) slave: Slave<'a>,
     pub(super) pops: Pops<'a>,
     pub(super) transactions: TransactionContext<'a>,

@@ -100,7 +100,7 @@ impl Agreement<'_> {
     #[inline]
     pub(crate) fn has_lost_leadership(&self) -> bool {
         let mastered = self.tables.mastered.load(Ordering::SeqCst);
-        self.store.is_raft() && self.store.epoch().is_none_or(|epoch| epoch.0 != mastered)
+        self.tables.are_logged() && self.store.epoch().is_none_or(|epoch| epoch.0 != mastered)
     }
 
     /// Ends when the group has agreed on all table changes so far. If the answer has table entries,
@@ -219,7 +219,7 @@ impl Agreement<'_> {
     /// Whether an offset was set back in a record that a follower has not read, if it has read
     /// `read` records.
     pub(crate) fn offsets_set_back_since(&self, read: u64) -> bool {
-        self.store.is_raft() && read < lock(&self.tables.log).set_back_at()
+        self.tables.are_logged() && read < lock(&self.tables.log).set_back_at()
     }
 
     /// This follower serves no messages until it has read `records` records.
@@ -237,7 +237,7 @@ impl Agreement<'_> {
         at: Option<u64>,
         take: impl FnOnce() -> Result<(), E>,
     ) -> Result<(), E> {
-        if !self.store.is_raft() {
+        if !self.tables.are_logged() {
             return take();
         }
         let mut log = lock(&self.tables.log);
@@ -261,7 +261,7 @@ impl Agreement<'_> {
 
     /// Writes collected changes to the log, or applies the changes in it.
     pub(crate) fn run_tables(&self, now: Millis) -> Option<Millis> {
-        if !self.store.is_raft() {
+        if !self.tables.are_logged() {
             return None;
         }
         self.clock.log_tables.run_due(GATHER_MS, now, || self.write_or_follow_tables(now))
@@ -376,7 +376,7 @@ impl Agreement<'_> {
 
     /// This broker becomes leader. Applies the whole log, and records its own changes from now on.
     pub(crate) fn lead_tables(&self) {
-        if !self.store.is_raft() {
+        if !self.tables.are_logged() {
             return;
         }
         let mut log = lock(&self.tables.log);
@@ -417,7 +417,7 @@ impl Agreement<'_> {
             self.tables.topics.ensure(TopicConfig::new(topic, 1, PERM_READ | PERM_WRITE), now)?;
             drop(self.scheduler.register_topics());
         }
-        let is_logged = !self.store.is_raft()
+        let is_logged = !self.tables.are_logged()
             || !self.tables.has_config_changes()
             || self.log_tables(now) && !self.has_lost_leadership();
         if is_logged { Ok(()) } else { Err(WorkError::TopicNotLogged(topic.to_owned())) }

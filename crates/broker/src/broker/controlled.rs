@@ -7,7 +7,6 @@ use skua_protocol::{Millis, PhysicalOffset};
 
 use super::Broker;
 use super::replication::AdoptError;
-use crate::error::RequestError;
 
 /// A field of the answer to request 906 in controller mode. It says that the master knows Skua's
 /// frames of replication.
@@ -31,6 +30,10 @@ pub(crate) struct ControlledState {
 }
 
 impl ControlledState {
+    pub fn members(&self) -> usize {
+        self.members.load(Ordering::Relaxed)
+    }
+
     pub fn topics_known_until(&self) -> PhysicalOffset {
         PhysicalOffset(self.topics_known_until.load(Ordering::Relaxed))
     }
@@ -48,7 +51,7 @@ impl Broker {
 
     /// True if this master refuses changes, because another broker may be the master by now.
     pub fn lacks_lease(&self) -> bool {
-        !self.outside.has_lease() && self.is_master()
+        !self.runtime.has_lease() && self.is_master()
     }
 
     /// Notes that this broker has the master's tables.
@@ -87,15 +90,5 @@ impl Broker {
             known => (known, Millis(0)),
         };
         self.adopt_topics(from.max(store.min_physical_offset().0), now).map(drop)
-    }
-
-    /// Refuses a message if the sync-state set is too small.
-    pub(crate) fn check_sync_state(&self, settings: &Settings) -> Result<(), RequestError> {
-        let there = self.controlled.members.load(Ordering::Relaxed) as i32;
-        let least = settings.store.min_in_sync_replicas;
-        if there < least && self.clock.now() >= self.slave_state.grace() {
-            return Err(RequestError::TooFewCopies { there, least });
-        }
-        Ok(())
     }
 }

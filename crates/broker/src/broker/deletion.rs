@@ -34,6 +34,7 @@ use crate::lite::is_parent;
 use crate::oneshot::{Receiver, Sender, oneshot};
 use crate::pop::PopState;
 use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
+use crate::replica_set::ReplicaSetRules;
 use crate::role::RoleState;
 use crate::settings::LiveSettings;
 use crate::static_topics::StaticTopics;
@@ -128,6 +129,7 @@ pub(crate) struct Deleter<'a> {
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
     pub(super) agreement: Agreement<'a>,
+    pub(super) replica_set: ReplicaSetRules,
     pub(super) lite_topics: LiteTopics<'a>,
     pub(super) pops: Pops<'a>,
     pub(super) queues: TopicQueues<'a>,
@@ -138,7 +140,7 @@ pub(crate) struct Deleter<'a> {
 impl Deleter<'_> {
     /// Whether a group or a controller chooses the master.
     pub(crate) fn has_elections(&self) -> bool {
-        self.store.is_raft() || self.store.is_controlled()
+        self.replica_set.has_elections
     }
 
     /// The retry topics that are deleted together with `topics`.
@@ -254,7 +256,7 @@ impl Deleter<'_> {
             return Err(RequestError::NotAgreed);
         }
         let mut deleted = self.deleted_topics.all();
-        deleted.retain(|topic, _| self.store.is_controlled() && deletion.topics.contains(topic));
+        deleted.retain(|topic, _| !self.tables.are_logged() && deletion.topics.contains(topic));
         self.log_deletion(&Logged { done: at + 1, deleted, ..Logged::default() }, now).map(drop)
     }
 
@@ -279,7 +281,7 @@ impl Deleter<'_> {
             };
             done = done.max(logged.done);
             let Some(mut deletion) = logged.started else { continue };
-            if self.store.is_controlled() && logged.epoch < epoch - 1 {
+            if self.replica_set.may_elect_java && logged.epoch < epoch - 1 {
                 // A Java master in between ignores the record, so its clients went on.
                 let copied_epoch = self.tables.topics.version().state_version;
                 let was_served = (logged.epoch + 1..epoch).contains(&copied_epoch);

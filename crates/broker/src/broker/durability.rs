@@ -14,9 +14,11 @@ use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, PhysicalOffset, ResponseCode};
 use skua_store::{Epoch, FlushError, Store};
 
+use super::controlled::ControlledState;
 use super::slave::SlaveState;
 use crate::clock::{Clock, Sleep};
 use crate::error::RequestError;
+use crate::replica_set::Quorum;
 use crate::role::RoleState;
 use crate::settings::LiveSettings;
 
@@ -70,6 +72,8 @@ impl Safety {
 /// Waits until records are as safe as the configuration demands.
 pub(crate) struct Durability<'a> {
     pub(super) store: &'a Arc<Store>,
+    pub(super) quorum: Quorum,
+    pub(super) controlled: &'a ControlledState,
     pub(super) replicas: &'a Arc<Replicas>,
     pub(super) slave_state: &'a SlaveState,
     pub(super) role: &'a Arc<RoleState>,
@@ -78,18 +82,21 @@ pub(crate) struct Durability<'a> {
 }
 
 impl Durability<'_> {
-    /// Refuses a message if too few slaves are in sync. Not for controller mode.
+    /// Refuses a message if too few replicas are in sync.
     #[inline]
     pub(crate) fn check_copies(&self, settings: &Settings) -> Result<(), RequestError> {
-        let store = &settings.store;
-        if store.broker_role != BrokerRole::SyncMaster
-            || !settings.is_given("minInSyncReplicas")
-            || self.store.is_raft()
-        {
-            return Ok(());
-        }
-        let least = store.min_in_sync_replicas;
-        let there = 1 + self.replicas.in_sync(self.store.appended().0) as i32;
+        let is_asked = || {
+            settings.store.broker_role == BrokerRole::SyncMaster
+                && settings.is_given("minInSyncReplicas")
+        };
+        let there = match self.quorum {
+            Quorum::Slaves if is_asked() => 1 + self.replicas.in_sync(self.store.appended().0),
+            Quorum::SyncStateSet if self.clock.now() >= self.slave_state.grace() => {
+                self.controlled.members()
+            }
+            Quorum::Slaves | Quorum::SyncStateSet | Quorum::Majority => return Ok(()),
+        };
+        let (there, least) = (there as i32, settings.store.min_in_sync_replicas);
         if there < least {
             return Err(RequestError::TooFewCopies { there, least });
         }

@@ -75,7 +75,10 @@ impl BrokerView for LiteTopics<'_> {
     }
 
     fn committed(&self, group: &str, queue: &str) -> i64 {
-        self.tables.offsets.committed(group, queue, QUEUE).unwrap_or(-1)
+        self.tables
+            .offsets
+            .committed(GroupQueue { topic: queue, group, queue: QUEUE })
+            .unwrap_or(-1)
     }
 
     fn queues_of(&self, parent: &str) -> Vec<String> {
@@ -83,7 +86,7 @@ impl BrokerView for LiteTopics<'_> {
             tracing::warn!(%error, parent, "lite topics cannot be listed");
             Vec::new()
         });
-        let names = queues.into_iter().map(|(name, _)| name);
+        let names = queues.into_iter().map(|queue| queue.topic);
         names.filter(|name| parent_of(name) == Some(parent)).collect()
     }
 }
@@ -129,8 +132,13 @@ impl LiteTopics<'_> {
     fn do_lite(&self, effect: Effect, now: Millis) {
         match effect {
             Effect::Wake { client, group } => {
-                self.waiting.lite_pops.more(&client, &group, ANY_QUEUE);
-                self.waiting.lite_pops.more(&client, &group, LITE_NOTIFICATIONS);
+                for queue in [ANY_QUEUE, LITE_NOTIFICATIONS] {
+                    self.waiting.lite_pops.more(GroupQueue {
+                        topic: &client,
+                        group: &group,
+                        queue,
+                    });
+                }
             }
             Effect::Reset { group, queue, offset, by } => {
                 if let Err(error) =
@@ -139,8 +147,9 @@ impl LiteTopics<'_> {
                     tracing::debug!(%group, %queue, %error, "the offset of a lite topic is not set");
                     return;
                 }
-                self.tables.offsets.reset(&group, &queue, QUEUE, offset);
-                self.lite.orders.clear(&queue, &group, QUEUE);
+                let key = GroupQueue { topic: &*queue, group: &*group, queue: QUEUE };
+                self.tables.offsets.reset(key, offset);
+                self.lite.orders.clear(key);
                 self.scheduler.wake_to_save_offsets(now);
             }
             Effect::NotifyExcluded { peer, client, group, queue } => {
@@ -234,7 +243,7 @@ impl LiteTopics<'_> {
     /// Forgets the offsets, pops and subscriptions of a deleted lite topic.
     pub(super) fn forget(&self, queue: &str, now: Millis) {
         for group in self.tables.offsets.groups_of(queue) {
-            self.lite.orders.clear(queue, &group, QUEUE);
+            self.lite.orders.clear(GroupQueue { topic: queue, group: &group, queue: QUEUE });
         }
         self.tables.offsets.remove_topic(queue);
         self.with_lite(now, |clients, _| clients.forget(queue));

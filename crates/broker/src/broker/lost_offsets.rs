@@ -66,13 +66,13 @@ impl LostOffsets<'_> {
     pub(crate) fn may_learn_of_loss(
         &self,
         connection: ConnectionId,
-        GroupQueue { topic, group, queue }: GroupQueue<&str, QueueId>,
+        key: GroupQueue<&str, QueueId>,
     ) -> bool {
         let logged =
             || self.store.max_offset(TABLES_TOPIC, agreement::QUEUE).map_or(0, |max| max.0);
         self.role.is_slave()
             && self.may_have_lost()
-            && self.tables.offsets.last_puller(group, topic, queue.0 as i32) != Some(connection)
+            && self.tables.offsets.last_puller(key.into()) != Some(connection)
             && logged() > self.tables.records_read()
     }
 
@@ -99,15 +99,14 @@ impl LostOffsets<'_> {
             // The consumer gets nothing now, and its next pull is checked again.
             return None;
         }
-        let id = queue.0 as i32;
-        if self.tables.offsets.last_puller(group, topic, id) == Some(connection) {
+        if self.tables.offsets.last_puller(key.into()) == Some(connection) {
             return None;
         }
         let (is_broadcast, is_push) = self.consumers.get(group).map_or((false, false), |it| {
             let is_broadcast = it.message_model == MessageModel::Broadcasting;
             (is_broadcast, !is_broadcast && it.consume_type == ConsumeType::Passively)
         });
-        let committed = self.tables.offsets.committed(group, topic, id).filter(|_| !is_broadcast);
+        let committed = self.tables.offsets.committed(key.into()).filter(|_| !is_broadcast);
         let consumed = consumed.max(committed);
         let is_old = self.is_old(connection, key, offset, log_end);
         let end = is_old.then(|| self.store.offset_by_position(topic, queue, log_end).ok());
@@ -134,7 +133,7 @@ impl LostOffsets<'_> {
         tracing::warn!(
             group,
             topic,
-            queue = id,
+            queue = queue.0,
             offset,
             next,
             "a consumer comes back with an offset \
@@ -179,13 +178,12 @@ impl LostOffsets<'_> {
         offset: i64,
         now: Millis,
     ) -> bool {
-        let GroupQueue { topic, group, queue } = key;
-        let id = queue.0 as i32;
-        let pulls_here = || self.tables.offsets.last_puller(group, topic, id) == Some(connection);
+        let GroupQueue { topic, queue, .. } = key;
+        let pulls_here = || self.tables.offsets.last_puller(key.into()) == Some(connection);
         if self.store.recovered().was_killed && self.is_behind(topic, queue, offset) {
             return true;
         }
-        if self.role.is_slave() && self.store.is_raft() {
+        if self.role.is_slave() && self.tables.are_logged() {
             // A member cannot judge the offset before it leads, but it would keep the offset then.
             return (self.may_have_lost() || self.tables.old_offsets.recent_loss(now).is_some())
                 && !pulls_here();
@@ -212,19 +210,19 @@ impl LostOffsets<'_> {
         offset: i64,
         now: Millis,
     ) -> i64 {
-        let GroupQueue { topic, group, queue } = key;
+        let GroupQueue { topic, queue, .. } = key;
         let (offsets, old, id) = (&self.tables.offsets, &self.tables.old_offsets, queue.0 as i32);
-        let pulled = || offsets.pulled(group, topic, id);
+        let pulled = || offsets.pulled(key.into());
         let doubt = self.tables.sent_back.safe_instead_of(key, offset, pulled, now);
         let Some((safe, began)) = doubt else { return offset };
         // A tool does not pull. But a consumer that has just connected again has not pulled either.
-        let is_tool = offsets.last_puller(group, topic, id) != Some(connection)
+        let is_tool = offsets.last_puller(key.into()) != Some(connection)
             && !old.has_pulled(connection, key.into())
             && (old.knows(connection, topic, id, offset) || now.since(began) >= KEPT_MS);
         if is_tool {
             return offset;
         }
-        offsets.committed(group, topic, id).unwrap_or(safe).clamp(safe, offset)
+        offsets.committed(key.into()).unwrap_or(safe).clamp(safe, offset)
     }
 
     /// With `ASYNC_FLUSH`, members that lose power together may lose what they have agreed on.
@@ -264,7 +262,8 @@ impl LostOffsets<'_> {
                 }
                 let end = end_of(&topic, queue)?;
                 if offset > end {
-                    self.tables.offsets.commit(&group, &topic, queue, end, now);
+                    let key = GroupQueue { topic: &*topic, group: &*group, queue };
+                    self.tables.offsets.commit(key, end, now);
                     corrected += 1;
                     example.get_or_insert_with(|| format!("{group} in {topic}:{queue}"));
                 }

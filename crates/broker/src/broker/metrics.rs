@@ -13,6 +13,7 @@ use skua_store::Store;
 
 use super::Broker;
 use crate::client::{Consumers, Member, Producers};
+use crate::group_queue::GroupQueue;
 use crate::pop::PopState;
 use crate::role::RoleState;
 use crate::stats::{DELAY_SECONDS, Distribution, MESSAGE_BYTES, TRANSACTION_SECONDS};
@@ -23,7 +24,7 @@ const AGES_MAX: usize = 100;
 
 /// The state of a broker in numbers.
 #[derive(Clone, Debug, Default)]
-pub struct Figures {
+pub struct BrokerMetrics {
     pub topics: usize,
     pub groups: usize,
     /// `brokerPermission`: 2 for writing, 4 for reading.
@@ -128,7 +129,7 @@ pub struct Lag {
 
 impl Broker {
     /// The numbers of now. Reads the disk.
-    pub fn figures(&self, now: Millis) -> Figures {
+    pub fn metrics(&self, now: Millis) -> BrokerMetrics {
         let mut lags: Vec<_> = (self.tables.offsets.committed_pairs().iter())
             .filter(|(_, group)| !names::is_system_group(group))
             .filter_map(|(topic, group)| lag(&self.tables, &self.store, &self.pop, topic, group))
@@ -147,7 +148,7 @@ impl Broker {
             });
         }
         let (sent, handed_out) = traffic(&self.tables, &self.system_topics);
-        Figures {
+        BrokerMetrics {
             topics: self.tables.topics.all().len(),
             groups: self.tables.groups.snapshot().subscription_group_table.len(),
             permission: self.settings().broker.broker_permission,
@@ -290,10 +291,11 @@ fn lag(tables: &Tables, store: &Store, pop: &PopState, topic: &str, group: &str)
     };
     let (mut furthest, mut most_ready) = (0, 0);
     for (queue, committed) in tables.offsets.committed_queues(group, topic) {
-        let pulled = tables.offsets.pulled(group, topic, queue).unwrap_or(0);
+        let key = GroupQueue { topic, group, queue };
+        let pulled = tables.offsets.pulled(key).unwrap_or(0);
         if pop.pending() > 0 {
             // A pop moves the offset at once, before the messages are acknowledged.
-            lag.messages += pop.in_flight(topic, group, queue) as u64;
+            lag.messages += pop.in_flight(key) as u64;
         }
         let Ok(queue) = u32::try_from(queue) else { continue };
         let max = store.max_offset(topic, QueueId(queue)).map_or(0, |max| max.0);
@@ -331,17 +333,29 @@ mod tests {
             test.send("T", queue, "", "x");
         }
         let commit = |queue_id, commit_offset| {
-            test.broker.tables.offsets.commit("g", "T", queue_id, commit_offset, test.now);
+            test.broker.tables.offsets.commit(
+                GroupQueue { topic: "T", group: "g", queue: queue_id },
+                commit_offset,
+                test.now,
+            );
         };
         commit(0, 1);
         commit(2, 1);
         commit(3, 0);
-        test.broker.tables.offsets.commit("g", "Gone", 0, 1, test.now);
-        test.broker.tables.offsets.commit("CID_RMQ_SYS_TRANS", "T", 0, 1, test.now);
+        test.broker.tables.offsets.commit(
+            GroupQueue { topic: "Gone", group: "g", queue: 0 },
+            1,
+            test.now,
+        );
+        test.broker.tables.offsets.commit(
+            GroupQueue { topic: "T", group: "CID_RMQ_SYS_TRANS", queue: 0 },
+            1,
+            test.now,
+        );
         let pulled = crate::consumer_offsets::Pulled { queue: 0, next: 2, by: None };
         test.broker.tables.offsets.note_pull("g", "T", pulled);
         test.pass(5000);
-        let figures = test.broker.figures(test.now);
+        let metrics = test.broker.metrics(test.now);
         let lag = Lag {
             group: "g".into(),
             topic: "T".into(),
@@ -353,19 +367,19 @@ mod tests {
             ready_age_ms: Some(5000),
             oldest_ready: Some((0, 2)),
         };
-        assert_eq!(figures.lags, [lag]);
+        assert_eq!(metrics.lags, [lag]);
         let sent = Sent {
             topic: "T".into(),
             message_type: "normal".into(),
             is_system: false,
             messages: 4,
-            ..figures.sent[0].clone()
+            ..metrics.sent[0].clone()
         };
-        assert_eq!(figures.sent, [sent]);
-        assert!(figures.sent[0].bytes > 0);
-        assert_eq!(figures.handed_out, []);
-        assert_eq!(figures.sent[0].sizes.ranges[0], (1024.0, 4));
-        assert_eq!(figures.reserved_ms, Some(5000));
-        assert_eq!(figures.permission, 6);
+        assert_eq!(metrics.sent, [sent]);
+        assert!(metrics.sent[0].bytes > 0);
+        assert_eq!(metrics.handed_out, []);
+        assert_eq!(metrics.sent[0].sizes.ranges[0], (1024.0, 4));
+        assert_eq!(metrics.reserved_ms, Some(5000));
+        assert_eq!(metrics.permission, 6);
     }
 }

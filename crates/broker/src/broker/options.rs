@@ -10,8 +10,9 @@ use skua_store::{ConfigFiles, DiskError, Store};
 
 use crate::delay::DelayLevelError;
 use crate::files::{ConfigFile, Files, LoadError};
-use crate::outside::Outside;
 use crate::pop::modes;
+use crate::replica_set::ReplicaSetOptions;
+use crate::runtime::BrokerRuntime;
 use crate::sql92::bloom::BloomError;
 use crate::sql92::consumer_filters;
 use crate::tables::{GROUPS_FILE, TOPICS_FILE};
@@ -20,11 +21,12 @@ use crate::users::{self, UsersError};
 pub struct BrokerOptions {
     pub settings: Arc<Settings>,
     pub store: Arc<Store>,
-    pub outside: Arc<dyn Outside>,
+    pub runtime: Arc<dyn BrokerRuntime>,
     /// The address for clients, as in message ids.
     pub address: SocketAddr,
     /// The address for clients, as name servers give it: `host:port`.
     pub broker_addr: String,
+    pub replica_set: ReplicaSetOptions,
     /// The slaves of this broker.
     pub replicas: Arc<Replicas>,
     /// The address for slaves: `brokerIP2:haListenPort`.
@@ -55,10 +57,14 @@ const DEFINITIONS: [&str; 5] =
 
 /// A file in `config/`. Each write flushes the log first, so that the file is never ahead of it.
 ///
-/// Definitions do not wait, because a slow flush would stop every new consumer and topic. In a Raft
-/// group they do, because there they follow from the log.
-pub(super) fn config_file(store: &Store, name: &'static str) -> ConfigFile {
-    let files = if DEFINITIONS.contains(&name) && !store.is_raft() {
+/// Definitions do not wait, because a slow flush would stop every new consumer and topic. They do
+/// wait if tables are logged, because then they follow from the log.
+pub(super) fn config_file(
+    store: &Store,
+    tables_are_logged: bool,
+    name: &'static str,
+) -> ConfigFile {
+    let files = if DEFINITIONS.contains(&name) && !tables_are_logged {
         store.config_files().without_log_flush()
     } else {
         store.config_files()

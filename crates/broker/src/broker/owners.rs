@@ -37,7 +37,7 @@ impl Broker {
             store: &self.store,
             settings: &self.settings,
             clock: &self.clock,
-            outside: &*self.outside,
+            runtime: &*self.runtime,
         }
     }
 
@@ -79,6 +79,8 @@ impl Broker {
     pub(crate) fn durability(&self) -> Durability<'_> {
         Durability {
             store: &self.store,
+            quorum: self.replica_set.quorum,
+            controlled: &self.controlled,
             replicas: &self.replicas,
             slave_state: &self.slave_state,
             role: &self.role,
@@ -191,6 +193,7 @@ impl Broker {
             role: &self.role,
             settings: &self.settings,
             agreement: self.agreement(),
+            replica_set: self.replica_set,
             lite_topics: self.lite_topics(),
             pops: self.pops(),
             queues: self.queues(),
@@ -225,7 +228,7 @@ impl Broker {
             identity: &self.identity,
             role: &self.role,
             settings: &self.settings,
-            outside: &*self.outside,
+            runtime: &*self.runtime,
             slave: self.slave(),
             pops: self.pops(),
             transactions: self.transaction_context(),

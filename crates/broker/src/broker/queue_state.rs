@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use skua_protocol::json::{self, JsonError};
-use skua_protocol::{Millis, QueueId, QueueOffset};
+use skua_protocol::{Millis, QueueId, QueueOffset, TopicQueue};
 use skua_store::{DiskError, EndedQueue, Store};
 
 use crate::deleted_topics::{DeletedTopics, Deletions};
@@ -76,8 +76,8 @@ pub(crate) fn encode(
     let mut ended = Vec::new();
     if with_ended {
         let min = store.min_physical_offset();
-        for (topic, queue_id) in store.queue_list()? {
-            let queue = store.ended_queue(&topic, queue_id, min)?;
+        for TopicQueue { topic, queue } in store.queue_list()? {
+            let queue = store.ended_queue(&topic, queue, min)?;
             ended.extend(queue.map(|EndedQueue { topic, queue_id, next }| Ended {
                 topic,
                 queue: queue_id.0,
@@ -86,6 +86,6 @@ pub(crate) fn encode(
         }
     }
     // The members of a group read the deletions from its log, in order with the offsets.
-    let deleted_topics = if store.is_raft() { Deletions::new() } else { deleted.all() };
+    let deleted_topics = if tables.are_logged() { Deletions::new() } else { deleted.all() };
     Ok(json::to_vec(&QueueState { orders, locks, ended, deleted_topics, loss: None }))
 }

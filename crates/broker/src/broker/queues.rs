@@ -79,7 +79,7 @@ impl TopicQueues<'_> {
     /// Deletes the topic's queues, here and at slaves.
     pub(crate) fn delete_queues(&self, topic: &str) -> Result<(), EmptyError> {
         let end = self.store.delete_topic(topic)?;
-        if !self.store.is_raft() {
+        if !self.tables.are_logged() {
             let deletion = Deletions::from([(topic.to_owned(), end.0)]);
             self.deleted_topics.add(deletion, self.store.min_physical_offset())?;
         }

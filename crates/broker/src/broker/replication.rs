@@ -15,6 +15,7 @@ use super::slave::SlaveView;
 use crate::deleted_topics::EmptyError;
 use crate::files::SaveError;
 use crate::tables::TABLES_AT;
+use crate::tables::Tables;
 
 /// Why a slave did not create the topics of its newest messages.
 #[derive(Debug, thiserror::Error)]
@@ -49,7 +50,7 @@ impl Broker {
     /// that elects its master this is always true, because the leader only reports what the group
     /// has agreed on, and every new leader has that.
     pub fn has_log(&self, end: u64) -> bool {
-        self.store.is_raft() || self.store.dispatched().0 >= end
+        self.tables.are_logged() || self.store.dispatched().0 >= end
     }
 
     /// The names of all topics, including the system's.
@@ -69,22 +70,21 @@ impl Broker {
                 .wrapping_mul(0x9E37_79B9_7F4A_7C15)
                 .wrapping_add(version.timestamp as u64)
         };
+        let Tables { offsets, orders, locks, .. } = &self.tables;
         let configs = self.pop.modes.changes().wrapping_add(self.users.version() as u64);
+        // Slaves need not copy what is in the log.
+        let (offsets, queues) = if self.tables.are_logged() {
+            (0, 0)
+        } else {
+            let queues = orders.changes().wrapping_add(locks.changes());
+            (offsets.changes(), queues.wrapping_add(self.deleted_topics.changes()))
+        };
         Versions {
             topics: number(self.tables.topics.version()),
             groups: number(self.tables.groups.version()),
-            // A group has the offsets in its log.
-            offsets: if self.store.is_raft() { 0 } else { self.tables.offsets.changes() },
+            offsets,
             delays: self.delay.changes(),
-            others: configs.wrapping_add(if self.store.is_raft() {
-                0
-            } else {
-                self.tables
-                    .orders
-                    .changes()
-                    .wrapping_add(self.tables.locks.changes())
-                    .wrapping_add(self.deleted_topics.changes())
-            }),
+            others: configs.wrapping_add(queues),
         }
     }
 
@@ -95,7 +95,7 @@ impl Broker {
 
     /// Notes a change of the link to the master.
     pub fn set_slave_view(&self, view: SlaveView) {
-        self.slave().set_view(view, &*self.outside);
+        self.slave().set_view(view, &*self.runtime);
     }
 
     /// Creates the topics and queues that were new when the master was lost. Reads the log from

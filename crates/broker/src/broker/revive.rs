@@ -122,9 +122,10 @@ impl Pops<'_> {
             for (GroupQueue { topic, group, queue }, next) in
                 resume.next_offsets().filter(|_| offsets_are_old)
             {
-                let committed = self.tables.offsets.committed(group, topic, *queue);
+                let key = GroupQueue::<&str> { topic, group, queue: *queue };
+                let committed = self.tables.offsets.committed(key);
                 if committed.is_none_or(|committed| committed < next) {
-                    self.tables.offsets.commit(group, topic, *queue, next, now);
+                    self.tables.offsets.commit(key, next, now);
                 }
             }
         }
@@ -133,7 +134,11 @@ impl Pops<'_> {
 
     /// The state of a revive queue before its first entry that may not be settled.
     fn unread_revival(&self, queue: i32) -> Revival {
-        let settled = self.tables.offsets.committed(&revive_group(), &self.pop.revive_topic, queue);
+        let settled = self.tables.offsets.committed(GroupQueue {
+            topic: &self.pop.revive_topic,
+            group: &revive_group(),
+            queue,
+        });
         Revival::new(settled.map_or(0, |settled| settled + 1).max(0))
     }
 
@@ -204,7 +209,7 @@ impl Pops<'_> {
     pub(crate) fn run_pops(&self, now: Millis) -> Option<Millis> {
         let (free, mut next) = self.tables.orders.run_due(now);
         for GroupQueue { topic, group, queue } in free {
-            self.waiting.wake_pops(&topic, &group, queue);
+            self.waiting.wake_pops(GroupQueue { topic: &topic, group: &group, queue });
         }
         // The master handles the check points that a slave has copied.
         if self.role.is_master() && self.escaped.is_complete(now) {
@@ -480,8 +485,9 @@ impl Pops<'_> {
         self.agreement
             .ensure_own_topic(&name, now)
             .map_err(|error| Refused::ForNow(error.to_string()))?;
-        if is_new && self.tables.offsets.committed(group, &name, 0).is_none() {
-            self.tables.offsets.commit(group, &name, 0, 0, now);
+        let key = GroupQueue { topic: &*name, group, queue: 0 };
+        if is_new && self.tables.offsets.committed(key).is_none() {
+            self.tables.offsets.commit(key, 0, now);
         }
         Ok(name)
     }
@@ -519,9 +525,9 @@ impl Pops<'_> {
         for (queue, revival) in (0..).zip(&self.pop.revivals) {
             let settled = lock(revival).settled() - 1;
             let topic = &self.pop.revive_topic;
-            if settled >= 0 && self.tables.offsets.committed(&group, topic, queue) != Some(settled)
-            {
-                self.tables.offsets.commit(&group, topic, queue, settled, now);
+            let key = GroupQueue { topic: &**topic, group: &*group, queue };
+            if settled >= 0 && self.tables.offsets.committed(key) != Some(settled) {
+                self.tables.offsets.commit(key, settled, now);
                 self.scheduler.wake_to_save_offsets(now);
             }
         }

@@ -5,6 +5,7 @@
 //! The new master calls [`Broker::lead`] when it has the whole log. The name servers get the new
 //! role at once, before any step that may wait for the disk.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use skua_config::BrokerRole;
@@ -14,7 +15,7 @@ use skua_protocol::{Millis, PhysicalOffset};
 
 use super::Broker;
 use crate::error::SettingsError;
-use crate::role::{Changed, LeadError, Role, Succession};
+use crate::role::{Changed, LeadError, Leadership, MasterAddresses, Role, Succession};
 use crate::table_change::LoggedTable;
 
 impl Broker {
@@ -27,39 +28,30 @@ impl Broker {
         self.role.is_master()
     }
 
-    /// Whether this broker leads its group, and has the group's tables.
-    pub(crate) fn leads_tables(&self) -> bool {
-        self.agreement().leads_tables()
+    /// The role, the epoch and the master of one moment.
+    pub fn leadership(&self) -> Arc<Leadership> {
+        self.role.leadership()
     }
 
-    /// True if this broker has lost leadership, or lost and regained it, since it became master.
-    pub(crate) fn has_lost_leadership(&self) -> bool {
-        self.agreement().has_lost_leadership()
-    }
-
-    /// Ends when the role or the master's address has changed.
+    /// Ends when the [`Leadership`] has changed.
     pub fn role_changed(&self) -> Changed {
         self.role.changed()
     }
 
     /// The address of the master, which may be this broker.
     pub fn master_address(&self) -> Option<String> {
-        match self.role() {
+        let leadership = self.leadership();
+        match leadership.role {
             Role::Master => Some(self.identity.address.clone()),
-            Role::Slave(_) => self.outside.master(),
+            Role::Slave(_) => leadership.master.address.clone(),
             Role::Neither(_) => None,
         }
-    }
-
-    /// Whether this broker forwards requests that only a master can serve.
-    pub(crate) fn forwards_to_master(&self) -> bool {
-        self.role.forwards_to_master.load(Ordering::SeqCst)
     }
 
     /// From now on, this broker forwards requests that only a master can serve while it is not
     /// master itself, because clients may not know the new master yet. It also serves consumers.
     pub fn forward_to_master(&self) {
-        self.role.forwards_to_master.store(true, Ordering::SeqCst);
+        self.role.publish(|next| next.forwards_to_master = true);
     }
 
     pub fn note_forwarded(&self, now: Millis) {
@@ -71,16 +63,32 @@ impl Broker {
         Millis(self.role.forwarded_at.load(Ordering::Relaxed))
     }
 
-    /// Wakes the tasks that wait, because the master's address has changed.
-    pub fn master_has_moved(&self) {
-        self.role.notify();
+    /// Changes the master that a slave follows and forwards to. `epoch` is that master's, if the
+    /// elector names it. Returns false if nothing has changed.
+    pub fn set_master(
+        &self,
+        epoch: Option<i64>,
+        change: impl FnOnce(&mut MasterAddresses),
+    ) -> bool {
+        self.role.publish(|next| {
+            next.advance_epoch(epoch.unwrap_or(next.epoch));
+            change(&mut next.master);
+        })
+    }
+
+    /// Lets epochs begin at 0 again, because the elector has lost its data. Not for a master.
+    pub fn restart_epochs(&self) {
+        self.role.publish(|next| {
+            assert!(!next.holds_epoch, "a master is demoted before it forgets its epoch");
+            next.epoch = 0;
+        });
     }
 
     /// Refuses new requests that only a master can serve. Requests that are being served go on. The
     /// name servers keep the old role.
     pub fn stop_accepting(&self) {
         let _changing = lock(&self.role.changing);
-        self.role.set(Role::Neither(self.role.get().id()));
+        self.role.set(Role::Neither(self.role.get().id()), |_| {});
     }
 
     /// Whether all requests that were being served as master are done.
@@ -108,7 +116,7 @@ impl Broker {
         if self.is_master() {
             self.role.note_loss();
         }
-        self.role.set(Role::Neither(id));
+        self.role.set(Role::Neither(id), |next| next.holds_epoch = false);
         self.controlled.note_topics_known(self.store.dispatched().0);
         self.agreement().yield_tables();
         drop(self.scheduler().register_all());
@@ -120,7 +128,7 @@ impl Broker {
     /// become master.
     pub fn resume_accepting(&self, now: Millis) {
         let _changing = lock(&self.role.changing);
-        self.start_accepting(now);
+        self.start_accepting(self.leadership().epoch, now);
     }
 
     /// Makes this broker the master. Delayed messages, timers, transactions and pops go on from the
@@ -158,14 +166,14 @@ impl Broker {
         self.tables.locks.lead(now);
         // A Java broker that is elected next registers with its epoch, which must be greater.
         let next = self.tables.topics.version().state_version.saturating_add(1);
-        let state = if self.store.is_controlled() { epoch } else { next.max(epoch) };
+        let state = if self.replica_set.may_elect_java { epoch } else { next.max(epoch) };
         self.tables.topics.begin_state(state, now)?;
         self.tables.offsets.become_master();
         self.delay.rescan();
         // The consumer offsets may be older than the last pops.
         self.pops().recover_pops(true, now);
-        // In a group the log has the offsets, each after the messages that it depends on.
-        if self.store.is_raft() {
+        if self.tables.are_logged() {
+            // The log has the offsets, each after the messages that it depends on.
             self.lost_offsets().lead_after_loss(now);
         } else {
             self.lost_offsets().correct_offsets(&self.delay, self.scheduler(), now)?;
@@ -175,7 +183,7 @@ impl Broker {
                 self.tables.old_offsets.begin(self.store.appended(), now);
             }
         }
-        self.start_accepting(now);
+        self.start_accepting(epoch, now);
         if self.tables.old_offsets.has_changes() {
             // Before the next messages, so that the members know of the loss if they keep those.
             self.agreement().log_tables(now);
@@ -185,12 +193,15 @@ impl Broker {
         Ok(told)
     }
 
-    fn start_accepting(&self, now: Millis) {
+    fn start_accepting(&self, epoch: i64, now: Millis) {
         self.transactions.reload();
         self.store.become_own();
-        self.role.set(Role::Master);
+        self.role.set(Role::Master, |next| {
+            next.advance_epoch(epoch);
+            next.holds_epoch = true;
+        });
         self.store.set_timer_delivers(true);
-        self.outside.wake(now);
+        self.runtime.wake(now);
     }
 
     /// Makes this broker a slave with this id. Offsets that were committed here stay if the
@@ -203,23 +214,23 @@ impl Broker {
             self.role.note_loss();
         }
         self.store.set_timer_delivers(false);
-        if self.store.is_controlled() {
+        if self.replica_set.has_elections && !self.tables.are_logged() {
             // An operator may have set offsets back at the new master meanwhile.
             self.tables.offsets.keep_local_commits();
         } else {
             self.tables.offsets.become_slave();
         }
-        self.role.set(Role::Slave(id));
+        self.role.set(Role::Slave(id), |next| next.holds_epoch = false);
         self.agreement().yield_tables();
         drop(self.scheduler().register_all());
-        self.outside.wake(now);
+        self.runtime.wake(now);
         tracing::info!(id, was_master = was == Role::Master, "this broker is a slave now");
     }
 
     /// Saves the role for the next start, if there is a configuration file.
     pub fn note_role(&self, role: BrokerRole, id: i64) -> Result<(), SettingsError> {
         let settings = self.settings().with_role(role, id)?;
-        self.outside.save_settings(&settings)?;
+        self.runtime.save_settings(&settings)?;
         self.settings.set(settings);
         Ok(())
     }

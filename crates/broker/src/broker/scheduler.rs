@@ -5,8 +5,8 @@ use skua_protocol::service::BoxFuture;
 use skua_store::Store;
 
 use crate::clock::Clock;
-use crate::outside::Outside;
 use crate::role::RoleState;
+use crate::runtime::BrokerRuntime;
 use crate::settings::LiveSettings;
 use crate::tables::Tables;
 
@@ -20,7 +20,7 @@ pub(crate) struct Scheduler<'a> {
     pub(super) store: &'a Store,
     pub(super) settings: &'a LiveSettings,
     pub(super) clock: &'a Clock,
-    pub(super) outside: &'a dyn Outside,
+    pub(super) runtime: &'a dyn BrokerRuntime,
 }
 
 impl Scheduler<'_> {
@@ -48,7 +48,7 @@ impl Scheduler<'_> {
     /// Writes table changes to the log soon, even if no answer waits for them.
     #[inline]
     pub(crate) fn wake_to_log_tables(&self, now: Millis) {
-        if self.store.is_raft() && self.clock.log_tables.at().is_none() {
+        if self.tables.are_logged() && self.clock.log_tables.at().is_none() {
             let at = now.plus(GATHER_MS);
             self.clock.log_tables.set(at);
             self.clock.wake_at(at);
@@ -59,13 +59,13 @@ impl Scheduler<'_> {
     /// for it.
     pub(crate) fn register_topics(&self) -> BoxFuture<()> {
         self.wake_to_log_tables(self.clock.now());
-        self.outside.register()
+        self.runtime.register()
     }
 
     /// Registers all topics again, because something about the whole broker has changed.
     pub(crate) fn register_all(&self) -> BoxFuture<()> {
         self.tables.topics.mark_all_unregistered();
-        self.outside.register()
+        self.runtime.register()
     }
 
     /// Writes the offsets if that is due. Returns when to call this again.

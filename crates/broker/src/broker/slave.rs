@@ -10,8 +10,8 @@ use skua_store::Store;
 
 use crate::clock::Clock;
 use crate::deleted_topics::DeletedTopics;
-use crate::outside::Outside;
 use crate::role::{Role, RoleState};
+use crate::runtime::BrokerRuntime;
 use crate::tables::Tables;
 
 /// The state of a slave's link to its master.
@@ -64,7 +64,7 @@ pub struct SlaveView {
     pub told: Millis,
     pub bytes_per_second: u64,
     /// Why there is no connection, or why the last connection ended.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
     /// The logs differ. An operator must repair that.
     pub diverged: bool,
 }
@@ -93,7 +93,7 @@ impl Slave<'_> {
             return false;
         }
         // A dead master will not name its deletions any more, and consumers need this slave then.
-        let will_know = self.sees_master() || self.store.is_raft();
+        let will_know = self.sees_master() || self.tables.are_logged();
         will_know && self.slave_state.queues_are_old.load(Ordering::Relaxed)
             || self.tables.lacks_records()
             || self.deleted_topics.is_pending(topic, self.store.min_physical_offset())
@@ -106,11 +106,11 @@ impl Slave<'_> {
     }
 
     /// Notes a change of the link to the master.
-    pub(crate) fn set_view(&self, view: SlaveView, outside: &dyn Outside) {
+    pub(crate) fn set_view(&self, view: SlaveView, runtime: &dyn BrokerRuntime) {
         let saw_master = self.slave_state.sees_master.swap(view.connected, Ordering::Relaxed);
         if saw_master && !view.connected && matches!(self.role.get(), Role::Slave(_)) {
             // Ask the name servers for the master sooner from now on.
-            drop(outside.register());
+            drop(runtime.register());
         }
         *lock(&self.slave_state.view) = view;
     }

@@ -11,7 +11,7 @@ use skua_protocol::names::{HALF_TOPIC, SCHEDULE_TOPIC, SystemTopics, TIMER_TOPIC
 use skua_protocol::properties::{REAL_QID, REAL_TOPIC};
 use skua_protocol::record::Record;
 use skua_protocol::request::UpdateConsumerOffset;
-use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode};
+use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, TopicQueue};
 use skua_store::{DiskError, EndedQueue, Store, TimerCheckpoint};
 
 use super::agreement::Agreement;
@@ -37,13 +37,13 @@ pub const ONLY_FORWARD: &str = "onlyForward";
 const ADOPTED_MS: i64 = 60_000;
 
 /// The topic and queue id where consumers get a message, now or after it has waited.
-fn destination<'a>(record: &Record<'a>) -> (&'a str, i32) {
+fn destination<'a>(record: &Record<'a>) -> TopicQueue<&'a str, i32> {
     if [SCHEDULE_TOPIC, TIMER_TOPIC, HALF_TOPIC].contains(&record.topic())
         && let [Some(topic), Some(queue)] = record.properties().get_each([REAL_TOPIC, REAL_QID])
     {
-        return (topic, queue.parse().unwrap_or(0));
+        return TopicQueue { topic, queue: queue.parse().unwrap_or(0) };
     }
-    (record.topic(), record.queue_id())
+    TopicQueue { topic: record.topic(), queue: record.queue_id() }
 }
 
 /// Changes the tables of a slave to those of its master.
@@ -64,13 +64,13 @@ impl TableCopier<'_> {
     /// The end of the log here, as far as it is dispatched. `None` in a group that elects its
     /// master, because a member's log may be longer than its leader's.
     pub(crate) fn end_of_copy(&self) -> Option<u64> {
-        (!self.store.is_raft()).then(|| self.store.dispatched().0)
+        (!self.tables.are_logged()).then(|| self.store.dispatched().0)
     }
 
     /// Whether the first messages of the log are gone, so that queues may exist whose messages were
     /// all in that part. A group that elects its master copies these queues with the log.
     pub(crate) fn may_lack_ended_queues(&self) -> bool {
-        !self.store.is_raft() && self.store.min_physical_offset().0 > 0
+        !self.tables.are_logged() && self.store.min_physical_offset().0 > 0
     }
 
     /// Copies the progress and the counters of the master's timer, so that this broker does not
@@ -111,7 +111,7 @@ impl TableCopier<'_> {
         let end = self.store.dispatched().0;
         self.queues.take_deletions(self.deleted_topics.reached(PhysicalOffset(end)))?;
         // By topic and queue id, the position of the newest message.
-        let mut newest = BTreeMap::<(String, i32), u64>::new();
+        let mut newest = BTreeMap::<TopicQueue<String, i32>, u64>::new();
         let (mut groups, mut logged) = (BTreeSet::new(), Deletions::new());
         self.store.walk(PhysicalOffset(from), &mut |record| {
             if now.since(record.store_timestamp()) >= ADOPTED_MS {
@@ -123,16 +123,17 @@ impl TableCopier<'_> {
             {
                 groups.insert(pop.group);
             }
-            let (topic, queue) = destination(record);
+            let TopicQueue { topic, queue } = destination(record);
             if !self.tables.topics.has_queue(topic, queue) && !self.system_topics.contains(topic) {
-                newest.insert((topic.to_owned(), queue), record.physical_offset() as u64);
+                let key = TopicQueue { topic: topic.to_owned(), queue };
+                newest.insert(key, record.physical_offset() as u64);
             }
         })?;
         self.queues.take_deletions(logged)?;
         let deleted = self.deleted_topics.all();
-        newest.retain(|(topic, _), at| deleted.get(topic).is_none_or(|end| *at >= *end));
+        newest.retain(|key, at| deleted.get(&key.topic).is_none_or(|end| *at >= *end));
         // The highest id of each topic comes last.
-        let queues: BTreeMap<_, _> = newest.into_keys().collect();
+        let queues: BTreeMap<_, _> = newest.into_keys().map(|key| (key.topic, key.queue)).collect();
         // Popped messages of an unknown group would not be delivered again.
         for group in groups {
             self.tables.groups.find(&group, self.settings.auto_create_groups(), now)?;
@@ -170,7 +171,7 @@ impl TableCopier<'_> {
     /// committed here stay, and are then sent to the master.
     pub(crate) fn take_offsets(&self, table: ConsumerOffsets, at: Option<u64>, now: Millis) {
         let Ok(()) = self.agreement.take_copy(at, || {
-            self.tables.offsets.copy_from_master(table, self.store.is_raft());
+            self.tables.offsets.copy_from_master(table, self.tables.are_logged());
             Ok::<_, Infallible>(())
         });
         self.scheduler.wake_to_save_offsets(now);
@@ -212,7 +213,7 @@ impl TableCopier<'_> {
             commit_offset: commit.offset,
         });
         request.fields.push(ONLY_FORWARD, "true");
-        if self.store.is_raft() {
+        if self.tables.are_logged() {
             request.fields.push(TABLES_AT, self.tables.records_read().to_string());
         }
         request

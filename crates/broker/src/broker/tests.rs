@@ -7,6 +7,7 @@ use skua_protocol::header::Fields;
 use skua_protocol::{Command, RequestCode, ResponseCode, frame, json};
 
 use super::*;
+use crate::group_queue::GroupQueue;
 use crate::identity::since_month_start;
 use crate::test_broker::TestBroker;
 use crate::test_peer::TestPeer;
@@ -32,7 +33,11 @@ fn as_probed() -> TestBroker {
     let subscription = SubscriptionData::by_tags("WireTJ", "*", Millis(1_795_466_194_822));
     test.beat(&test.peer, "CGJ", vec![subscription]);
     for (queue, offset) in [(0, 0), (1, 2), (2, 3), (3, 1)] {
-        test.broker.tables.offsets.commit("CGJ", "WireTJ", queue, offset, test.now);
+        test.broker.tables.offsets.commit(
+            GroupQueue { topic: "WireTJ", group: "CGJ", queue },
+            offset,
+            test.now,
+        );
     }
     test
 }
@@ -234,7 +239,11 @@ fn everything_is_there_again_after_a_restart() {
     let mut test = TestBroker::new();
     test.send("Orders", 0, "", "x");
     test.beat(&test.peer, "g", vec![SubscriptionData::by_tags("Orders", "*", test.now)]);
-    test.broker.tables.offsets.commit("g", "Orders", 0, 1, test.now);
+    test.broker.tables.offsets.commit(
+        GroupQueue { topic: "Orders", group: "g", queue: 0 },
+        1,
+        test.now,
+    );
     test.broker.scheduler().wake_to_save_offsets(test.now);
     let next = test.run_after(0).expect("offsets are to be saved");
     assert!(next <= test.now.plus(5_000));
@@ -244,7 +253,10 @@ fn everything_is_there_again_after_a_restart() {
             && test.broker.tables.topics.contains("%RETRY%g")
     );
     assert!(test.broker.tables.groups.contains("g"));
-    assert_eq!(test.broker.tables.offsets.committed("g", "Orders", 0), Some(1));
+    assert_eq!(
+        test.broker.tables.offsets.committed(GroupQueue { topic: "Orders", group: "g", queue: 0 }),
+        Some(1)
+    );
     assert_eq!(test.stored("Orders", 0).len(), 1);
 }
 
@@ -271,7 +283,14 @@ fn a_deleted_topic_is_gone_with_its_offsets_and_messages() {
     let delete = RequestCode::DeleteTopicInBroker as i32;
     assert_eq!(test.raw(delete, fields, "").code, ResponseCode::Success as i32);
     assert!(!test.broker.tables.topics.contains("WireTJ"));
-    assert_eq!(test.broker.tables.offsets.committed("CGJ", "WireTJ", 1), None);
+    assert_eq!(
+        test.broker.tables.offsets.committed(GroupQueue {
+            topic: "WireTJ",
+            group: "CGJ",
+            queue: 1
+        }),
+        None
+    );
     test.create_topic(TopicConfig::new("WireTJ", 4, 6));
     test.send("WireTJ", 0, "", "new");
     assert_eq!(test.stored("WireTJ", 0).len(), 1);
@@ -356,7 +375,7 @@ fn lists_of_topics_and_groups_are_deleted_unless_a_name_is_refused() {
     for name in ["A", "B", "C"] {
         test.create_topic(skua_protocol::body::TopicConfig::new(name, 1, 6));
         test.beat(&test.peer, name, Vec::new());
-        tables.offsets.commit(name, "C", 0, 1, test.now);
+        tables.offsets.commit(GroupQueue { topic: "C", group: name, queue: 0 }, 1, test.now);
     }
     let invalid = skua_protocol::ResponseCode::InvalidParameter as i32;
     assert_eq!(code(5002, r#"{"topicList":["C","TBW102"]}"#), invalid);
@@ -365,7 +384,8 @@ fn lists_of_topics_and_groups_are_deleted_unless_a_name_is_refused() {
     assert_eq!(code(5002, r#"{"topicList":["A","B","A"]}"#), 0);
     assert_eq!(code(5003, r#"{"groupNameList":["A","B"],"cleanOffset":true}"#), 0);
     for name in ["A", "B", "C"] {
-        let has_offset = tables.offsets.committed(name, "C", 0).is_some();
+        let has_offset =
+            tables.offsets.committed(GroupQueue { topic: "C", group: name, queue: 0 }).is_some();
         assert_eq!(
             [tables.topics.contains(name), tables.groups.contains(name), has_offset],
             [name == "C"; 3]

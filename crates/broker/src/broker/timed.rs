@@ -89,7 +89,7 @@ impl Broker {
     }
 
     /// Does all work that is due. Returns when to call this again, unless
-    /// [`Outside::wake`](crate::Outside) asks for an earlier time. May wait for the disk. Must not
+    /// [`BrokerRuntime::wake`](crate::BrokerRuntime) asks for an earlier time. May wait for the disk. Must not
     /// run twice at the same time.
     pub fn run_due(&self, now: Millis) -> Option<Millis> {
         let _running = lock(&self.clock.running);

@@ -25,6 +25,7 @@ use crate::client::Producers;
 use crate::clock::{Clock, earlier, is_due};
 use crate::delay::DelayLevels;
 use crate::escaped::{Escaped, Key};
+use crate::group_queue::GroupQueue;
 use crate::identity::Identity;
 use crate::role::{Role, RoleState};
 use crate::settings::LiveSettings;
@@ -388,7 +389,9 @@ impl Transactions {
         if *kept != Some(progress) {
             let offsets = &broker.tables.offsets;
             let commit = |topic, offset: u64| {
-                offsets.commit(TRANSACTION_GROUP, topic, HALF_QUEUE.0 as i32, offset as i64, now);
+                let key =
+                    GroupQueue { topic, group: TRANSACTION_GROUP, queue: HALF_QUEUE.0 as i32 };
+                offsets.commit(key, offset as i64, now);
             };
             commit(HALF_TOPIC, progress.half);
             commit(OP_HALF_TOPIC, progress.op);
@@ -400,7 +403,10 @@ impl Transactions {
 
     /// Whether the offsets were set by an operator.
     fn offsets_were_set(&self, broker: &TransactionContext<'_>) -> bool {
-        let committed = |topic| broker.tables.offsets.committed(TRANSACTION_GROUP, topic, 0);
+        let committed = |topic| {
+            let key = GroupQueue { topic, group: TRANSACTION_GROUP, queue: 0 };
+            broker.tables.offsets.committed(key)
+        };
         let (half, op) = (committed(HALF_TOPIC), committed(OP_HALF_TOPIC));
         let same = |there: Option<i64>, kept: u64| there.is_none_or(|there| there == kept as i64);
         let kept = *lock(&self.kept);
@@ -469,12 +475,9 @@ fn stored_progress(broker: &TransactionContext<'_>) -> TransactionOffsets {
         let store = broker.store;
         let end = store.max_offset(topic, HALF_QUEUE).map_or(0, |end| end.0);
         let first = store.min_offset(topic, HALF_QUEUE).map_or(0, |first| first.0);
-        broker.tables.offsets.take_reset(TRANSACTION_GROUP, topic, HALF_QUEUE.0 as i32);
-        let committed = broker
-            .tables
-            .offsets
-            .committed(TRANSACTION_GROUP, topic, HALF_QUEUE.0 as i32)
-            .unwrap_or(0);
+        let key = GroupQueue { topic, group: TRANSACTION_GROUP, queue: HALF_QUEUE.0 as i32 };
+        broker.tables.offsets.take_reset(key);
+        let committed = broker.tables.offsets.committed(key).unwrap_or(0);
         u64::try_from(committed).unwrap_or(0).clamp(first.min(end), end)
     };
     TransactionOffsets { half: of(HALF_TOPIC), op: of(OP_HALF_TOPIC) }

@@ -31,7 +31,7 @@ impl Journal {
         self.is_kept.load(Ordering::Acquire)
     }
 
-    pub fn push(&self, topic: &str, group: &str, queue: i32) {
+    pub fn push(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) {
         lock(&self.changes).keys.push(GroupQueue {
             topic: topic.into(),
             group: group.into(),
@@ -55,8 +55,9 @@ impl Journal {
 impl ConsumerOffsets {
     /// Writes the committed offset of a queue to the log if it is not there, because an answer has
     /// it.
-    pub fn log_committed(&self, group: &str, topic: &str, queue: i32) {
-        if !self.journal.is_kept() || self.committed(group, topic, queue).is_none() {
+    pub fn log_committed(&self, key: GroupQueue<&str>) {
+        let GroupQueue { topic, group, queue } = key;
+        if !self.journal.is_kept() || self.committed(key).is_none() {
             return;
         }
         let is_new = self.with_mut(group, topic, |progress| {
@@ -66,7 +67,7 @@ impl ConsumerOffsets {
             })
         });
         if is_new {
-            self.journal.push(topic, group, queue);
+            self.journal.push(key);
         }
     }
 }
@@ -143,7 +144,7 @@ impl LoggedTable for ConsumerOffsets {
                     marks.is_for_log()
                 };
                 if self.with_mut(group, topic, is_for_log) {
-                    self.journal.push(topic, group, queue);
+                    self.journal.push(GroupQueue { topic, group, queue });
                 }
             }
         }

@@ -82,13 +82,13 @@ mod tests {
         let pop = |from: i64, end: u64, confirmed: u64| {
             let (end, confirmed) = (PhysicalOffset(end), PhysicalOffset(confirmed));
             offsets.note_pop(GroupQueue { topic: "T", group: "g", queue: 0 }, from, end, confirmed);
-            offsets.commit("g", "T", 0, from + 10, Millis(0));
+            offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, from + 10, Millis(0));
         };
         pop(0, 100, 0);
         pop(10, 200, 100);
         pop(20, 300, 100);
-        assert_eq!(offsets.committed("g", "T", 0), Some(30));
+        assert_eq!(offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }), Some(30));
         offsets.end_journal(PhysicalOffset(200));
-        assert_eq!(offsets.committed("g", "T", 0), Some(20));
+        assert_eq!(offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }), Some(20));
     }
 }

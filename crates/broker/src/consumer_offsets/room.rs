@@ -144,6 +144,7 @@ mod tests {
     use skua_protocol::Millis;
 
     use super::*;
+    use crate::group_queue::GroupQueue;
 
     fn holder(last: u8) -> Holder {
         Holder::at(Ipv4Addr::new(10, 0, 0, last).into())
@@ -158,7 +159,11 @@ mod tests {
                 let full = table.make_room(&group, "wide", 0..4096, || holder(by)).is_err();
                 if !full {
                     (0..4096).for_each(|queue| {
-                        table.commit(&group, "wide", queue, i64::MIN, Millis(0));
+                        table.commit(
+                            GroupQueue { topic: "wide", group: &group, queue },
+                            i64::MIN,
+                            Millis(0),
+                        );
                     });
                 }
                 full

@@ -5,6 +5,7 @@ use skua_seeds::Random;
 use super::*;
 use crate::files::SaveError;
 use crate::files::tests::MemoryFiles;
+use crate::group_queue::GroupQueue;
 
 fn file_with(content: &[u8]) -> ConfigFile {
     let file = ConfigFile::new(Arc::new(MemoryFiles::default()), FILE);
@@ -20,35 +21,35 @@ fn offsets() -> ConsumerOffsets {
 #[test]
 fn a_commit_is_read_back_and_may_go_back() {
     let table = offsets();
-    assert_eq!(table.committed("g", "t", 0), None);
-    table.commit("g", "t", 0, 5, Millis(8));
-    table.commit("g", "t", 0, 3, Millis(8));
-    assert_eq!(table.committed("g", "t", 0), Some(3));
-    assert_eq!(table.committed("g", "t", 1), None);
-    assert_eq!(table.committed("h", "t", 0), None);
+    assert_eq!(table.committed(GroupQueue { topic: "t", group: "g", queue: 0 }), None);
+    table.commit(GroupQueue { topic: "t", group: "g", queue: 0 }, 5, Millis(8));
+    table.commit(GroupQueue { topic: "t", group: "g", queue: 0 }, 3, Millis(8));
+    assert_eq!(table.committed(GroupQueue { topic: "t", group: "g", queue: 0 }), Some(3));
+    assert_eq!(table.committed(GroupQueue { topic: "t", group: "g", queue: 1 }), None);
+    assert_eq!(table.committed(GroupQueue { topic: "t", group: "h", queue: 0 }), None);
 }
 
 #[test]
 fn a_reset_mark_stands_until_a_pull_takes_it() {
     let table = offsets();
-    table.commit("g", "t", 0, 5, Millis(8));
-    table.reset("g", "t", 0, 1);
-    assert!(table.is_reset("g", "t", 0));
-    assert_eq!(table.committed("g", "t", 0), Some(1));
-    assert_eq!(table.take_reset("g", "t", 0), Some(1));
-    assert_eq!(table.take_reset("g", "t", 0), None);
-    assert_eq!(table.committed("g", "t", 0), Some(1));
+    table.commit(GroupQueue { topic: "t", group: "g", queue: 0 }, 5, Millis(8));
+    table.reset(GroupQueue { topic: "t", group: "g", queue: 0 }, 1);
+    assert!(table.is_reset(GroupQueue { topic: "t", group: "g", queue: 0 }));
+    assert_eq!(table.committed(GroupQueue { topic: "t", group: "g", queue: 0 }), Some(1));
+    assert_eq!(table.take_reset(GroupQueue { topic: "t", group: "g", queue: 0 }), Some(1));
+    assert_eq!(table.take_reset(GroupQueue { topic: "t", group: "g", queue: 0 }), None);
+    assert_eq!(table.committed(GroupQueue { topic: "t", group: "g", queue: 0 }), Some(1));
 }
 
 #[test]
 fn the_file_reads_back_and_javas_bare_keys_read_too() {
     let table = offsets();
-    table.commit("g", "t", 0, 5, Millis(8));
-    table.commit("g", "t", 3, 6, Millis(9));
+    table.commit(GroupQueue { topic: "t", group: "g", queue: 0 }, 5, Millis(8));
+    table.commit(GroupQueue { topic: "t", group: "g", queue: 3 }, 6, Millis(9));
     table.note_pull("g", "t", Pulled { queue: 0, next: 9, by: None });
     let copy = offsets();
     copy.load(&file_with(&table.encode_for_slaves())).expect("own file");
-    assert_eq!(copy.committed("g", "t", 3), Some(6));
+    assert_eq!(copy.committed(GroupQueue { topic: "t", group: "g", queue: 3 }), Some(6));
     assert_eq!(*lock(&copy.version), DataVersion { counter: 1, state_version: 0, timestamp: 9 });
     let java = br#"{
 	"dataVersion":{"counter":0,"stateVersion":0,"timestamp":1795465088933},
@@ -59,7 +60,7 @@ fn the_file_reads_back_and_javas_bare_keys_read_too() {
 		}}
 }"#;
     copy.load(&file_with(java)).expect("Java's file");
-    assert_eq!(copy.committed("CG", "TopicA", 1), Some(4));
+    assert_eq!(copy.committed(GroupQueue { topic: "TopicA", group: "CG", queue: 1 }), Some(4));
 }
 
 #[test]
@@ -72,9 +73,9 @@ fn a_broken_file_is_an_error_and_changes_nothing() {
 #[test]
 fn topics_and_groups_are_found_by_each_other_and_forgotten() {
     let table = offsets();
-    table.commit("g", "t", 0, 1, Millis(0));
-    table.commit("g", "u", 0, 1, Millis(0));
-    table.commit("h", "t", 0, 1, Millis(0));
+    table.commit(GroupQueue { topic: "t", group: "g", queue: 0 }, 1, Millis(0));
+    table.commit(GroupQueue { topic: "u", group: "g", queue: 0 }, 1, Millis(0));
+    table.commit(GroupQueue { topic: "t", group: "h", queue: 0 }, 1, Millis(0));
     table.note_pull("only-pulled", "t", Pulled { queue: 0, next: 1, by: None });
     assert_eq!(table.topics_of("g"), ["t".to_owned(), "u".to_owned()].into());
     assert_eq!(table.groups_of("t"), ["g".to_owned(), "h".to_owned()].into());
@@ -88,7 +89,7 @@ fn topics_and_groups_are_found_by_each_other_and_forgotten() {
 fn an_unchanged_table_is_not_written_again() {
     let table = offsets();
     assert!(table.encode_if_changed(PhysicalOffset(0)).is_none());
-    table.commit("g", "t", 0, 1, Millis(0));
+    table.commit(GroupQueue { topic: "t", group: "g", queue: 0 }, 1, Millis(0));
     assert!(table.encode_if_changed(PhysicalOffset(0)).is_some());
     assert!(table.encode_if_changed(PhysicalOffset(0)).is_none());
 }
@@ -126,15 +127,18 @@ fn play(seed: u64) {
         let key = (group, topic, queue);
         match chance.below(16) {
             0..=7 | 14 => {
-                table.commit(&g, &t, queue, offset, Millis(step));
+                table.commit(GroupQueue { topic: &t, group: &g, queue }, offset, Millis(step));
                 known.insert(key, offset);
             }
             8 => {
-                table.reset(&g, &t, queue, offset);
+                table.reset(GroupQueue { topic: &t, group: &g, queue }, offset);
                 known.insert(key, offset);
                 resets.insert(key, offset);
             }
-            9 => assert_eq!(table.take_reset(&g, &t, queue), resets.remove(&key)),
+            9 => assert_eq!(
+                table.take_reset(GroupQueue { topic: &t, group: &g, queue }),
+                resets.remove(&key)
+            ),
             10 => table.note_pull(&g, &t, Pulled { queue, next: offset, by: None }),
             11 => {
                 table.remove_topic(&t);
@@ -170,7 +174,10 @@ fn play(seed: u64) {
         assert_eq!(committed(&table), known, "after step {step}");
         for (key, offset) in &resets {
             let (g, t) = (format!("g{}", key.0), format!("t{}", key.1));
-            assert!(table.is_reset(&g, &t, key.2), "reset to {offset} forgotten at step {step}");
+            assert!(
+                table.is_reset(GroupQueue { topic: &t, group: &g, queue: key.2 }),
+                "reset to {offset} forgotten at step {step}"
+            );
         }
     }
 }

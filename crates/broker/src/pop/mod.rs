@@ -27,6 +27,7 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId};
 use skua_store::{Epoch, Receipt};
 
 use crate::files::{ConfigFile, LoadError};
+use crate::group_queue::GroupQueue;
 use crate::group_users::GroupUsers;
 use modes::Modes;
 use revive::Revival;
@@ -120,16 +121,16 @@ impl PopState {
     }
 
     /// Messages of a queue that a group has popped and not acknowledged.
-    pub fn in_flight(&self, topic: &str, group: &str, queue: i32) -> usize {
-        self.revivals.iter().map(|revival| lock(revival).in_flight(topic, group, queue)).sum()
+    pub fn in_flight(&self, key: GroupQueue<&str>) -> usize {
+        self.revivals.iter().map(|revival| lock(revival).in_flight(key)).sum()
     }
 
-    fn stripe_of(&self, topic: &str, group: &str, queue: i32) -> usize {
-        self.hasher.hash_one((topic, group, queue)) as usize % STRIPES
+    fn stripe_of(&self, key: GroupQueue<&str>) -> usize {
+        self.hasher.hash_one(key) as usize % STRIPES
     }
 
-    fn stripe(&self, topic: &str, group: &str, queue: i32) -> &Mutex<()> {
-        &self.stripes[self.stripe_of(topic, group, queue)]
+    fn stripe(&self, key: GroupQueue<&str>) -> &Mutex<()> {
+        &self.stripes[self.stripe_of(key)]
     }
 
     /// Locks queues, so that no pop uses them. Waits for running pops.
@@ -141,7 +142,8 @@ impl PopState {
     ) -> Vec<MutexGuard<'_, ()>> {
         // Lock each stripe once and in the same order. Otherwise two threads could wait for each
         // other.
-        let stripes: BTreeSet<usize> = queues.map(|q| self.stripe_of(topic, group, q)).collect();
+        let stripes: BTreeSet<usize> =
+            queues.map(|queue| self.stripe_of(GroupQueue { topic, group, queue })).collect();
         stripes.into_iter().map(|stripe| lock(&self.stripes[stripe])).collect()
     }
 
@@ -151,17 +153,12 @@ impl PopState {
     }
 
     /// Locks a queue, so that no other pop uses it; `None` if a pop is using it now.
-    pub fn try_lock_queue(
-        &self,
-        topic: &str,
-        group: &str,
-        queue: i32,
-    ) -> Option<MutexGuard<'_, ()>> {
-        try_lock(self.stripe(topic, group, queue))
+    pub fn try_lock_queue(&self, key: GroupQueue<&str>) -> Option<MutexGuard<'_, ()>> {
+        try_lock(self.stripe(key))
     }
 
     /// Like [`try_lock_queue`](Self::try_lock_queue), but waits.
-    pub fn lock_queue(&self, topic: &str, group: &str, queue: i32) -> MutexGuard<'_, ()> {
-        lock(self.stripe(topic, group, queue))
+    pub fn lock_queue(&self, key: GroupQueue<&str>) -> MutexGuard<'_, ()> {
+        lock(self.stripe(key))
     }
 }

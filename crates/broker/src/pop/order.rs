@@ -108,7 +108,7 @@ struct Table {
 }
 
 impl Table {
-    fn note(&mut self, topic: &str, group: &str, queue: i32) {
+    fn note(&mut self, GroupQueue { topic, group, queue }: GroupQueue<&str>) {
         self.changes += 1;
         if self.journal.is_kept() {
             self.journal.note(&name(&key(topic, group), queue));
@@ -127,7 +127,7 @@ impl Table {
             Some(info) => {
                 self.infos.entry(key.to_owned()).or_default().insert(queue, info);
                 if let Some((topic, group)) = key.split_once(SEPARATOR) {
-                    self.plan(topic, group, queue);
+                    self.plan(GroupQueue { topic, group, queue });
                 }
             }
             None => {
@@ -162,7 +162,7 @@ impl Table {
         File { table: infos.collect() }
     }
 
-    fn plan(&mut self, topic: &str, group: &str, queue: i32) {
+    fn plan(&mut self, GroupQueue { topic, group, queue }: GroupQueue<&str>) {
         let info = self.infos.get(&key(topic, group)).and_then(|queues| queues.get(&queue));
         if let Some(at) = info.and_then(|info| info.blocked_until(0)) {
             let key = GroupQueue { topic: topic.to_owned(), group: group.to_owned(), queue };
@@ -234,7 +234,7 @@ impl Orders {
             })
             .collect();
         for GroupQueue { topic, group, queue } in keys {
-            table.plan(&topic, &group, queue);
+            table.plan(GroupQueue { topic: &topic, group: &group, queue });
         }
         Ok(Self { table: Mutex::new(table), file: Some(file) })
     }
@@ -242,14 +242,13 @@ impl Orders {
     /// Notes a pop. Returns how often its messages were delivered before.
     pub fn popped(
         &self,
-        topic: &str,
-        group: &str,
-        queue: i32,
+        group_queue: GroupQueue<&str>,
         pop: &OrderedPop<'_>,
         now: Millis,
     ) -> Counts {
+        let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
-        table.note(topic, group, queue);
+        table.note(group_queue);
         let queues = table.infos.entry(key(topic, group)).or_default();
         let counts = queues.get(&queue).map_or_else(BTreeMap::new, |before| {
             let counted = before.counts.clone().unwrap_or_default();
@@ -284,16 +283,14 @@ impl Orders {
                 pop_time: pop.pop_time.0,
             },
         );
-        table.plan(topic, group, queue);
+        table.plan(group_queue);
         answer
     }
 
     /// Whether the queue gives no messages to this attempt now.
     pub fn blocks(
         &self,
-        topic: &str,
-        group: &str,
-        queue: i32,
+        GroupQueue { topic, group, queue }: GroupQueue<&str>,
         attempt_id: Option<&str>,
         invisible_time: i64,
         now: Millis,
@@ -308,7 +305,8 @@ impl Orders {
     }
 
     /// Notes an acknowledgement.
-    pub fn ack(&self, topic: &str, group: &str, queue: i32, offset: i64, pop_time: i64) -> Acked {
+    pub fn ack(&self, group_queue: GroupQueue<&str>, offset: i64, pop_time: i64) -> Acked {
+        let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
         let queues = table.infos.get_mut(&key(topic, group));
         let Some(info) = queues.and_then(|queues| queues.get_mut(&queue)) else {
@@ -326,8 +324,8 @@ impl Orders {
         info.acked |= 1 << at;
         let last = info.queue_offsets().last().unwrap_or(offset);
         let next = info.open().next().unwrap_or(last.saturating_add(1));
-        table.note(topic, group, queue);
-        table.plan(topic, group, queue);
+        table.note(group_queue);
+        table.plan(group_queue);
         Acked::Commit(next)
     }
 
@@ -335,25 +333,25 @@ impl Orders {
     /// earlier pop.
     pub fn change(
         &self,
-        topic: &str,
-        group: &str,
-        queue: i32,
+        group_queue: GroupQueue<&str>,
         offset: i64,
         pop_time: i64,
         visible_at: Millis,
     ) {
+        let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
         let queues = table.infos.get_mut(&key(topic, group));
         let Some(info) = queues.and_then(|queues| queues.get_mut(&queue)) else { return };
         if info.pop_time == pop_time && info.queue_offsets().any(|popped| popped == offset) {
             info.visible_at.get_or_insert_default().insert(offset, visible_at.0);
-            table.note(topic, group, queue);
-            table.plan(topic, group, queue);
+            table.note(group_queue);
+            table.plan(group_queue);
         }
     }
 
     /// Hides all messages of a pop until `visible_at`. This does not count as a delivery.
-    pub fn suspend(&self, topic: &str, group: &str, queue: i32, pop_time: i64, visible_at: Millis) {
+    pub fn suspend(&self, group_queue: GroupQueue<&str>, pop_time: i64, visible_at: Millis) {
+        let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
         let queues = table.infos.get_mut(&key(topic, group));
         let Some(info) = queues.and_then(|queues| queues.get_mut(&queue)) else { return };
@@ -362,8 +360,8 @@ impl Orders {
             counts.filter(|count| **count > 0).for_each(|count| *count -= 1);
             info.visible_at = None;
             info.invisible_time = Some(visible_at.since(Millis(pop_time)).max(1));
-            table.note(topic, group, queue);
-            table.plan(topic, group, queue);
+            table.note(group_queue);
+            table.plan(group_queue);
         }
     }
 
@@ -418,12 +416,13 @@ impl Orders {
     }
 
     /// Frees the queue, because an operator has set the group's offset.
-    pub fn clear(&self, topic: &str, group: &str, queue: i32) {
+    pub fn clear(&self, group_queue: GroupQueue<&str>) {
+        let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
         if let Some(queues) = table.infos.get_mut(&key(topic, group))
             && queues.remove(&queue).is_some()
         {
-            table.note(topic, group, queue);
+            table.note(group_queue);
         }
     }
 

@@ -100,9 +100,7 @@ impl<W> Table<W> {
     /// Removes the first poll of a queue for which `leaves` returns true.
     fn take_first(
         &mut self,
-        topic: &str,
-        group: &str,
-        queue: i32,
+        GroupQueue { topic, group, queue }: GroupQueue<&str>,
         leaves: impl Fn(&Parked<W>) -> bool,
     ) -> Option<W> {
         let groups = self.topics.get_mut(topic)?;
@@ -128,19 +126,21 @@ impl<W> Table<W> {
 
     fn take(&mut self, ticket: Ticket) -> Option<W> {
         let PollKey { topic, group, queue } = self.tickets.remove(&ticket)?;
-        self.take_first(&topic, &group, queue, |parked| parked.ticket == ticket)
+        self.take_first(GroupQueue { topic: &topic, group: &group, queue }, |parked| {
+            parked.ticket == ticket
+        })
     }
 
     /// Removes a poll that waits for all queues of a topic, else a poll for one of them.
     fn take_any(&mut self, topic: &str, group: &str) -> Option<W> {
         let queue = *self.topics.get(topic)?.get(group)?.keys().next()?;
-        self.take_first(topic, group, queue, |_| true)
+        self.take_first(GroupQueue { topic, group, queue }, |_| true)
     }
 }
 
 impl<W: LongPoll> Polls<W> {
     /// The number of polls of a group for a queue.
-    pub fn parked_at(&self, topic: &str, group: &str, queue: i32) -> usize {
+    pub fn parked_at(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> usize {
         let table = lock(&self.table);
         let queues = table.topics.get(topic).and_then(|groups| groups.get(group));
         queues.and_then(|queues| queues.get(&queue)).map_or(0, VecDeque::len)
@@ -238,8 +238,10 @@ impl<W: LongPoll> Polls<W> {
             let mut woken = Vec::new();
             for group in groups {
                 let wants = |parked: &Parked<W>| parked.wanted.wants(tags_code, record);
-                woken.extend(table.take_first(topic, &group, ANY_QUEUE, wants));
-                woken.extend(table.take_first(topic, &group, queue, wants));
+                woken.extend(
+                    table.take_first(GroupQueue { topic, group: &group, queue: ANY_QUEUE }, wants),
+                );
+                woken.extend(table.take_first(GroupQueue { topic, group: &group, queue }, wants));
             }
             woken
         });
@@ -247,11 +249,11 @@ impl<W: LongPoll> Polls<W> {
     }
 
     /// Wakes one poll, because a queue may have more messages.
-    pub fn more(&self, topic: &str, group: &str, queue: i32) {
+    pub fn more(&self, key: GroupQueue<&str>) {
         if self.parked.load(Ordering::SeqCst) == 0 {
             return;
         }
-        let woken = self.with(|table| table.take_first(topic, group, queue, |_| true));
+        let woken = self.with(|table| table.take_first(key, |_| true));
         woken.into_iter().for_each(|wanted| wanted.wake(Woken::Arrival));
     }
 

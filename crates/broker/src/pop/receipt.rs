@@ -1,7 +1,7 @@
 //! Receipts, with which clients acknowledge popped messages (Java: `ExtraInfoUtil`). The answer to
 //! a pop has the texts from which the client builds them.
 
-use skua_protocol::names::{PREFIXED_TOPIC_LEN_MAX, RETRY_PREFIX};
+use skua_protocol::names::{PREFIXED_TOPIC_LEN_MAX, RETRY_PREFIX, pop_topic_kind};
 use skua_protocol::record::body_crc;
 
 /// The revive queue id in receipts of ordered pops, which have no check point.
@@ -30,7 +30,7 @@ pub fn shortened(topic: &str) -> Option<String> {
     if topic.len() <= PREFIXED_TOPIC_LEN_MAX || !topic.starts_with(RETRY_PREFIX) {
         return None;
     }
-    let separator = if kind(topic) == '2' { '+' } else { '_' };
+    let separator = if pop_topic_kind(topic) == '2' { '+' } else { '_' };
     let end = format!("{separator}{:08x}", body_crc(topic.as_bytes()));
     Some(format!("{}{end}", topic.get(..PREFIXED_TOPIC_LEN_MAX - end.len())?))
 }
@@ -50,15 +50,6 @@ pub fn is_shared_with(topic: &str, group: &str) -> bool {
 pub fn normal_topic<'a>(topic: &'a str, group: &str) -> &'a str {
     let of_group = topic.strip_prefix(RETRY_PREFIX).and_then(|rest| rest.strip_prefix(group));
     of_group.and_then(|rest| rest.strip_prefix(['+', '_'])).unwrap_or(topic)
-}
-
-/// The type of a topic in answers: 0 normal, 1 and 2 the two forms of retry topics.
-fn kind(topic: &str) -> char {
-    match topic.strip_prefix(RETRY_PREFIX) {
-        None => '0',
-        Some(rest) if rest.contains('+') => '2',
-        Some(_) => '1',
-    }
 }
 
 /// The topic of an item in a batch of acknowledgements; `None` if the type is unknown.
@@ -132,7 +123,7 @@ impl Receipt {
         format!(
             "{start_offset} {pop_time} {invisible_time} {revive_queue} {} {broker_name} {queue} \
              {offset}",
-            kind(topic)
+            pop_topic_kind(topic)
         )
     }
 }
@@ -155,7 +146,7 @@ impl Texts {
     /// Adds the messages of one queue.
     pub fn add(&mut self, topic: &str, queue: i32, start: i64, offsets: &[i64]) {
         use std::fmt::Write as _;
-        let kind = kind(topic);
+        let kind = pop_topic_kind(topic);
         separate(&mut self.start_offsets);
         let _ = write!(self.start_offsets, "{kind} {queue} {start}");
         separate(&mut self.message_offsets);
@@ -170,7 +161,7 @@ impl Texts {
     /// `least`, the lowest count of the queue.
     pub fn add_counts(&mut self, topic: &str, queue: i32, counts: &[(i64, i32)], least: i32) {
         use std::fmt::Write as _;
-        let kind = kind(topic);
+        let kind = pop_topic_kind(topic);
         for (offset, count) in counts {
             separate(&mut self.order_counts);
             let _ = write!(self.order_counts, "{kind} qo{queue}%{offset} {count}");

@@ -166,7 +166,7 @@ impl Revival {
         self.early.first_key_value().map_or(pending, |(&first, _)| first.min(pending))
     }
 
-    pub fn in_flight(&self, topic: &str, group: &str, queue: i32) -> usize {
+    pub fn in_flight(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> usize {
         let (Some(topic), Some(group)) = (self.names.get(topic), self.names.get(group)) else {
             return 0;
         };

@@ -491,7 +491,14 @@ fn ordered_pops_keep_their_order_over_restarts() {
                     sent += 1;
                     visible_at.push(0);
                 }
-                3..=5 if !orders.blocks(TOPIC, "g", 0, None, 0, Millis(now)) => {
+                3..=5
+                    if !orders.blocks(
+                        GroupQueue { topic: TOPIC, group: "g", queue: 0 },
+                        None,
+                        0,
+                        Millis(now),
+                    ) =>
+                {
                     let end = sent.min(committed + 1 + dice.below(4) as i64);
                     let offsets: Vec<i64> = (committed..end).collect();
                     if offsets.is_empty() {
@@ -510,7 +517,11 @@ fn ordered_pops_keep_their_order_over_restarts() {
                         invisible_time,
                         offsets: &offsets,
                     };
-                    orders.popped(TOPIC, "g", 0, &pop, Millis(now));
+                    orders.popped(
+                        GroupQueue { topic: TOPIC, group: "g", queue: 0 },
+                        &pop,
+                        Millis(now),
+                    );
                 }
                 6..=8 if !held.is_empty() => {
                     let (offset, pop_time) =
@@ -518,7 +529,11 @@ fn ordered_pops_keep_their_order_over_restarts() {
                     if offset < committed {
                         continue;
                     }
-                    match orders.ack(TOPIC, "g", 0, offset, pop_time) {
+                    match orders.ack(
+                        GroupQueue { topic: TOPIC, group: "g", queue: 0 },
+                        offset,
+                        pop_time,
+                    ) {
                         Acked::Commit(next) => {
                             assert!(next >= committed, "from {committed} back to {next}");
                             committed = next;
@@ -533,9 +548,19 @@ fn ordered_pops_keep_their_order_over_restarts() {
                 9 if !held.is_empty() => {
                     let (offset, pop_time) = held[dice.below(held.len() as u64) as usize];
                     let time = dice.below(60_000) as i64;
-                    orders.change(TOPIC, "g", 0, offset, pop_time, Millis(now + time));
+                    orders.change(
+                        GroupQueue { topic: TOPIC, group: "g", queue: 0 },
+                        offset,
+                        pop_time,
+                        Millis(now + time),
+                    );
                     // Only if the message belongs to the last pop and is not done.
-                    if orders.blocks(TOPIC, "g", 0, None, 0, Millis(now + time - 1)) {
+                    if orders.blocks(
+                        GroupQueue { topic: TOPIC, group: "g", queue: 0 },
+                        None,
+                        0,
+                        Millis(now + time - 1),
+                    ) {
                         visible_at[offset as usize] = visible_at[offset as usize].min(now + time);
                     }
                 }
@@ -549,15 +574,23 @@ fn ordered_pops_keep_their_order_over_restarts() {
         // In the end all messages come, in order.
         while committed < sent {
             now += 1_000_000;
-            assert!(!orders.blocks(TOPIC, "g", 0, None, 0, Millis(now)));
+            assert!(!orders.blocks(
+                GroupQueue { topic: TOPIC, group: "g", queue: 0 },
+                None,
+                0,
+                Millis(now)
+            ));
             let pop = OrderedPop {
                 attempt_id: None,
                 pop_time: Millis(now),
                 invisible_time: 1000,
                 offsets: &[committed],
             };
-            orders.popped(TOPIC, "g", 0, &pop, Millis(now));
-            assert_eq!(orders.ack(TOPIC, "g", 0, committed, now), Acked::Commit(committed + 1));
+            orders.popped(GroupQueue { topic: TOPIC, group: "g", queue: 0 }, &pop, Millis(now));
+            assert_eq!(
+                orders.ack(GroupQueue { topic: TOPIC, group: "g", queue: 0 }, committed, now),
+                Acked::Commit(committed + 1)
+            );
             committed += 1;
         }
     });

@@ -139,31 +139,32 @@ fn append(
 fn ack_ordered(
     broker: &Broker,
     peer: &Arc<dyn Peer>,
-    GroupQueue { topic, group, queue }: GroupQueue<&str>,
+    key: GroupQueue<&str>,
     offset: i64,
     pop_time: i64,
     now: Millis,
 ) -> Result<(), RequestError> {
-    let committed = || broker.tables.offsets.committed(group, topic, queue).unwrap_or(-1);
+    let GroupQueue { topic, group, queue } = key;
+    let committed = || broker.tables.offsets.committed(key).unwrap_or(-1);
     if offset < committed() || !broker.tables.groups.contains(group) {
         return Ok(());
     }
-    let _guard = broker.pop.lock_queue(topic, group, queue);
+    let _guard = broker.pop.lock_queue(key);
     let before = committed();
     // The deletion of the topic waits only for requests that hold their lock.
     if offset < before || !broker.tables.topics.contains(topic) {
         return Ok(());
     }
-    match broker.tables.orders.ack(topic, group, queue, offset, pop_time) {
+    match broker.tables.orders.ack(key, offset, pop_time) {
         Acked::Commit(next) => {
             check_kept("consumerGroup", group)?;
             broker.tables.offsets.make_room(group, topic, queue..=queue, || peer.holder())?;
-            if !broker.tables.offsets.is_reset(group, topic, queue) {
-                broker.tables.offsets.commit(group, topic, queue, next, now);
+            if !broker.tables.offsets.is_reset(key) {
+                broker.tables.offsets.commit(key, next, now);
             }
             broker.scheduler().wake_to_save_offsets(now);
-            if !broker.tables.orders.blocks(topic, group, queue, None, 0, now) {
-                broker.waiting.wake_pops(topic, group, queue);
+            if !broker.tables.orders.blocks(key, None, 0, now) {
+                broker.waiting.wake_pops(key);
             }
             Ok(())
         }
@@ -331,20 +332,23 @@ fn change_ordered(
     receipt: &Receipt,
     now: Millis,
 ) -> Command {
-    let (topic, group, queue) = (&*header.topic, &*header.consumer_group, header.queue_id);
+    let key = GroupQueue {
+        topic: &*header.topic,
+        group: &*header.consumer_group,
+        queue: header.queue_id,
+    };
     let nothing = || Command::success().with_header(&ChangeMessageInvisibleTimeResponse::default());
-    let is_past =
-        || header.offset < broker.tables.offsets.committed(group, topic, queue).unwrap_or(-1);
+    let is_past = || header.offset < broker.tables.offsets.committed(key).unwrap_or(-1);
     if is_past() {
         return nothing();
     }
-    let _guard = broker.pop.lock_queue(topic, group, queue);
+    let _guard = broker.pop.lock_queue(key);
     if is_past() {
         return nothing();
     }
     let visible_at = now.plus(header.invisible_time);
     let orders = &broker.tables.orders;
-    orders.change(topic, group, queue, header.offset, receipt.pop_time, visible_at);
+    orders.change(key, header.offset, receipt.pop_time, visible_at);
     broker.scheduler().wake_to_save_offsets(now);
     broker.clock.wake_at(visible_at);
     Command::success().with_header(&ChangeMessageInvisibleTimeResponse {

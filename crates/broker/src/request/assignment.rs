@@ -18,7 +18,7 @@ use crate::error::RequestError;
 pub fn query(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let asked: QueryAssignmentBody = json::from_slice(&request.body)?;
-    let route = broker.outside.route(&asked.topic);
+    let route = broker.runtime.route(&asked.topic);
     let broker = broker.clone();
     Ok(Outcome::Later(Box::pin(async move {
         // If no name server knows the topic, use only this broker's queues.

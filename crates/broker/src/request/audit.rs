@@ -9,7 +9,7 @@ mod target;
 use std::sync::Arc;
 
 use skua_protocol::body::{Change, RaftStatus};
-use skua_protocol::request::{GetChanges, RaftControl};
+use skua_protocol::request::GetChanges;
 use skua_protocol::right::Right;
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, ResponseCode, json};
@@ -140,12 +140,11 @@ impl Drop for Begun {
 
 /// The leader and the members of the broker's group; without a group, the broker's own role.
 async fn roles(broker: &Broker) -> Values {
-    if !broker.store.is_raft() {
+    let Some(status) = broker.runtime.group_status() else {
         let role = if broker.role() == Role::Master { "master" } else { "slave" };
         return [(broker.identity.address.clone(), role.to_owned())].into();
-    }
-    let asked = RaftControl { action: "status".into(), id: None, address: None };
-    let body = broker.outside.raft_control(asked).await.unwrap_or_default();
+    };
+    let body = status.await.unwrap_or_default();
     let status: RaftStatus = json::from_trusted(&body).unwrap_or_default();
     let members = status
         .members

@@ -30,11 +30,11 @@ pub fn expired_consume_queues(call: &Call<'_>, _: Command) -> Answer {
 pub fn unused_topics(call: &Call<'_>, _: Command) -> Served {
     let broker = call.broker;
     let mut topics: BTreeSet<_> =
-        broker.store.queue_list()?.into_iter().map(|(topic, _)| topic).collect();
+        broker.store.queue_list()?.into_iter().map(|queue| queue.topic).collect();
     let (is_master, known_until) = (broker.is_master(), broker.controlled.topics_known_until());
     // A slave gets the messages of a new topic before the topic. Followers obey their leader alone.
     let may_be_new = |topic: &str| {
-        broker.store.is_raft() || broker.queues().has_messages_from(topic, known_until)
+        broker.tables.are_logged() || broker.queues().has_messages_from(topic, known_until)
     };
     topics.retain(|topic| {
         !broker.tables.topics.contains(topic)

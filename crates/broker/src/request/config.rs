@@ -13,7 +13,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
     let settings = broker.settings();
     let by =
         if broker.authorizer.is_super(&request) { Editor::SuperUser } else { Editor::Operator };
-    broker.settings.update(&changes, by, &broker.store, &*broker.outside, now)?;
+    broker.settings.update(&changes, by, &broker.store, &*broker.runtime, now)?;
     for warning in changes.iter().filter_map(|entry| settings.warning_of_update(&entry.key)) {
         tracing::warn!("{warning}");
     }

@@ -15,7 +15,7 @@ use futures_util::future::{join, select};
 use skua_protocol::request::QueryConsumerOffsetResponse;
 use skua_protocol::right::Right;
 use skua_protocol::service::{BoxFuture, ConnectionId, Outcome};
-use skua_protocol::{Command, PhysicalOffset, ResponseCode};
+use skua_protocol::{Command, PhysicalOffset, ResponseCode, TopicQueue};
 use skua_store::{Epoch, note_appends};
 
 use super::call::Call;
@@ -25,6 +25,7 @@ use crate::broker::Broker;
 use crate::broker::durability::UnsafeAnswer;
 use crate::broker::lost_offsets::is_new;
 use crate::error::RequestError;
+use crate::replica_set::Quorum;
 use crate::topic_table::note_new_topics;
 
 /// Longest wait of an answer until the name servers know its topics. Clients give up after 3
@@ -78,13 +79,10 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
         Right::Send(_) | Right::Reply(_) => UnsafeAnswer::Status,
         _ => UnsafeAnswer::Error,
     };
-    let store = &call.broker.store;
-    let replication = if store.is_controlled() {
-        Replication::SyncStateSet(store.epoch())
-    } else if store.is_raft() {
-        Replication::Group
-    } else {
-        Replication::Fixed
+    let replication = match call.broker.replica_set.quorum {
+        Quorum::Slaves => Replication::Fixed,
+        Quorum::SyncStateSet => Replication::SyncStateSet(call.broker.store.epoch()),
+        Quorum::Majority => Replication::Group,
     };
     let asked = RequestKind { late, replication, is_one_way: request.is_one_way() };
     run(call.broker, asked, Done::default(), || handle(call, row, request))
@@ -177,17 +175,17 @@ fn when_true(
 }
 
 /// The queue whose offset a client asks for; `None` if that does not matter.
-fn asked_offset(broker: &Broker, request: &Command) -> Option<(String, i32)> {
+fn asked_offset(broker: &Broker, request: &Command) -> Option<TopicQueue<String, i32>> {
     broker.tables.old_offsets.log_end()?;
     let queue = request.fields.get("queueId")?.parse().ok()?;
-    Some((request.fields.get("topic")?.to_owned(), queue))
+    Some(TopicQueue { topic: request.fields.get("topic")?.to_owned(), queue })
 }
 
 /// Remembers the offset in the answer for this connection, if it is from after the loss.
 fn remember_answer(
     broker: &Arc<Broker>,
     connection: ConnectionId,
-    (topic, queue): (String, i32),
+    TopicQueue { topic, queue }: TopicQueue<String, i32>,
     outcome: Outcome,
 ) -> Outcome {
     let Some(log_end) = broker.tables.old_offsets.log_end() else { return outcome };

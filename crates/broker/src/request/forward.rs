@@ -15,7 +15,7 @@ use super::call::Call;
 use super::offset;
 use crate::broker::Broker;
 use crate::error::RequestError;
-use crate::outside::CallFailed;
+use crate::runtime::CallFailed;
 use crate::tables::SET_BACK_AT;
 
 /// A field of an answer: the broker is not the master and has done nothing.
@@ -64,7 +64,7 @@ async fn call_master(broker: &Arc<Broker>, request: Command, now: Millis) -> Opt
         let changed = broker.role_changed();
         let again_at = match broker.master_address() {
             Some(master) => {
-                let call = broker.outside.call(&master, request.clone(), timeout_ms as u64);
+                let call = broker.runtime.call(&master, request.clone(), timeout_ms as u64);
                 match call.await {
                     Ok(answer) if answer.fields.get(NOT_TAKEN).is_none() => {
                         return Some(answer);

@@ -27,8 +27,7 @@ pub fn exchange(call: &Call<'_>, request: Command) -> Answer {
     let mut answer = ExchangeBrokerHaInfoResponse::default();
     if let Some(address) = header.master_ha_address.filter(|address| !address.is_empty()) {
         if broker.role.is_slave() {
-            broker.outside.master_is_at(&address, header.master_address.as_deref());
-            broker.master_has_moved();
+            broker.runtime.master_is_at(&address, header.master_address.as_deref());
         }
     } else if !broker.role.is_slave() {
         answer.master_ha_address = Some(broker.ha_address().into());
@@ -37,7 +36,7 @@ pub fn exchange(call: &Call<'_>, request: Command) -> Answer {
     }
     let mut answer = Command::success().with_header(&answer);
     // Only a slave that replicates with epochs reads this field.
-    if broker.outside.epochs().is_some() {
+    if broker.runtime.epochs().is_some() {
         answer.fields.push(IS_SKUA, "true");
     }
     Ok(answer)
@@ -48,7 +47,7 @@ pub fn epochs(call: &Call<'_>, _: Command) -> Answer {
     let broker = call.broker;
     // Java's text.
     let refusal = || RequestError::Other("this request only for controllerMode ".into());
-    let epochs = broker.outside.epochs().ok_or_else(refusal)?;
+    let epochs = broker.runtime.epochs().ok_or_else(refusal)?;
     let entries = epochs.with_ends(i64::MAX as u64).map(|(entry, end)| Epoch {
         epoch: entry.epoch,
         start_offset: entry.start as i64,
@@ -73,7 +72,7 @@ pub fn epochs(call: &Call<'_>, _: Command) -> Answer {
 /// Handles the notice of an election. The broker asks its controller, because anybody could have sent
 /// the notice.
 pub fn role_changed(call: &Call<'_>, _: Command) -> Answer {
-    call.broker.outside.ask_controller();
+    call.broker.runtime.ask_controller();
     Ok(Command::success())
 }
 
@@ -89,8 +88,8 @@ const HEARD_MS: u64 = 3000;
 /// Java: `haMaxGapNotInSync`. A slave that lags more is not in sync.
 const NEAR: u64 = 256 << 20;
 
-/// A field of request 907 and of its answer, with which a follower asks for the origin of the broker's
-/// group. The answer of a broker outside a group has the value `none`.
+/// A field of request 907 and of its answer, with which a broker asks another one for its replica set
+/// id, or for the origin of its Raft group. The answer of a broker without either has the value `none`.
 pub const GROUP_ORIGIN: &str = "groupOrigin";
 
 pub fn status(call: &Call<'_>, request: Command) -> Outcome {
@@ -102,11 +101,11 @@ pub fn status(call: &Call<'_>, request: Command) -> Outcome {
         }
         answer
     };
-    if !broker.store.is_raft() {
-        return reply(status_of_pair(broker).map(|answer| with_origin(answer, None)));
-    }
-    let asked = RaftControl { action: "status".into(), id: None, address: None };
-    let (broker, done) = (broker.clone(), broker.outside.raft_control(asked));
+    let Some(done) = broker.runtime.group_status() else {
+        let id = broker.runtime.replica_set_id().map(|id| id.to_string());
+        return reply(status_of_pair(broker).map(|answer| with_origin(answer, id)));
+    };
+    let broker = broker.clone();
     Outcome::Later(Box::pin(async move {
         let seen = done.await.and_then(|body| {
             json::from_slice::<RaftStatus>(&body).map_err(|error| error.to_string())
@@ -203,7 +202,7 @@ pub fn reset_flushed(call: &Call<'_>, request: Command) -> Answer {
 
 /// The state of ordered pops, and the clients that hold queue locks. A slave can also ask for the
 /// queues whose messages have all expired; the broker then looks at every queue.
-pub fn all_held(call: &Call<'_>, request: Command) -> Outcome {
+pub fn queue_state_for_slave(call: &Call<'_>, request: Command) -> Outcome {
     let broker = call.broker;
     let answer = |broker: &Broker, with_ended| -> Answer {
         let body =
@@ -254,7 +253,7 @@ pub fn escaped(call: &Call<'_>, request: Command) -> Answer {
 pub fn raft_control(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: RaftControl = request.header()?;
-    let done = broker.outside.raft_control(header);
+    let done = broker.runtime.raft_control(header);
     Ok(Outcome::Later(Box::pin(async move {
         match done.await {
             Ok(body) => Command::success().with_body(body),
@@ -267,7 +266,7 @@ pub fn raft_control(call: &Call<'_>, request: Command) -> Served {
 pub fn hand_over(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: HandOver = request.header()?;
-    let done = broker.outside.hand_over(header);
+    let done = broker.runtime.hand_over(header);
     Ok(Outcome::Later(Box::pin(async move {
         match done.await {
             Ok(done) => Command::success().with_header(&done),
@@ -280,7 +279,7 @@ pub fn hand_over(call: &Call<'_>, request: Command) -> Served {
 pub fn take_over(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: TakeOver = request.header()?;
-    let done = broker.outside.take_over(header);
+    let done = broker.runtime.take_over(header);
     Ok(Outcome::Later(Box::pin(async move {
         match done.await {
             Ok(done) => Command::success().with_header(&done),

@@ -40,7 +40,7 @@ pub fn give_back(call: &Call<'_>, request: Command) -> Answer {
 
 /// Writes the change to the group's log soon, because the client may not wait for the answer.
 fn wake_to_log(broker: &Broker, now: Millis) {
-    if broker.store.is_raft() {
+    if broker.tables.are_logged() {
         broker.scheduler().wake_to_save_offsets(now);
     }
 }

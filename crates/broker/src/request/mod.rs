@@ -102,10 +102,10 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
         return reply(Err(RequestError::NoLease(broker.settings().broker.controller_timeout_ms)));
     }
     let call = &Call { broker, peer, code, now, is_in_flight: false };
-    let in_group = broker.store.is_raft();
+    let are_logged = broker.tables.are_logged();
     // One-way commits promise nothing, so a follower accepts them and passes them to the leader
     // later.
-    let is_leaders = in_group && row.agrees.is_of_tables() && !request.is_one_way();
+    let is_leaders = are_logged && row.agrees.is_of_tables() && !request.is_one_way();
     match row.agrees {
         _ if row.served_by == ServedBy::Master || is_leaders => {
             serve_as_master(call, &row, request)
@@ -114,7 +114,7 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
         Agrees::Progress | Agrees::CopiedTable if broker.role.is_incomplete() => {
             reply(Err(RequestError::NoMaster))
         }
-        Agrees::Progress | Agrees::CopiedTable if in_group => {
+        Agrees::Progress | Agrees::CopiedTable if are_logged => {
             raft_durability::serve(call, &row, request)
         }
         Agrees::Progress | Agrees::CopiedTable => copied::serve(call, &row, request),
@@ -127,8 +127,8 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
 fn asks_old_queue(broker: &Broker, row: &Row, request: &Command) -> bool {
     row.queue.is_some_and(|queue| {
         matches!(queue.about, About::First | About::Last | About::ByTime)
-            && broker.store.is_raft()
-            && broker.forwards_to_master()
+            && broker.tables.are_logged()
+            && broker.role.forwards_to_master()
             && request
                 .fields
                 .get(queue.topic)
@@ -140,18 +140,22 @@ fn asks_old_queue(broker: &Broker, row: &Row, request: &Command) -> bool {
 /// request is done.
 fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     let broker = call.broker;
-    let in_group = broker.store.is_raft();
-    let leads = || match in_group {
-        true if row.agrees.is_of_tables() => broker.leads_tables(),
-        true => !broker.has_lost_leadership(),
-        false => true,
+    let are_logged = broker.tables.are_logged();
+    let leads = || {
+        let agreement = broker.agreement();
+        if row.agrees.is_of_tables() {
+            agreement.leads_tables()
+        } else {
+            !agreement.has_lost_leadership()
+        }
     };
     match broker.role.begin_request() {
-        Some(in_flight) if request.is_one_way() || leads() => {
+        Some(in_flight) if !are_logged || request.is_one_way() || leads() => {
             let call = &Call { is_in_flight: true, ..*call };
-            let outcome = match in_group {
-                true => raft_durability::serve(call, row, request),
-                false => run(call, row, request),
+            let outcome = if are_logged {
+                raft_durability::serve(call, row, request)
+            } else {
+                run(call, row, request)
             };
             match outcome {
                 Outcome::Blocking(work) => {
@@ -164,7 +168,7 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
                 outcome => outcome,
             }
         }
-        _ if broker.forwards_to_master() && !broker.is_acting(call.now) => {
+        _ if broker.role.forwards_to_master() && !broker.is_acting(call.now) => {
             forward::serve(call, request)
         }
         _ => run(call, row, request),

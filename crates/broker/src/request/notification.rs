@@ -162,7 +162,7 @@ pub fn polling_info(call: &Call<'_>, request: Command) -> Answer {
     if let Err(error) = checked {
         return Ok(error.answer().with_header(&PollingInfoResponse::default()));
     }
-    let waiting = broker.waiting.pops.parked_at(key.topic, key.group, key.queue);
+    let waiting = broker.waiting.pops.parked_at(key);
     let polling_num = i32::try_from(waiting).unwrap_or(i32::MAX);
     Ok(Command::success().with_header(&PollingInfoResponse { polling_num }))
 }
@@ -229,7 +229,8 @@ impl Peeked<'_> {
     fn queue(&mut self, topic: &Topic, queue: i32) {
         let (broker, name) = (self.broker, &*topic.config.topic_name);
         let Some(queue_id) = broker.queues().find(name, queue) else { return };
-        let committed = broker.tables.offsets.committed(self.group, name, queue);
+        let committed =
+            broker.tables.offsets.committed(GroupQueue { topic: name, group: self.group, queue });
         let offset = committed.unwrap_or_else(|| min_of(broker, name, queue));
         self.rest += max_of(broker, name, queue).saturating_sub(offset);
         if self.messages >= self.most {

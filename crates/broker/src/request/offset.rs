@@ -30,15 +30,14 @@ pub fn query(call: &Call<'_>, request: Command) -> Served {
     let found =
         |offset| Ok(Command::success().with_header(&QueryConsumerOffsetResponse { offset }));
     let QueryConsumerOffset { consumer_group, topic, queue_id, set_zero_if_not_found } = header;
-    broker.tables.offsets.log_committed(&consumer_group, &topic, queue_id);
-    Ok(match broker.tables.offsets.committed(&consumer_group, &topic, queue_id) {
+    let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
+    broker.tables.offsets.log_committed(key);
+    Ok(match broker.tables.offsets.committed(key) {
         Some(offset) if offset >= 0 => reply(found(offset)),
         _ if set_zero_if_not_found == Some(false) => reply(Err(RequestError::OffsetUnknown)),
         _ => call.blocking(move |broker| {
-            match starts::of_new_group(broker, &consumer_group, &topic, queue_id) {
-                Some(offset) => found(offset),
-                None => Err(RequestError::OffsetUnknownNotZero),
-            }
+            let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
+            found(starts::of_new_group(broker, key).ok_or(RequestError::OffsetUnknownNotZero)?)
         }),
     })
 }
@@ -47,7 +46,8 @@ pub fn query(call: &Call<'_>, request: Command) -> Served {
 pub fn known_here(broker: &Broker, request: &Command) -> Command {
     let answer = request.header().map_err(RequestError::from).and_then(|header| {
         let QueryConsumerOffset { consumer_group, topic, queue_id, .. } = header;
-        match broker.tables.offsets.committed(&consumer_group, &topic, queue_id) {
+        let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
+        match broker.tables.offsets.committed(key) {
             Some(offset) if offset >= 0 => {
                 Ok(Command::success().with_header(&QueryConsumerOffsetResponse { offset }))
             }
@@ -62,12 +62,11 @@ pub fn known_here(broker: &Broker, request: &Command) -> Command {
 pub fn update(call: &Call<'_>, request: Command) -> Outcome {
     let Call { broker, peer, now, .. } = *call;
     match commit(broker, peer, &request, now) {
-        Ok((answer, true)) if !request.is_one_way() && !broker.store.is_raft() => {
-            call.blocking(move |broker| {
+        Ok((answer, true)) if !request.is_one_way() && !broker.tables.are_logged() => call
+            .blocking(move |broker| {
                 broker.tables.save_offsets(&broker.store)?;
                 Ok(answer)
-            })
-        }
+            }),
         done => reply(done.map(|(answer, _)| answer)),
     }
 }
@@ -90,10 +89,10 @@ fn commit(
     let Some(queue) = broker.queues().find(&topic, queue_id) else {
         return Err(RequestError::CommitQueue { queue: queue_id, topic: topic.to_string() });
     };
-    if broker.tables.offsets.is_reset(&consumer_group, &topic, queue_id) {
+    let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue };
+    if broker.tables.offsets.is_reset(key.into()) {
         return Ok((Command::success().with_remark("Offset has been previously reset"), false));
     }
-    let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue };
     if broker.lost_offsets().is_old_commit(peer.id(), key, commit_offset, now) {
         let remark = "The offset is of a message that was lost in a crash, so it is ignored";
         return Ok((Command::success().with_remark(remark), false));
@@ -101,7 +100,7 @@ fn commit(
     let commit_offset = broker.lost_offsets().safe_commit(peer.id(), key, commit_offset, now);
     let queues = std::iter::once(queue_id);
     broker.tables.offsets.make_room(&consumer_group, &topic, queues, || peer.holder())?;
-    let before = broker.tables.offsets.committed(&consumer_group, &topic, queue_id);
+    let before = broker.tables.offsets.committed(key.into());
     // A slave sends an offset that was committed there while the master was away.
     if request.fields.get(crate::broker::table_copy::ONLY_FORWARD).is_some() {
         let read = crate::broker::replication::copied_at(request);
@@ -109,15 +108,15 @@ fn commit(
             return Err(RequestError::Other("the offset was set back meanwhile".to_owned()));
         }
         // The slave may have messages that this master lost in a power cut.
-        let commit_offset = if broker.store.is_raft() {
+        let commit_offset = if broker.tables.are_logged() {
             commit_offset
         } else {
             commit_offset.min(max_of(broker, &topic, queue_id))
         };
         let offsets = &broker.tables.offsets;
-        offsets.commit_forward(&consumer_group, &topic, queue_id, commit_offset, now);
+        offsets.commit_forward(key.into(), commit_offset, now);
     } else {
-        broker.tables.offsets.commit(&consumer_group, &topic, queue_id, commit_offset, now);
+        broker.tables.offsets.commit(key.into(), commit_offset, now);
     }
     broker.scheduler().wake_to_save_offsets(now);
     Ok((Command::success(), before.is_some_and(|before| commit_offset < before)))
@@ -227,7 +226,7 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
         return Ok(no_topic());
     }
     for (queue_id, offset) in targets {
-        broker.tables.offsets.reset(group, topic, queue_id, offset);
+        broker.tables.offsets.reset(GroupQueue { topic, group, queue: queue_id }, offset);
         let broker_name = broker.identity.name.clone();
         let queue = MessageQueue { broker_name, queue_id, topic: topic.to_owned() };
         body.offset_table.insert(queue, offset);

@@ -357,8 +357,7 @@ impl Drop for Parking<'_> {
     fn drop(&mut self) {
         let polls = &self.broker.waiting.pops;
         if !self.is_over && polls.take(self.ticket).is_none() {
-            let GroupQueue { topic, group, queue } = self.pop.group_queue();
-            polls.more(topic, group, queue);
+            polls.more(self.pop.group_queue());
         }
     }
 }

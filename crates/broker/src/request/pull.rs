@@ -193,7 +193,7 @@ fn check(
     // Java: a slave serves consumers only with `slaveReadEnable`.
     if broker.role.is_slave()
         && !settings.broker.slave_read_enable
-        && !broker.forwards_to_master()
+        && !broker.role.forwards_to_master()
         && !broker.is_acting(now)
     {
         return Err(RequestError::Slave);
@@ -299,7 +299,8 @@ fn first_attempt(
     let topic = &pull.topic.config.topic_name;
     let group = &pull.group.group_name;
     let queue = pull.queue.0 as i32;
-    if let Some(offset) = broker.tables.offsets.take_reset(group, topic, queue) {
+    let key = GroupQueue { topic: topic.as_str(), group: group.as_str(), queue };
+    if let Some(offset) = broker.tables.offsets.take_reset(key) {
         return Outcome::Reply(sent_to(broker, &pull, (offset, ReadStatus::OffsetReset), now));
     }
     if broker.lost_offsets().may_learn_of_loss(pull.by, pull.group_queue()) {
@@ -337,7 +338,7 @@ fn first_attempt(
         && !broker.lost_offsets().is_behind(topic, pull.queue, offset)
     {
         let offset = broker.lost_offsets().safe_commit(pull.by, pull.group_queue(), offset, now);
-        broker.tables.offsets.commit(group, topic, queue, offset, now);
+        broker.tables.offsets.commit(key, offset, now);
         broker.scheduler().wake_to_save_offsets(now);
     }
     match pull.suspend_ms {
@@ -536,7 +537,7 @@ fn answer(broker: &Broker, pull: &Pull, found: &Found, now: Millis) -> Command {
     // A broker that forwards requests to the master serves consumers itself. A consumer with an old
     // route takes this broker for the master and would come straight back.
     let sent_back = broker.role.is_slave()
-        && !broker.forwards_to_master()
+        && !broker.role.forwards_to_master()
         && !found.is_far_behind
         && broker.slave().sees_master();
     let code = match found.code {

@@ -59,7 +59,7 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     if epoch.is_none() && !is_copied && !matches!(row.agrees, Agrees::Progress) {
         // This broker does not lead any more. It might lead again before the handler ends, and then
         // the answer would not wait for the group.
-        return if broker.forwards_to_master() {
+        return if broker.role.forwards_to_master() {
             forward::serve(call, request)
         } else {
             Outcome::Reply(RequestError::NoMaster.answer())

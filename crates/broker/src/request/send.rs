@@ -127,7 +127,7 @@ impl Send<'_> {
     fn run(&self) -> Result<Outcome, Stop> {
         let broker = self.broker;
         let settings = broker.settings();
-        let header = SendHeader::read(self.code, self.request)?;
+        let header = SendHeader::read(self.code, &self.request.fields)?;
         // Check the length first, because the properties may be as long as a frame.
         let properties = header.properties.unwrap_or_default().len();
         if properties > SENT_PROPERTIES_LEN_MAX {
@@ -215,17 +215,14 @@ impl Send<'_> {
         if self.now < starts {
             return Err(RequestError::NotYet(starts));
         }
-        match self.broker.role() {
-            _ if self.is_in_flight => {}
-            Role::Master => {}
-            Role::Slave(_) => return Err(RequestError::Slave),
-            Role::Neither(_) => return Err(RequestError::NoMaster),
+        if !self.is_in_flight {
+            match self.broker.role() {
+                Role::Master => {}
+                Role::Slave(_) => return Err(RequestError::Slave),
+                Role::Neither(_) => return Err(RequestError::NoMaster),
+            }
         }
-        if self.broker.store.is_controlled() {
-            self.broker.check_sync_state(settings)?;
-        } else {
-            self.broker.durability().check_copies(settings)?;
-        }
+        self.broker.durability().check_copies(settings)?;
         // Java: only ordered topics are refused. Name servers hide the queues of such a broker from
         // producers, so any other sender has an old route.
         if settings.broker.broker_permission & PERM_WRITE == 0

@@ -15,6 +15,7 @@ use skua_store::{ReadLimits, ReadStatus};
 
 use super::bounds::{max_of, min_of};
 use crate::broker::Broker;
+use crate::group_queue::GroupQueue;
 
 /// Whether the group of a heartbeat starts at the end of its queues.
 ///
@@ -29,7 +30,7 @@ pub fn is_at_end(consumer: &ConsumerData) -> bool {
 
 /// The queue's first message after the group subscribed to its topic, if the group starts at the
 /// end. Reads the disk.
-pub fn noted(broker: &Broker, group: &str, topic: &str, queue: i32) -> Option<i64> {
+pub fn noted(broker: &Broker, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> Option<i64> {
     if topic.starts_with(RETRY_PREFIX) {
         return None;
     }
@@ -40,7 +41,8 @@ pub fn noted(broker: &Broker, group: &str, topic: &str, queue: i32) -> Option<i6
 }
 
 /// The offset at which a new group starts; `None` if only the client knows. Reads the disk.
-pub fn of_new_group(broker: &Broker, group: &str, topic: &str, queue: i32) -> Option<i64> {
+pub fn of_new_group(broker: &Broker, key: GroupQueue<&str>) -> Option<i64> {
+    let GroupQueue { topic, group, queue } = key;
     let queues = broker.tables.topics.get(topic)?.config.read_queue_nums.get();
     if !(0..queues).contains(&queue) {
         return None;
@@ -59,7 +61,7 @@ pub fn of_new_group(broker: &Broker, group: &str, topic: &str, queue: i32) -> Op
     if starts_in_memory(broker, topic, queue) {
         return Some(0);
     }
-    Some(noted(broker, group, topic, queue)?.clamp(min, max))
+    Some(noted(broker, key)?.clamp(min, max))
 }
 
 /// Whether the queue still has its first message, and that message is near the end of the log.

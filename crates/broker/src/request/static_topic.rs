@@ -18,6 +18,7 @@ use super::row::{About, LogicalQueue, Row};
 use super::{durability, starts};
 use crate::broker::Broker;
 use crate::error::RequestError;
+use crate::group_queue::GroupQueue;
 use crate::static_topics::{Item, Mapping, item_of, next_item};
 
 /// Creates or changes this broker's part of a static topic.
@@ -209,7 +210,11 @@ impl LogicalRequest<'_> {
         Outcome::Later(Box::pin(async move {
             for item in items.iter().rev() {
                 let committed = if item.bname == own {
-                    broker.tables.offsets.committed(&group, &topic, item.queue_id)
+                    broker.tables.offsets.committed(GroupQueue {
+                        topic: &topic,
+                        group: &group,
+                        queue: item.queue_id,
+                    })
                 } else {
                     let mut asked = request.clone();
                     asked.fields.set("queueId", item.queue_id.to_string());
@@ -232,7 +237,10 @@ impl LogicalRequest<'_> {
             // broker.
             let newest = items.last().filter(|item| item.bname == own && item.is_decided());
             let start = newest.and_then(|item| {
-                let noted = starts::noted(&broker, &group, &topic, item.queue_id)?;
+                let noted = starts::noted(
+                    &broker,
+                    GroupQueue { topic: &topic, group: &group, queue: item.queue_id },
+                )?;
                 Some(item.logical(noted))
             });
             match start {
@@ -321,7 +329,7 @@ async fn forward(broker: &Broker, item: &Item, request: Command) -> Command {
     onward.fields.set("lo", "false");
     onward.fields.set("bname", item.bname.clone());
     let timeout_ms = u64::try_from(broker.settings().broker.forward_timeout).unwrap_or(0);
-    broker.outside.call_broker(&item.bname, onward, timeout_ms).await.unwrap_or_else(|cause| {
+    broker.runtime.call_broker(&item.bname, onward, timeout_ms).await.unwrap_or_else(|cause| {
         let broker = item.bname.clone();
         RequestError::Forward { broker, cause }.answer()
     })

@@ -16,6 +16,7 @@ use super::bounds::{max_of, min_of};
 use super::call::{Answer, Call};
 use crate::broker::Broker;
 use crate::error::RequestError;
+use crate::group_queue::GroupQueue;
 use crate::topic_table::Topic;
 
 /// The offsets of a topic's queues.
@@ -107,9 +108,9 @@ fn add_consumed(
     let counted = topic.stats.find_group(group);
     stats.consume_tps += counted.map_or(0.0, |group| group.get_nums.per_second());
     for queue_id in 0..queues {
-        let consumer_offset =
-            broker.tables.offsets.committed(group, name, queue_id).unwrap_or(-1).max(0);
-        let pulled = broker.tables.offsets.pulled(group, name, queue_id).unwrap_or(-1);
+        let key = GroupQueue { topic: name.as_str(), group, queue: queue_id };
+        let consumer_offset = broker.tables.offsets.committed(key).unwrap_or(-1).max(0);
+        let pulled = broker.tables.offsets.pulled(key).unwrap_or(-1);
         let offset = ConsumeOffset {
             broker_offset: max_of(broker, name, queue_id),
             consumer_offset,
@@ -170,14 +171,18 @@ pub fn time_span(call: &Call<'_>, request: Command) -> Answer {
     let mut spans = ConsumeTimeSpans::default();
     for queue_id in 0..topic.config.write_queue_nums.get() {
         let max = max_of(broker, name, queue_id);
-        let consumed = broker.tables.offsets.committed(&header.group, name, queue_id).unwrap_or(-1);
+        let consumed = broker
+            .tables
+            .offsets
+            .committed(GroupQueue { topic: name, group: &header.group, queue: queue_id })
+            .unwrap_or(-1);
         let time = |offset| stored_at(broker, name, queue_id, offset).unwrap_or(-1);
         let queue = broker.queues().find(name, queue_id);
         let earliest = queue.and_then(|queue| broker.store.earliest_time(name, queue));
         let min_time_stamp = earliest.map_or(-1, |time| time.0);
         let max_time_stamp = time(max - 1);
         let consume_time_stamp = if consumed > 0 { time(consumed - 1) } else { min_time_stamp };
-        let text = |time| Some(broker.outside.local_text(Millis(time)));
+        let text = |time| Some(broker.runtime.local_text(Millis(time)));
         spans.consume_time_span_set.push(QueueTimeSpan {
             message_queue: MessageQueue {
                 broker_name: broker.identity.name.clone(),

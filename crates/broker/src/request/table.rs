@@ -175,7 +175,7 @@ table! {
     GetBrokerHaStatus => ha::status, Here, Anyone, Nothing, Counted;
     ResetMasterFlushOffset => ha::reset_flushed, Blocking, Anyone, Nothing, Counted [Files("reset master flush offset")];
     ReadLog => ha::read_log, Blocking, Anyone, Nothing, Counted;
-    GetAllHeld => ha::all_held, Here, Anyone, CopiedTable, Counted;
+    GetAllHeld => ha::queue_state_for_slave, Here, Anyone, CopiedTable, Counted;
     GetEscaped => ha::escaped, Blocking, Anyone, Nothing, Vital;
     RaftControl => ha::raft_control, Here, Anyone, Nothing, Counted [Members];
     HandOver => ha::hand_over, Here, Anyone, Nothing, Counted [Role("hand over master")];

@@ -20,6 +20,7 @@ use crate::broker::Broker;
 use crate::broker::denied::open_record;
 use crate::client::Member;
 use crate::error::RequestError;
+use crate::group_queue::GroupQueue;
 
 /// First client version that knows requests 220 and 221 (`V3_0_7_SNAPSHOT`).
 const VERSION_WITH_OFFSETS: i32 = 28;
@@ -103,7 +104,9 @@ pub fn reset_offsets(broker: &Broker, language: Language, request: &Command) -> 
     };
     let mut table = ResetOffsets::default();
     for queue_id in 0..config.config.write_queue_nums.get() {
-        let Some(consumed) = broker.tables.offsets.committed(group, topic, queue_id) else {
+        let Some(consumed) =
+            broker.tables.offsets.committed(GroupQueue { topic, group, queue: queue_id })
+        else {
             return Err(RequestError::Other(format!("THe consumer group <{group}> not exist")));
         };
         let target = match header.timestamp {

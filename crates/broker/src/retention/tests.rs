@@ -5,6 +5,7 @@ use skua_protocol::{QueueId, QueueOffset, RequestCode, ResponseCode};
 use skua_store::disk::Faults;
 
 use super::*;
+use crate::group_queue::GroupQueue;
 use crate::test_broker::TestBroker;
 
 const HOUR: i64 = 3_600_000;
@@ -95,7 +96,7 @@ fn queues_of_topics_in_no_table_go_when_asked_for() {
     }
     assert_eq!(code(&test, RequestCode::CleanUnusedTopic), ResponseCode::Success as i32);
     let left = test.store.queue_list().expect("listed");
-    let left: Vec<_> = left.iter().map(|(topic, _)| topic.as_str()).collect();
+    let left: Vec<_> = left.iter().map(|queue| queue.topic.as_str()).collect();
     assert_eq!(left, ["%LMQ%kept", "TopicA"]);
 }
 
@@ -121,17 +122,33 @@ fn what_known_groups_have_not_consumed_is_needed() {
     let test = filled();
     let at = |offset| test.store.physical_offset("TopicA", QueueId(0), QueueOffset(offset));
     assert_eq!(test.broker.queues().needed_from(&test.broker.delay), None);
-    test.broker.tables.offsets.commit("Unknown", "TopicA", 0, 1, test.now);
+    test.broker.tables.offsets.commit(
+        GroupQueue { topic: "TopicA", group: "Unknown", queue: 0 },
+        1,
+        test.now,
+    );
     assert_eq!(test.broker.queues().needed_from(&test.broker.delay), None);
     test.beat(&test.peer, "GroupA", Vec::new());
     test.beat(&test.peer, "GroupB", Vec::new());
-    test.broker.tables.offsets.commit("GroupA", "TopicA", 0, 10, test.now);
+    test.broker.tables.offsets.commit(
+        GroupQueue { topic: "TopicA", group: "GroupA", queue: 0 },
+        10,
+        test.now,
+    );
     assert_eq!(test.broker.queues().needed_from(&test.broker.delay), None);
-    test.broker.tables.offsets.commit("GroupB", "TopicA", 0, 4, test.now);
+    test.broker.tables.offsets.commit(
+        GroupQueue { topic: "TopicA", group: "GroupB", queue: 0 },
+        4,
+        test.now,
+    );
     assert!(at(4).is_some());
     assert_eq!(test.broker.queues().needed_from(&test.broker.delay), at(4));
     // Waiting delayed messages are needed, too.
-    test.broker.tables.offsets.commit("GroupB", "TopicA", 0, 10, test.now);
+    test.broker.tables.offsets.commit(
+        GroupQueue { topic: "TopicA", group: "GroupB", queue: 0 },
+        10,
+        test.now,
+    );
     test.send("TopicA", 0, "DELAY\u{1}18\u{2}", "later");
     let waiting = test.store.physical_offset(SCHEDULE_TOPIC, QueueId(17), QueueOffset(0));
     assert!(waiting.is_some());

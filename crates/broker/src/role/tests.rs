@@ -3,6 +3,7 @@ use skua_protocol::properties;
 use skua_protocol::{Command, ResponseCode};
 
 use super::*;
+use crate::group_queue::GroupQueue;
 use crate::test_broker::{TestBroker, poll, ready};
 
 /// A master and its slave. Each has the other's address.
@@ -41,8 +42,7 @@ fn switch(a: &TestBroker, b: &TestBroker, name_of_b: &str) {
     );
     b.broker.delay.copy_from_master(&a.broker.delay.encode()).expect("its own");
     drop(b.broker.lead(0, crate::Succession::MayLackRecords, b.now).expect("it has the whole log"));
-    a.broker.outside.master_is_at("ha", Some(name_of_b));
-    a.broker.master_has_moved();
+    a.broker.set_master(None, |master| master.address = Some(name_of_b.to_owned()));
     a.broker.follow(1, a.now);
 }
 
@@ -114,8 +114,7 @@ fn a_forwarded_request_is_not_forwarded_again() {
     // Each takes the other for the master.
     for (test, other) in [(&a, "b"), (&b, "a")] {
         test.broker.forward_to_master();
-        test.broker.outside.master_is_at("ha", Some(other));
-        test.broker.master_has_moved();
+        test.broker.set_master(None, |master| master.address = Some(other.to_owned()));
     }
     a.broker.follow(2, a.now);
     let Err(mut waiting) = a.start(&a.peer, message(&a, "")) else { panic!("there is no master") };
@@ -180,17 +179,45 @@ fn a_delayed_message_is_delivered_once_by_the_master_of_that_time() {
 #[test]
 fn offsets_do_not_go_back_when_the_new_master_has_older_ones() {
     let (a, b) = pair();
-    a.broker.tables.offsets.commit("g", "T", 0, 7, a.now);
-    b.broker.tables.offsets.commit("g", "T", 0, 7, a.now);
-    a.broker.tables.offsets.commit("g", "T", 0, 9, a.now);
+    a.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 7, a.now);
+    b.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 7, a.now);
+    a.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 9, a.now);
     a.broker.demote(1);
     a.broker.follow(1, a.now);
     drop(b.broker.lead(0, crate::Succession::MayLackRecords, b.now).expect("it has the whole log"));
     let table = skua_protocol::json::from_slice(&b.broker.tables.offsets.encode_for_slaves())
         .expect("its own");
     a.broker.table_copier().take_offsets(table, None, a.now);
-    assert_eq!(a.broker.tables.offsets.committed("g", "T", 0), Some(9));
+    assert_eq!(
+        a.broker.tables.offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }),
+        Some(9)
+    );
     let told: Vec<_> =
         a.broker.tables.offsets.local_commits().iter().map(|commit| commit.offset).collect();
     assert_eq!(told, [9], "the new master is told");
+}
+
+#[test]
+fn role_epoch_and_master_change_together() {
+    let test = TestBroker::with("brokerRole=SLAVE\nbrokerId=1\n");
+    let broker = &test.broker;
+    assert!(broker.set_master(Some(3), |master| master.address = Some("old".to_owned())));
+    assert!(!broker.set_master(None, |_| {}));
+    let before = broker.leadership();
+    drop(broker.lead(4, crate::Succession::Clean, test.now).expect("it has the whole log"));
+    assert_eq!((before.role, before.epoch, before.led_epoch()), (Role::Slave(1), 3, None));
+    broker.stop_accepting();
+    assert_eq!(broker.leadership().led_epoch(), Some(4), "a handover does not end the epoch");
+    broker.demote(1);
+    assert_eq!((broker.leadership().epoch, broker.leadership().led_epoch()), (4, None));
+    broker.restart_epochs();
+    assert!(broker.set_master(Some(1), |_| {}));
+}
+
+#[test]
+#[should_panic(expected = "epoch 2 follows epoch 3")]
+fn epochs_only_grow() {
+    let test = TestBroker::with("brokerRole=SLAVE\nbrokerId=1\n");
+    test.broker.set_master(Some(3), |_| {});
+    drop(test.broker.lead(2, crate::Succession::Clean, test.now));
 }

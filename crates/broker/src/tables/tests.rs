@@ -19,6 +19,7 @@ use super::simulation::make_topic;
 use super::*;
 use crate::broker::agreement::QUEUE;
 use crate::broker::scheduler::GATHER_MS;
+use crate::group_queue::GroupQueue;
 use crate::role::Role;
 use crate::test_broker::{TestBroker, poll, ready};
 
@@ -84,7 +85,14 @@ fn a_commit_is_answered_when_the_group_agrees_and_reaches_the_followers() {
     agree(&leader.store);
     assert_eq!(ready(waiting).code, 0);
     replicate(&leader, &mut follower);
-    assert_eq!(follower.broker.tables.offsets.committed("TOOLS_CONSUMER", "T", 0), Some(5));
+    assert_eq!(
+        follower.broker.tables.offsets.committed(GroupQueue {
+            topic: "T",
+            group: "TOOLS_CONSUMER",
+            queue: 0
+        }),
+        Some(5)
+    );
     assert!(follower.broker.tables.topics.contains("T"));
     // The leader also asks the group before it answers a query, but writes nothing.
     let end = leader.store.appended();
@@ -107,7 +115,11 @@ fn the_group_agrees_on_an_offset_before_it_is_answered() {
     assert_eq!(ready(waiting).code, 0);
     assert_eq!(ready(asked).fields.get("offset"), Some("5"));
     // A commit that no answer waits for is written to the log with the query.
-    leader.broker.tables.offsets.commit("TOOLS_CONSUMER", "T", 0, 6, leader.now);
+    leader.broker.tables.offsets.commit(
+        GroupQueue { topic: "T", group: "TOOLS_CONSUMER", queue: 0 },
+        6,
+        leader.now,
+    );
     let end = leader.store.appended();
     let asked = leader.start(&leader.peer, query()).expect_err("not agreed on yet");
     assert!(leader.store.appended() > end);
@@ -124,10 +136,18 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
     let mut leader = leader();
     let mut follower = TestBroker::with(MEMBER);
     for queue in 0..5_i32 {
-        leader.broker.tables.offsets.commit("g", "T", queue, 7, leader.now);
+        leader.broker.tables.offsets.commit(
+            GroupQueue { topic: "T", group: "g", queue },
+            7,
+            leader.now,
+        );
         leader.broker.scheduler().wake_to_save_offsets(leader.now);
     }
-    leader.broker.tables.offsets.commit("g", "Gone", 0, 7, leader.now);
+    leader.broker.tables.offsets.commit(
+        GroupQueue { topic: "Gone", group: "g", queue: 0 },
+        7,
+        leader.now,
+    );
     let groups = ["kept", "dropped"].map(SubscriptionGroupConfig::new).to_vec();
     leader.broker.tables.groups.update(groups, leader.now).expect("saved");
     leader.run_after(GATHER_MS);
@@ -144,14 +164,25 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
     leader.run_after(GATHER_MS);
     agree(&leader.store);
     replicate(&leader, &mut follower);
-    assert_eq!(follower.broker.tables.offsets.committed("g", "Gone", 0), None);
+    assert_eq!(
+        follower.broker.tables.offsets.committed(GroupQueue {
+            topic: "Gone",
+            group: "g",
+            queue: 0
+        }),
+        None
+    );
     assert!(!follower.broker.tables.groups.contains("dropped"));
     assert!(!follower.broker.tables.groups.may_read("kept", "T"));
     assert_eq!(follower.broker.tables.groups.version(), leader.broker.tables.groups.version());
 
     // Nothing has changed, so nothing is written.
     let end = leader.store.appended();
-    leader.broker.tables.offsets.commit("g", "T", 0, 7, leader.now);
+    leader.broker.tables.offsets.commit(
+        GroupQueue { topic: "T", group: "g", queue: 0 },
+        7,
+        leader.now,
+    );
     leader.broker.scheduler().wake_to_save_offsets(leader.now);
     leader.run_after(GATHER_MS);
     assert_eq!(leader.store.appended(), end);
@@ -172,11 +203,25 @@ fn a_member_that_was_killed_reads_on_where_its_files_end() {
     ready(waiting);
     replicate(&leader, &mut follower);
     let follower = follower.crash();
-    assert_eq!(follower.broker.tables.offsets.committed("TOOLS_CONSUMER", "T", 0), Some(1));
+    assert_eq!(
+        follower.broker.tables.offsets.committed(GroupQueue {
+            topic: "T",
+            group: "TOOLS_CONSUMER",
+            queue: 0
+        }),
+        Some(1)
+    );
     // It does not know yet how far the log is agreed on.
     agree(&follower.store);
     lead(&follower, 2);
-    assert_eq!(follower.broker.tables.offsets.committed("TOOLS_CONSUMER", "T", 0), Some(2));
+    assert_eq!(
+        follower.broker.tables.offsets.committed(GroupQueue {
+            topic: "T",
+            group: "TOOLS_CONSUMER",
+            queue: 0
+        }),
+        Some(2)
+    );
 }
 
 #[test]
@@ -187,11 +232,11 @@ fn a_master_that_has_lost_leadership_does_not_answer() {
     leader.store.close_appends();
     assert_ne!(ready(waiting).code, 0);
     assert_eq!(leader.broker.role(), Role::Master);
-    assert!(!leader.broker.leads_tables());
+    assert!(!leader.broker.agreement().leads_tables());
     // Elected again, it may have missed another leader's changes. It must become master again.
     leader.store.truncate_to(leader.store.confirmed()).expect("nothing fails on this disk");
     assert!(leader.store.open_appends().is_some());
-    assert!(!leader.broker.leads_tables());
+    assert!(!leader.broker.agreement().leads_tables());
     leader.broker.demote(1);
     leader.broker.follow(1, leader.now);
     drop(
@@ -200,7 +245,7 @@ fn a_master_that_has_lost_leadership_does_not_answer() {
             .lead(3, crate::Succession::MayLackRecords, leader.now)
             .expect("nothing fails on this disk"),
     );
-    assert!(leader.broker.leads_tables());
+    assert!(leader.broker.agreement().leads_tables());
 }
 
 /// Appends messages until the file is full and the disk has no room for the next file.

@@ -365,10 +365,13 @@ impl HalfQueue {
             return NextAction::Wait;
         }
         match half.immunity_ms {
-            Some(_) if now <= half.immune_until() => match offset < self.moves_before {
-                true => NextAction::PutBack,
-                false => NextAction::Leave,
-            },
+            Some(_) if now <= half.immune_until() => {
+                if offset < self.moves_before {
+                    NextAction::PutBack
+                } else {
+                    NextAction::Leave
+                }
+            }
             // Java: a message whose time is in the future, by the sender's clock, is asked about at
             // once. The broker's clock limits the wait, because all later messages wait, too.
             None if age >= 0 && age.max(now.since(half.stored)) <= rules.timeout_ms => {

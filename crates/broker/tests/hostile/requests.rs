@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Waker};
 
-use skua_broker::{Broker, BrokerOptions, CallFailed, Outside};
+use skua_broker::{Broker, BrokerOptions, BrokerRuntime, CallFailed};
 use skua_config::{Environment, Properties, Role, Settings};
 use skua_protocol::body::RouteData;
 use skua_protocol::header::Fields;
@@ -148,7 +148,7 @@ fn now<T: Send + 'static>(value: T) -> BoxFuture<T> {
 /// A machine without other brokers.
 struct Alone;
 
-impl Outside for Alone {
+impl BrokerRuntime for Alone {
     fn now(&self) -> Millis {
         Millis(0)
     }
@@ -167,10 +167,6 @@ impl Outside for Alone {
 
     fn call_broker(&self, name: &str, _: Command, _: u64) -> BoxFuture<Result<Command, String>> {
         now(Err(format!("no broker {name}")))
-    }
-
-    fn master(&self) -> Option<String> {
-        None
     }
 
     fn call(&self, addr: &str, _: Command, _: u64) -> BoxFuture<Result<Command, CallFailed>> {
@@ -224,9 +220,10 @@ fn start(disk: &SimDisk) -> (Arc<Broker>, Arc<Store>) {
     }));
     let store = Arc::new(store);
     let options = BrokerOptions {
+        replica_set: skua_broker::ReplicaSetOptions::of(&settings),
         settings: Arc::new(settings),
         store: store.clone(),
-        outside: Arc::new(Alone),
+        runtime: Arc::new(Alone),
         replicas: skua_ha::Replicas::new(1 << 28),
         address: ([10, 0, 0, 2], 10_911).into(),
         broker_addr: "10.0.0.2:10911".to_owned(),

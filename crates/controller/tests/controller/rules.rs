@@ -256,3 +256,16 @@ fn a_member_that_has_fallen_silent_is_the_last_choice() {
     lab.kill(&[1]);
     assert_eq!(lab.master(), (Some(3), 2));
 }
+
+#[test]
+fn a_broker_of_another_replica_set_is_never_elected() {
+    let mut lab = Lab::new();
+    let of = |set: &str, id| BrokerHeartbeat { replica_set_id: Some(set.into()), ..heartbeat(id) };
+    assert_eq!([lab.hear(of("b", 2)), lab.hear(of("a", 1))], [0, 0]);
+    lab.controller.run_due(lab.now);
+    assert_eq!(lab.set().replica_set_id, "a".parse().ok(), "only the master's id is recorded");
+    assert_eq!([lab.hear(of("b", 2)), lab.elect(Ballot::Designated(2))], [2005, 2012]);
+    // A follower has no table, so it hears everybody.
+    lab.lead_after(|lab| assert_eq!(lab.hear(of("b", 2)), 0));
+    assert_eq!([lab.elect(Ballot::Designated(2)), lab.elect(Ballot::Designated(3))], [2012, 0]);
+}

@@ -98,7 +98,7 @@ impl Room {
     }
 
     /// Waits until at least half of the places for commands are free.
-    pub async fn has_place(&self) {
+    pub async fn has_capacity(&self) {
         while lock(&self.queue).commands.len() > COMMANDS_MAX / 2 {
             self.emptied.notified().await;
         }
@@ -107,12 +107,12 @@ impl Room {
     /// Adds a command for `client`. The caller holds no lock of a client, because others may have to give
     /// way.
     pub fn push(&self, client: &Client, said: Said) -> Result<(), PeerError> {
-        lock(&self.queue).check_place()?;
+        lock(&self.queue).check_capacity()?;
         if let Ok(command) = &said {
             self.count(client, command)?;
         }
         let mut queue = lock(&self.queue);
-        queue.check_place()?;
+        queue.check_capacity()?;
         queue.commands.push_back(Box::new(said));
         drop(queue);
         self.reader.wake();
@@ -125,7 +125,7 @@ impl Room {
             let limit = COMMAND_BYTES_MAX as u64;
             return Err(PeerError::Full { what: "bytes for one client", limit });
         }
-        let gone = self.outbox.add(self.owner(), len as u64, client.shell.now())?;
+        let gone = self.outbox.add(self.owner(), len as u64, client.runtime.now())?;
         if let Some(first) = gone.first() {
             tracing::warn!(closed = gone.len(), holder = %first.owner(), "clients lose their connections, because they do not read what the server sends them");
             gone.iter().for_each(|client| client.give_way());
@@ -144,7 +144,7 @@ impl Room {
 }
 
 impl Queue {
-    fn check_place(&self) -> Result<(), PeerError> {
+    fn check_capacity(&self) -> Result<(), PeerError> {
         if self.has_ended {
             return Err(PeerError::Closed);
         }

@@ -3,7 +3,7 @@ use std::task::{Context, Poll, Waker};
 use skua_protocol::pushes::Pushes;
 
 use super::*;
-use crate::front::tests::{self, Still};
+use crate::endpoint::tests::{self, Still};
 
 #[test]
 fn brokers_get_the_signature_of_the_latest_call() {

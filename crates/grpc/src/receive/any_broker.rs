@@ -10,14 +10,14 @@ use skua_protocol::{Command, Millis};
 use super::Pop;
 use crate::brokers::To;
 use crate::client::{Caller, Client};
-use crate::front::Front;
+use crate::endpoint::Endpoint;
 use crate::refusal::Refusal;
 use crate::route::ANY_QUEUE;
 
 /// How long a broker is asked to wait for messages at a time. It goes on waiting if another broker has some.
 const WAIT_MS: i64 = 5_000;
 
-impl Front {
+impl Endpoint {
     /// The brokers where a group can read the topic, beginning with the one that the client has chosen.
     pub(super) async fn readers(
         &self,
@@ -62,7 +62,7 @@ impl Front {
                 None => break,
             }
         }
-        let poll_time = until.since(self.shell.now()).max(0);
+        let poll_time = until.since(self.runtime.now()).max(0);
         let request = Command::request(&PopMessage { poll_time, ..header.clone() });
         let outcome = self.start(caller, client, To::Named(&pop.broker), request)?;
         let answer = self.popped(client, &pop, outcome).await;
@@ -81,7 +81,7 @@ impl Front {
     ) -> Option<Arc<str>> {
         let mut poll_time = 0;
         while !brokers.is_empty() {
-            let asked = self.shell.now();
+            let asked = self.runtime.now();
             let question = Command::request(&Notification {
                 consumer_group: header.consumer_group.clone(),
                 topic: header.topic.clone(),
@@ -106,7 +106,7 @@ impl Front {
             if let Ok((broker, _)) = select_ok(questions).await {
                 return Some(broker);
             }
-            let now = self.shell.now();
+            let now = self.runtime.now();
             if until <= now || now.since(asked) < poll_time / 2 {
                 return None;
             }

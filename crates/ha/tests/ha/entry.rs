@@ -4,7 +4,7 @@ use skua_ha::{
     Admits, Key, LinkError, MasterAct, MasterLink, MasterRules, SlaveAct, SlaveLink, SlaveRules,
     Span,
 };
-use skua_protocol::Millis;
+use skua_protocol::{Millis, ReplicaSetId};
 
 const NOW: Millis = Millis(1_000_000);
 const FILE: u64 = 1 << 20;
@@ -46,14 +46,14 @@ fn meet(mut master: MasterLink, mut slave: SlaveLink) -> Result<(), LinkError> {
             SlaveAct::Write(bytes) => master.received(&bytes, LOG, NOW),
             SlaveAct::Tail { from } => slave.tail(from, 0),
             SlaveAct::Wait(_) => {}
-            SlaveAct::Close(trouble) => return Err(trouble),
+            SlaveAct::Close(error) => return Err(error),
         }
         match master.act(LOG, NOW) {
             MasterAct::Write(bytes) => slave.received(&bytes, NOW),
             MasterAct::Transfer { .. } => return Ok(()),
             MasterAct::Tail { .. } => master.tail(Some(0)),
             MasterAct::Wait(_) => {}
-            MasterAct::Close(trouble, _) => return Err(trouble),
+            MasterAct::Close(error, _) => return Err(error),
         }
     }
     panic!("they have nothing to say to each other");
@@ -96,5 +96,21 @@ fn who_asks_as_a_slave_of_rocketmq_gets_nothing() {
             master.received(&request.to_be_bytes(), LOG, NOW);
             assert!(matches!(master.act(LOG, NOW), MasterAct::Close(LinkError::Stranger, _)));
         }
+    }
+}
+
+#[test]
+fn the_replica_set_id_is_checked_with_and_without_an_account() {
+    let [ours, theirs] = [1, 2].map(|byte| ReplicaSetId::from_random([byte; 32]));
+    for admits in [Admits::Anyone, Admits::Proven(vec![KEY], [1, 2, 3, 4])] {
+        let master = |id| master(admits.clone()).in_replica_set(id);
+        let with = |id| slave(Some(KEY)).in_replica_set(id);
+        let refusal = LinkError::OtherReplicaSet { slave: theirs, master: ours };
+        assert_eq!(meet(master(Some(ours)), with(Some(ours))), Ok(()));
+        assert_eq!(meet(master(Some(ours)), with(None)), Err(LinkError::MustAdopt(ours)));
+        assert_eq!(meet(master(Some(ours)), with(Some(theirs))), Err(refusal));
+        // Brokers of version 0.2.0 know of no id.
+        assert_eq!(meet(master(Some(ours)), slave(Some(KEY))), Ok(()));
+        assert_eq!(meet(master(None), with(Some(ours))), Ok(()));
     }
 }

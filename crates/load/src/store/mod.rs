@@ -77,10 +77,8 @@ pub fn run(args: &Args) -> ExitCode {
     let measured = match args.queues {
         Some(queues) => many_queues::run(&args.dir, queues, args.history)
             .map(|states| report::states(&states, args.json)),
-        None => measure(args).map(|report| match args.json {
-            true => format!("{}\n", report.json()),
-            false => report.text(),
-        }),
+        None => measure(args)
+            .map(|report| if args.json { format!("{}\n", report.json()) } else { report.text() }),
     };
     match measured {
         Ok(text) => {

@@ -303,11 +303,12 @@ impl ControllerService {
     fn update_config(&self, request: &Command) -> Answer {
         let changes = Properties::parse(&request.body, "the request");
         let mut settings = lock(&self.settings);
-        let changed = settings.updated(&changes, Editor::Operator).map_err(|error| match error
-            .is_forbidden()
-        {
-            true => Refusal::Forbidden(error.to_string()),
-            false => Refusal::Failed(error.to_string()),
+        let changed = settings.updated(&changes, Editor::Operator).map_err(|error| {
+            if error.is_forbidden() {
+                Refusal::Forbidden(error.to_string())
+            } else {
+                Refusal::Failed(error.to_string())
+            }
         })?;
         self.runtime.system().save_settings(&changed).map_err(|error| {
             let path = &changed.controller.config_store_path;

@@ -26,8 +26,8 @@ pub struct EpochLog {
     /// Held while the log is cut or its epochs change. The link that began this may be gone.
     pub changing: Arc<tokio::sync::Mutex<()>>,
     leading: Mutex<Option<Leading>>,
-    /// The epoch of this slave's master, and whether that master is a Java broker.
-    master: Mutex<(i32, bool)>,
+    /// Whether this slave's master is a Java broker.
+    master_is_java: AtomicBool,
     /// True once the log is known to have every confirmed record. After a start it may not.
     is_complete: AtomicBool,
     /// Notified when there is a reason to ask the controller at once.
@@ -72,7 +72,7 @@ impl EpochLog {
             epochs: Mutex::new(saved.unwrap_or_default()),
             changing: Arc::default(),
             leading: Mutex::default(),
-            master: Mutex::default(),
+            master_is_java: AtomicBool::new(false),
             is_complete: AtomicBool::new(false),
             ask_controller: Notify::new(),
             advanced: Notify::new(),
@@ -167,13 +167,14 @@ impl EpochLog {
         Ok(SlaveReports { log: self, epoch, link })
     }
 
-    /// Sets the master of this slave's next link.
-    pub fn follow(&self, epoch: i32, is_java: bool) {
-        *lock(&self.master) = (epoch, is_java);
+    /// Sets the kind of master for this slave's next link.
+    pub fn follow(&self, is_java: bool) {
+        self.master_is_java.store(is_java, Ordering::SeqCst);
     }
 
-    pub(super) fn slave_rules(&self, settings: &Settings) -> EpochRules {
-        let (master_epoch, master_is_java) = *lock(&self.master);
+    pub(super) fn slave_rules(&self, settings: &Settings, master_epoch: i64) -> EpochRules {
+        let master_epoch = i32::try_from(master_epoch).unwrap_or(i32::MAX);
+        let master_is_java = self.master_is_java.load(Ordering::SeqCst);
         let own = self.epochs();
         EpochRules {
             master_epoch: own.last().map_or(master_epoch, |last| last.max(master_epoch)),

@@ -23,12 +23,12 @@ use anyhow::{anyhow, bail, ensure};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use skua_broker::{SlaveView, Succession, log_age_ms};
+use skua_broker::{MasterAddresses, SlaveView, Succession, log_age_ms};
 use skua_config::Settings;
 use skua_protocol::body::ClusterInfo;
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::GetBrokerClusterInfo;
-use skua_protocol::{PhysicalOffset, json};
+use skua_protocol::{PhysicalOffset, ReplicaSetId, json};
 use skua_store::Store;
 use tokio::sync::watch;
 
@@ -37,8 +37,9 @@ use super::slave::Slave;
 use super::survey::survey;
 use super::truncation::CRASH_LOSES_MS;
 use super::{Shared, holders, tables};
-use crate::known_master::MasterAddresses;
+use crate::known_master::KnownMaster;
 use crate::name_servers::NameServers;
+use crate::replica_set::id_at;
 use crate::role::Promotion;
 use crate::runtime::{Client, Instant, Runtime};
 
@@ -158,9 +159,10 @@ impl Slaves {
         let mut asking: FuturesUnordered<_> = self.namesrvs.now().iter().map(ask).collect();
         let mut told = Vec::new();
         loop {
-            let next = match told.is_empty() {
-                true => asking.next().await,
-                false => runtime.timeout(LATE, asking.next()).await.unwrap_or(None),
+            let next = if told.is_empty() {
+                asking.next().await
+            } else {
+                runtime.timeout(LATE, asking.next()).await.unwrap_or(None)
             };
             let Some(answer) = next else { break };
             told.extend(answer);
@@ -322,7 +324,7 @@ impl LogCompletion {
         );
         tracing::error!("{why}");
         let mut view = SlaveView::default();
-        (view.trouble, view.diverged) = (Some(why), true);
+        (view.error, view.diverged) = (Some(why), true);
         self.shared.broker.set_slave_view(view);
     }
 
@@ -333,7 +335,18 @@ impl LogCompletion {
         let store = self.shared.store.clone();
         let was_empty = self.is_empty();
         let survey = survey(&self.slaves.client, addr, SURVEY_MS).await?;
+        let set = self.shared.replica_set.clone();
+        let id =
+            if survey.is_skua { id_at(&self.slaves.client, addr, SURVEY_MS).await? } else { None };
+        // An operator decides whether an empty store is filled, whatever its id is.
+        if !was_empty && let Some((own, other)) = ReplicaSetId::conflict(set.id(), id) {
+            bail!("it belongs to replica set {other}, but this master to replica set {own}");
+        }
         if survey.end <= store.appended().0 && !self.must {
+            // The slave would refuse a new id, although neither broker has a message.
+            if let Some(id) = id.filter(|_| was_empty && set.id().is_none()) {
+                set.adopt(id).await?;
+            }
             return Ok(());
         }
         if self.lacks == MissingLog::Everything {
@@ -344,6 +357,9 @@ impl LogCompletion {
         let last_file = survey.end - survey.end % store.commit_log_file_size();
         if was_empty && !survey.is_skua && survey.min < last_file {
             bail!("a slave of RocketMQ sends only its last commit log file");
+        }
+        if let Some(id) = id.filter(|_| was_empty && self.must) {
+            set.adopt(id).await?;
         }
         let from = if was_empty { survey.min } else { store.appended().0 };
         if self.must {
@@ -357,7 +373,7 @@ impl LogCompletion {
         }
         let addresses =
             MasterAddresses { ha: Some(survey.ha.clone()), address: Some(addr.to_owned()) };
-        let (_keep, mut addresses) = watch::channel(addresses);
+        let mut addresses = KnownMaster::fixed(addresses);
         let mut slave = Slave::of_master(self.shared.clone());
         let end = tokio::select! {
             biased;
@@ -366,8 +382,8 @@ impl LogCompletion {
         };
         match end {
             None => {}
-            Some(End::Link(trouble)) if trouble.is_divergence() && !self.must => {
-                tracing::warn!(slave = addr, %trouble, "no records are taken from a slave, because its log differs");
+            Some(End::Link(link_error)) if link_error.is_divergence() && !self.must => {
+                tracing::warn!(slave = addr, trouble = %link_error, "no records are taken from a slave, because its log differs");
                 return Ok(());
             }
             Some(end) => return Err(anyhow!(end.to_string())),

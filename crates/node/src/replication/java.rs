@@ -69,10 +69,10 @@ pub(super) async fn compare(
         }
         from = from.max(log.min);
     }
-    match checksum(&read_log(runtime, ha, from..own.end).await?)
-        == tail(shared, from, own.end).await?
+    if checksum(&read_log(runtime, ha, from..own.end).await?) == tail(shared, from, own.end).await?
     {
-        true => Ok(()),
-        false => Err(LinkError::Different { end: own.end }.into()),
+        Ok(())
+    } else {
+        Err(LinkError::Different { end: own.end }.into())
     }
 }

@@ -34,7 +34,7 @@ pub(super) async fn listen(shared: Arc<Shared>, listener: Box<dyn Listener>) {
     let runtime = &shared.runtime;
     // All connections end with this task.
     let mut links = Vec::new();
-    let places = Arc::<PeerConnections>::default();
+    let permits = Arc::<PeerConnections>::default();
     let mut serves = Recipient::Slaves;
     loop {
         links.retain_mut(Task::is_running);
@@ -64,13 +64,13 @@ pub(super) async fn listen(shared: Arc<Shared>, listener: Box<dyn Listener>) {
                 let addr = canonical(accepted.remote);
                 let is_known = shared.replicas.trusted(addr.ip()) > 0
                     || shared.java_slaves.contain(addr.ip(), runtime.now());
-                let Some(place) = places.enter(addr.ip(), is_known) else {
+                let Some(permit) = permits.enter(addr.ip(), is_known) else {
                     tracing::warn!(%addr, "a replication connection was refused, because slaves have all places");
                     continue;
                 };
                 let shared = shared.clone();
                 links.push(runtime.spawn(async move {
-                    place.serve(serve(shared, serves, accepted, &place)).await;
+                    permit.serve(serve(shared, serves, accepted, &permit)).await;
                 }));
             }
             Err(error) => {
@@ -133,7 +133,7 @@ fn rules(shared: &Shared, to: Recipient, admits: Admits) -> MasterRules {
     }
 }
 
-async fn serve(shared: Arc<Shared>, to: Recipient, accepted: Accepted, place: &PeerPermit) {
+async fn serve(shared: Arc<Shared>, to: Recipient, accepted: Accepted, permit: &PeerPermit) {
     let runtime = &shared.runtime;
     let (addr, local) = (canonical(accepted.remote), accepted.local);
     let stream = match runtime.timeout(HANDSHAKE, accepted.stream).await {
@@ -147,12 +147,12 @@ async fn serve(shared: Arc<Shared>, to: Recipient, accepted: Accepted, place: &P
             return;
         }
     };
-    let ended = run(&shared, to, stream, (addr, local), place).await;
+    let ended = run(&shared, to, stream, (addr, local), permit).await;
     if to == Recipient::Master {
         shared.master_asked.notify_waiters();
     }
-    let trouble = match ended {
-        Ok(trouble) => trouble,
+    let link_error = match ended {
+        Ok(link_error) => link_error,
         Err(error) if to == Recipient::Master => {
             tracing::debug!(%addr, %error, "a replication connection to this slave ended");
             return;
@@ -162,15 +162,17 @@ async fn serve(shared: Arc<Shared>, to: Recipient, accepted: Accepted, place: &P
             return;
         }
     };
-    if to == Recipient::Master {
-        tracing::info!(%addr, %trouble, "the master cannot use the log of this slave");
-    } else if trouble.is_divergence() {
+    if let LinkError::MustAdopt(id) = link_error {
+        tracing::info!(%addr, %id, "a broker gets the replica set id");
+    } else if to == Recipient::Master {
+        tracing::info!(%addr, trouble = %link_error, "the master cannot use the log of this slave");
+    } else if link_error.is_divergence() {
         // Logged once, not at each attempt of the slave.
-        if shared.replicas.note_diverged(addr.ip(), &trouble.to_string()) {
-            tracing::error!(%addr, %trouble, "a slave was refused because its log differs; it has no valid copy");
+        if shared.replicas.note_diverged(addr.ip(), &link_error.to_string()) {
+            tracing::error!(%addr, trouble = %link_error, "a slave was refused because its log differs; it has no valid copy");
         }
     } else {
-        tracing::warn!(%addr, %trouble, "a replication connection was closed");
+        tracing::warn!(%addr, trouble = %link_error, "a replication connection was closed");
     }
 }
 
@@ -180,7 +182,7 @@ async fn run(
     to: Recipient,
     stream: Box<dyn Stream>,
     (addr, local): (SocketAddr, SocketAddr),
-    place: &PeerPermit,
+    permit: &PeerPermit,
 ) -> std::io::Result<LinkError> {
     let runtime = &shared.runtime;
     // After a start nothing counts as flushed yet. Without this wait the other broker would seem to
@@ -191,7 +193,8 @@ async fn run(
     let replica = (to == Recipient::Slaves).then(|| shared.replicas.connected(addr, runtime.now()));
     let mut holder = None;
     let admits = admits(shared, addr, local).await.map_err(std::io::Error::other)?;
-    let mut link = MasterLink::new(rules(shared, to, admits), trusted, runtime.now());
+    let mut link = MasterLink::new(rules(shared, to, admits), trusted, runtime.now())
+        .in_replica_set(shared.replica_set.id());
     let epoch_log = shared.epoch_log.as_ref().filter(|_| to == Recipient::Slaves);
     let reports = epoch_log.map(|log| log.reports()).transpose()?;
     if let Some(log) = epoch_log {
@@ -235,12 +238,12 @@ async fn run(
                     link.tail(log_bytes(shared, from, len).await.ok().map(|tail| checksum(&tail)));
                 }
                 MasterAct::Wait(until) => wait = Some(until),
-                MasterAct::Close(trouble, farewell) => {
+                MasterAct::Close(link_error, farewell) => {
                     if let Some(farewell) = farewell {
                         writer.write_all(&farewell).await?;
                         writer.flush().await?;
                     }
-                    return Ok(trouble);
+                    return Ok(link_error);
                 }
             }
         }
@@ -265,7 +268,7 @@ async fn run(
         }
         if link.requested().is_some() && !was_told {
             was_told = true;
-            place.prove();
+            permit.prove();
             tracing::info!(%addr, from = link.sent(), broker_id = link.broker_id(), "a slave follows");
         }
         let mut until = wait.unwrap_or_else(|| now.plus(1000));

@@ -29,7 +29,9 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
 
 use crate::java_slaves::JavaSlaves;
+use crate::known_master::KnownMaster;
 use crate::peer_auth::PeerAuth;
+use crate::replica_set::ReplicaSet;
 use crate::role::RoleChanger;
 use crate::runtime::{Runtime, Task};
 pub use epoch_log::EpochLog;
@@ -56,6 +58,7 @@ struct Shared {
     settings: Arc<Settings>,
     replicas: Arc<Replicas>,
     group: u64,
+    replica_set: Arc<ReplicaSet>,
     grown: Grown,
     auth: PeerAuth,
     runtime: Runtime,
@@ -110,6 +113,7 @@ pub struct MasterStart {
     pub serves: Arc<watch::Sender<bool>>,
     pub java_slaves: Arc<JavaSlaves>,
     pub epoch_log: Option<Arc<EpochLog>>,
+    pub replica_set: Arc<ReplicaSet>,
 }
 
 /// The replication tasks of a broker.
@@ -141,6 +145,7 @@ impl Replication {
             settings,
             replicas,
             group,
+            replica_set: start.replica_set,
             grown,
             auth: start.auth,
             runtime: runtime.clone(),
@@ -189,8 +194,7 @@ impl Replication {
 }
 
 async fn follow_while_slave(shared: Arc<Shared>) {
-    let (addresses, follows) =
-        (shared.role.master.addresses.subscribe(), &shared.role.is_following);
+    let (addresses, follows) = (KnownMaster::of(shared.broker.clone()), &shared.role.is_following);
     let broker = shared.broker.clone();
     loop {
         until_role(&broker, |role| matches!(role, Role::Slave(_))).await;
@@ -231,8 +235,9 @@ async fn write_or_flush(
     writer: &mut (impl AsyncWrite + Unpin),
     pending: &mut BytesMut,
 ) -> std::io::Result<()> {
-    match pending.is_empty() {
-        false => writer.write_buf(pending).await.map(drop),
-        true => writer.flush().await,
+    if pending.is_empty() {
+        writer.flush().await
+    } else {
+        writer.write_buf(pending).await.map(drop)
     }
 }

@@ -19,7 +19,7 @@ use super::link::{End, connect, tail};
 use super::master::Rate;
 use super::truncation::{self, Cut};
 use super::{MasterNews, Shared, entry_key, java, parted, reverse_group, write_or_flush};
-use crate::known_master::MasterAddresses;
+use crate::known_master::KnownMaster;
 use crate::refill;
 use crate::runtime::Instant;
 
@@ -40,7 +40,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(30);
 
 pub(super) async fn follow(
     shared: Arc<Shared>,
-    mut addresses: watch::Receiver<MasterAddresses>,
+    mut addresses: KnownMaster,
     news: Arc<watch::Sender<MasterNews>>,
 ) {
     let runtime = &shared.runtime.clone();
@@ -48,10 +48,8 @@ pub(super) async fn follow(
     let mut pause = ReconnectPause::default();
     let mut said = String::new();
     loop {
-        let Some(addr) = addresses.borrow_and_update().ha.clone() else {
-            if addresses.changed().await.is_err() {
-                return;
-            }
+        let Some(addr) = addresses.refresh().ha.clone() else {
+            addresses.changed().await;
             continue;
         };
         let (mut end, lasted) = slave.connection(&addr, &mut addresses).await;
@@ -84,8 +82,8 @@ pub(super) async fn follow(
             }
             Cut::Failed(why) => Some(why),
         };
-        if let (End::Link(trouble), Some(why)) = (&end, refused) {
-            end = End::NoCut(trouble.clone(), why);
+        if let (End::Link(link_error), Some(why)) = (&end, refused) {
+            end = End::NoCut(link_error.clone(), why);
         }
         slave.ended(&end);
         if lasted || matches!(end, End::Moved) {
@@ -107,7 +105,7 @@ pub(super) async fn follow(
             () = runtime.sleep(Duration::from_millis(pause.next_ms())) => {}
             // The master that has asked will serve soon.
             () = slave.shared.master_asked.notified() => pause = ReconnectPause::default(),
-            changed = addresses.changed() => if changed.is_err() { return },
+            () = addresses.changed() => {}
         }
     }
 }
@@ -160,10 +158,10 @@ impl Slave {
             return parted::cut(&self.shared, log, *at).await;
         }
         let rule = self.refill_rule();
-        let (End::Link(trouble), Some(master)) = (end, self.master) else {
+        let (End::Link(link_error), Some(master)) = (end, self.master) else {
             return Cut::Refused(None);
         };
-        if !rule.cuts(trouble, Some(master)) {
+        if !rule.cuts(link_error, Some(master)) {
             return Cut::Refused(None);
         }
         if let Some((at, why)) = &self.refused_cut
@@ -190,9 +188,10 @@ impl Slave {
             heartbeat_ms: i64::from(store.ha_send_heartbeat_interval),
             housekeeping_ms: i64::from(store.ha_housekeeping_interval),
             knock_ms: self.knock_ms,
-            group: match self.is_master {
-                false => self.shared.group,
-                true => reverse_group(self.shared.group),
+            group: if self.is_master {
+                reverse_group(self.shared.group)
+            } else {
+                self.shared.group
             },
             // A broker that follows must introduce itself with a slave's id.
             broker_id: self.shared.broker.role().id().max(1),
@@ -208,19 +207,22 @@ impl Slave {
     }
 
     /// Runs one connection. Returns why it ended, and true if it has brought any bytes of the log.
-    pub async fn connection(
-        &mut self,
-        addr: &str,
-        addresses: &mut watch::Receiver<MasterAddresses>,
-    ) -> (End, bool) {
+    pub async fn connection(&mut self, addr: &str, addresses: &mut KnownMaster) -> (End, bool) {
         self.view.master_ha = Some(addr.to_owned());
         self.master = None;
         let before = self.shared.store.appended();
         let mut heard = false;
-        let end = match self.run(addr, addresses, &mut heard).await {
-            Ok(never) => match never {},
-            Err(end) => end,
-        };
+        let Err(mut end) = self.run(addr, addresses, &mut heard).await;
+        if let End::Link(LinkError::MustAdopt(id)) = end {
+            end = match self.shared.replica_set.adopt(id).await {
+                Ok(()) => {
+                    heard = false;
+                    let Err(end) = self.run(addr, addresses, &mut heard).await;
+                    end
+                }
+                Err(error) => error.into(),
+            };
+        }
         self.news.send_if_modified(|news| std::mem::take(&mut news.follows));
         (end, heard && self.shared.store.appended() > before)
     }
@@ -229,9 +231,9 @@ impl Slave {
     /// it. Returns false if it does not, and an error if there is no space, for example.
     fn refill(&self, end: &End) -> Result<bool, String> {
         let runtime = &self.shared.runtime;
-        let End::Link(trouble) = end else { return Ok(false) };
+        let End::Link(link_error) = end else { return Ok(false) };
         let rule = self.refill_rule();
-        let Some(bytes) = rule.allows(trouble, self.master) else { return Ok(false) };
+        let Some(bytes) = rule.allows(link_error, self.master) else { return Ok(false) };
         let store = &self.shared.store;
         let space = store.space().map_err(|error| error.to_string())?;
         // The added part is for queues and index files, which are smaller than the log.
@@ -246,12 +248,12 @@ impl Slave {
         refill::request_new_store(
             &**runtime.disk(),
             Path::new(root),
-            &trouble.to_string(),
+            &link_error.to_string(),
             runtime.now(),
         )
         .map_err(|error| format!("{root}: {error}"))?;
         tracing::warn!(
-            cause = trouble.to_string(),
+            cause = link_error.to_string(),
             bytes,
             "the process restarts, sets the store aside and copies the master's log"
         );
@@ -261,9 +263,9 @@ impl Slave {
     fn ended(&mut self, end: &End) {
         self.view.connected = false;
         self.view.bytes_per_second = 0;
-        self.view.trouble = Some(end.to_string());
+        self.view.error = Some(end.to_string());
         self.view.diverged = matches!(end, End::NoRefill(..) | End::NoCut(..))
-            || matches!(end, End::Link(trouble) if trouble.is_divergence() || matches!(trouble, LinkError::Refused(_)));
+            || matches!(end, End::Link(link_error) if link_error.is_divergence() || matches!(link_error, LinkError::Refused(_)));
         self.shared.broker.set_slave_view(self.view.clone());
         if let Some(log) = &self.shared.epoch_log {
             log.ask_controller.notify_one();
@@ -273,7 +275,7 @@ impl Slave {
     async fn run(
         &mut self,
         addr: &str,
-        addresses: &mut watch::Receiver<MasterAddresses>,
+        addresses: &mut KnownMaster,
         heard: &mut bool,
     ) -> Result<std::convert::Infallible, End> {
         let shared = self.shared.clone();
@@ -285,10 +287,11 @@ impl Slave {
         }
         let (stream, to) = connect(&shared, addr).await?;
         let own = Span { min: store.min_physical_offset().0, end: store.appended().0 };
-        let mut link = SlaveLink::new(self.rules(to), own, runtime.now());
+        let mut link = SlaveLink::new(self.rules(to), own, runtime.now())
+            .in_replica_set(shared.replica_set.settled_id(store));
         let mut lacks_tables = false;
         if let Some(log) = &shared.epoch_log {
-            let mut rules = log.slave_rules(&shared.settings);
+            let mut rules = log.slave_rules(&shared.settings, shared.broker.leadership().epoch);
             lacks_tables = !rules.is_learner && !shared.broker.has_current_tables(runtime.now());
             rules.is_learner |= lacks_tables;
             link = link.with_epochs(rules);
@@ -297,7 +300,7 @@ impl Slave {
             *news = MasterNews { connection: news.connection + 1, ..MasterNews::default() };
         });
         self.view.connected = true;
-        self.view.trouble = None;
+        self.view.error = None;
         self.view.diverged = false;
         let (mut reader, mut writer) = tokio::io::split(stream);
         let mut unflushed = false;
@@ -342,7 +345,7 @@ impl Slave {
                         link.tail(from, tail);
                     }
                     SlaveAct::Wait(until) => break until,
-                    SlaveAct::Close(trouble) => {
+                    SlaveAct::Close(link_error) => {
                         self.master = link.master_log();
                         // The last bytes tell the master which slave cannot follow, and why.
                         let last = async {
@@ -350,13 +353,13 @@ impl Slave {
                             writer.flush().await
                         };
                         let _ = runtime.timeout(LAST_WORDS, last).await;
-                        return Err(trouble.into());
+                        return Err(link_error.into());
                     }
                 }
             };
             // The first report is still pending, and the master would count it as a copy.
             if link.is_java() && std::mem::take(&mut must_compare) {
-                let address = addresses.borrow().address.clone();
+                let address = addresses.get().address;
                 tokio::select! {
                     biased;
                     compared = java::compare(&shared, addr, address, own, &mut self.master) => {
@@ -366,7 +369,7 @@ impl Slave {
                         }
                         compared?;
                     }
-                    _ = addresses.changed() => return Err(End::Moved),
+                    () = addresses.changed() => return Err(End::Moved),
                 }
             }
             if link.is_accepted() {
@@ -405,8 +408,8 @@ impl Slave {
                     flushed?;
                     flushing = None;
                 }
-                changed = addresses.changed() => {
-                    if changed.is_err() || addresses.borrow().ha.as_deref() != Some(addr) {
+                () = addresses.changed() => {
+                    if addresses.get().ha.as_deref() != Some(addr) {
                         return Err(End::Moved);
                     }
                 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use skua_broker::{Broker, CopiedProgress, Role, SlaveTables};
+use skua_broker::{Broker, CopiedProgress, MasterAddresses, Role, SlaveTables};
 use tokio::sync::watch;
 
 use super::{MasterNews, until_role};
-use crate::known_master::MasterAddresses;
+use crate::known_master::KnownMaster;
 use crate::runtime::Runtime;
 
 /// How often all tables are copied even if nothing seems to have changed. Java's slaves use 60 s.
@@ -30,7 +30,7 @@ const ONCE: Duration = Duration::from_secs(1);
 pub(crate) async fn copy_while_slave(
     runtime: Runtime,
     broker: Arc<Broker>,
-    addresses: watch::Receiver<MasterAddresses>,
+    addresses: KnownMaster,
     news: watch::Receiver<MasterNews>,
 ) {
     loop {
@@ -46,7 +46,7 @@ pub(crate) async fn copy_while_slave(
 pub(super) async fn copy(
     runtime: Runtime,
     broker: Arc<Broker>,
-    addresses: watch::Receiver<MasterAddresses>,
+    addresses: KnownMaster,
     mut news: watch::Receiver<MasterNews>,
 ) {
     let tables = SlaveTables::new(broker.clone());
@@ -65,7 +65,7 @@ pub(super) async fn copy(
             copies.tables.forget();
             everything = began + EVERYTHING;
         }
-        let addr = address(&addresses.borrow()).filter(|_| told.follows);
+        let addr = address(&addresses.get()).filter(|_| told.follows);
         match &addr {
             Some(addr) => match copies.tables.copy(addr, told.versions).await {
                 Ok(()) => copies.take_ready(addr).await,

@@ -77,9 +77,10 @@ impl HeartbeatData {
         let consumers = heartbeat.consumer_data_set.iter();
         let count = heartbeat.producer_data_set.len()
             + consumers.map(|group| 1 + group.subscription_data_set.len()).sum::<usize>();
-        match count > HEARTBEAT_NAMES_MAX {
-            true => Err(JsonError::TooMany { count, max: HEARTBEAT_NAMES_MAX }),
-            false => Ok(heartbeat),
+        if count > HEARTBEAT_NAMES_MAX {
+            Err(JsonError::TooMany { count, max: HEARTBEAT_NAMES_MAX })
+        } else {
+            Ok(heartbeat)
         }
     }
 }

@@ -176,5 +176,6 @@ pub struct RaftMember {
     pub is_copied_to: bool,
     /// True if the member's disk has no space for more messages.
     pub lacks_space: bool,
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub error: Option<String>,
 }

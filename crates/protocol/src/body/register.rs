@@ -75,9 +75,12 @@ impl RegisterBrokerBody {
         let mut parts = Parts(&open);
         let [least, most] = ROOM;
         let room = Room::new(open.len().saturating_mul(ROOM_TIMES).clamp(least, most));
-        let fits = |part: &'static str, count: usize| match count > TOPICS_FREE + body.len() {
-            true => Err(RegisterBodyError::TooMany { part, count, len: body.len() }),
-            false => Ok(count),
+        let fits = |part: &'static str, count: usize| {
+            if count > TOPICS_FREE + body.len() {
+                Err(RegisterBodyError::TooMany { part, count, len: body.len() })
+            } else {
+                Ok(count)
+            }
         };
         let mut read = Self::default();
         let wrapper = &mut read.topic_config_serialize_wrapper;
@@ -116,9 +119,10 @@ impl RegisterBrokerBody {
         }
         let packed = zlib(&open, Compression::best());
         // Many topics with similar names can be compressed more than a name server accepts.
-        match open.len() > OPEN_FREE + packed.len() * OPEN_TIMES_MAX {
-            true => zlib(&open, Compression::none()),
-            false => packed,
+        if open.len() > OPEN_FREE + packed.len() * OPEN_TIMES_MAX {
+            zlib(&open, Compression::none())
+        } else {
+            packed
         }
     }
 }

@@ -9,15 +9,15 @@ use bytestring::ByteString;
 #[derive(Clone, Default)]
 pub struct Fields {
     /// The header that the fields were read from, if they share its memory.
-    pub(super) read: ByteString,
+    pub(crate) read: ByteString,
     /// Fields that were added later, and texts whose escapes were decoded.
-    pub(super) own: String,
-    pub(super) spans: Vec<(TextSpan, TextSpan)>,
+    pub(crate) own: String,
+    pub(crate) spans: Vec<(TextSpan, TextSpan)>,
 }
 
 /// The position of a name or value.
 #[derive(Clone, Copy)]
-pub(super) enum TextSpan {
+pub(crate) enum TextSpan {
     Read { at: u32, len: u32 },
     Own { at: u32, len: u32 },
 }
@@ -25,13 +25,13 @@ pub(super) enum TextSpan {
 impl TextSpan {
     /// The text of `len` bytes from `at` on, in the header that was read.
     #[inline]
-    pub(super) fn read(at: usize, len: usize) -> Self {
+    pub(crate) fn read(at: usize, len: usize) -> Self {
         // A header's length has only three bytes.
         Self::Read { at: at as u32, len: len as u32 }
     }
 
     #[inline]
-    pub(super) fn text<'a>(self, read: &'a str, own: &'a str) -> &'a str {
+    pub(crate) fn text<'a>(self, read: &'a str, own: &'a str) -> &'a str {
         let (text, at, len) = match self {
             Self::Read { at, len } => (read, at as usize, len as usize),
             Self::Own { at, len } => (own, at as usize, len as usize),
@@ -41,7 +41,7 @@ impl TextSpan {
 
     /// The text from `at` to the end of `own`.
     #[inline]
-    pub(super) fn own_from(at: usize, own: &str) -> Self {
+    pub(crate) fn own_from(at: usize, own: &str) -> Self {
         Self::Own { at: to_u32(at), len: to_u32(own.len() - at) }
     }
 }
@@ -58,7 +58,7 @@ impl Fields {
     }
 
     /// Reserves memory for this many fields and for this many bytes of names and values.
-    pub(super) fn with_room(fields: usize, bytes: usize) -> Self {
+    pub(crate) fn with_room(fields: usize, bytes: usize) -> Self {
         Self {
             read: ByteString::new(),
             own: String::with_capacity(bytes),
@@ -107,11 +107,11 @@ impl Fields {
         self.spans.is_empty()
     }
 
-    pub(super) fn position(&self, name: &str) -> Option<usize> {
+    pub(crate) fn position(&self, name: &str) -> Option<usize> {
         self.iter().position(|(key, _)| key == name)
     }
 
-    pub(super) fn keep(&mut self, text: &str) -> TextSpan {
+    pub(crate) fn keep(&mut self, text: &str) -> TextSpan {
         let at = self.own.len();
         self.own.push_str(text);
         TextSpan::own_from(at, &self.own)
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn fields_read_and_fields_written_are_alike() {
         let header = br#"{"extFields":{"a":"1","b":"x\ny","a":"2"}}"#;
-        let mut read = super::super::json::decode(header.as_slice().into()).unwrap().fields;
+        let mut read = crate::frame::json::decode(header.as_slice().into()).unwrap().fields;
         let written = Fields::from_iter([("a", "1"), ("b", "x\ny"), ("a", "2")]);
         assert_eq!(read, written);
         assert_eq!(read.get("a"), Some("1"), "the first of a name");

@@ -1,12 +1,10 @@
-//! The header of a frame: its named fields, and the two encodings for them.
+//! The named fields of a frame's header.
 //!
-//! [`json`] and [`binary`] both read and write [`Fields`]. [`from_fields`] and [`to_fields`]
-//! convert between those and the typed headers of [`crate::request`].
+//! [`from_fields`] and [`to_fields`] convert between [`Fields`] and the typed headers of
+//! [`crate::request`]. [`crate::frame`] has their two encodings.
 
-pub mod binary;
 pub mod fields;
 pub mod from_fields;
-pub mod json;
 pub mod to_fields;
 
 pub use fields::Fields;

@@ -18,9 +18,9 @@ const FREE: usize = 4 << 20;
 /// A longer text may need so many times its length. Tables of topics with attributes need four times.
 const TIMES: usize = 8;
 /// The first element of a list or a map may get memory for so many.
-const PLACES_FIRST: usize = 11;
+const SLOTS_FIRST: usize = 11;
 /// Each later one, because lists grow to twice their length.
-const PLACES_NEXT: usize = 2;
+const SLOTS_NEXT: usize = 2;
 
 /// Memory for the lists and maps of one or more texts.
 #[derive(Debug)]
@@ -75,16 +75,13 @@ impl Room {
 
     fn read_standard<T: DeserializeOwned>(&self, text: &[u8]) -> serde_json::Result<T> {
         let mut text = serde_json::Deserializer::from_slice(text);
-        let value = T::deserialize(Counted { inner: &mut text, room: self, places: 0 })?;
+        let value = T::deserialize(Counted { inner: &mut text, room: self, slots: 0 })?;
         text.end()?;
         Ok(value)
     }
 
     fn error(&self, error: serde_json::Error) -> Result<serde_json::Error, JsonError> {
-        match self.is_short.get() {
-            true => Err(JsonError::TooLarge { max: self.size }),
-            false => Ok(error),
-        }
+        if self.is_short.get() { Err(JsonError::TooLarge { max: self.size }) } else { Ok(error) }
     }
 }
 
@@ -94,17 +91,17 @@ struct Counted<'r, T> {
     room: &'r Room,
     /// How many times its size the next element takes. Members of a struct take nothing, because they
     /// are parts of it.
-    places: usize,
+    slots: usize,
 }
 
 macro_rules! deserialize {
-    ($($method:ident($($name:ident: $type:ty),*) takes $places:expr;)+) => {$(
+    ($($method:ident($($name:ident: $type:ty),*) takes $slots:expr;)+) => {$(
         fn $method<V: Visitor<'de>>(
             self,
             $($name: $type,)*
             visitor: V,
         ) -> Result<V::Value, Self::Error> {
-            let visitor = Counted { inner: visitor, room: self.room, places: $places };
+            let visitor = Counted { inner: visitor, room: self.room, slots: $slots };
             self.inner.$method($($name,)* visitor)
         }
     )+};
@@ -114,7 +111,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Counted<'_, D> {
     type Error = D::Error;
 
     deserialize! {
-        deserialize_any() takes PLACES_FIRST;
+        deserialize_any() takes SLOTS_FIRST;
         deserialize_bool() takes 0;
         deserialize_i8() takes 0;
         deserialize_i16() takes 0;
@@ -131,16 +128,16 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Counted<'_, D> {
         deserialize_char() takes 0;
         deserialize_str() takes 0;
         deserialize_string() takes 0;
-        deserialize_bytes() takes PLACES_FIRST;
-        deserialize_byte_buf() takes PLACES_FIRST;
-        deserialize_option() takes PLACES_FIRST;
+        deserialize_bytes() takes SLOTS_FIRST;
+        deserialize_byte_buf() takes SLOTS_FIRST;
+        deserialize_option() takes SLOTS_FIRST;
         deserialize_unit() takes 0;
         deserialize_unit_struct(name: &'static str) takes 0;
-        deserialize_newtype_struct(name: &'static str) takes PLACES_FIRST;
-        deserialize_seq() takes PLACES_FIRST;
+        deserialize_newtype_struct(name: &'static str) takes SLOTS_FIRST;
+        deserialize_seq() takes SLOTS_FIRST;
         deserialize_tuple(len: usize) takes 0;
         deserialize_tuple_struct(name: &'static str, len: usize) takes 0;
-        deserialize_map() takes PLACES_FIRST;
+        deserialize_map() takes SLOTS_FIRST;
         deserialize_struct(name: &'static str, fields: &'static [&'static str]) takes 0;
         deserialize_enum(name: &'static str, variants: &'static [&'static str]) takes 0;
         deserialize_identifier() takes 0;
@@ -199,23 +196,23 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Counted<'_, V> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<Self::Value, D::Error> {
-        self.inner.visit_some(Counted { inner, room: self.room, places: 0 })
+        self.inner.visit_some(Counted { inner, room: self.room, slots: 0 })
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, inner: D) -> Result<Self::Value, D::Error> {
-        self.inner.visit_newtype_struct(Counted { inner, room: self.room, places: 0 })
+        self.inner.visit_newtype_struct(Counted { inner, room: self.room, slots: 0 })
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, inner: A) -> Result<Self::Value, A::Error> {
-        self.inner.visit_seq(Counted { inner, room: self.room, places: self.places })
+        self.inner.visit_seq(Counted { inner, room: self.room, slots: self.slots })
     }
 
     fn visit_map<A: MapAccess<'de>>(self, inner: A) -> Result<Self::Value, A::Error> {
-        self.inner.visit_map(Counted { inner, room: self.room, places: self.places })
+        self.inner.visit_map(Counted { inner, room: self.room, slots: self.slots })
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, inner: A) -> Result<Self::Value, A::Error> {
-        self.inner.visit_enum(Counted { inner, room: self.room, places: 0 })
+        self.inner.visit_enum(Counted { inner, room: self.room, slots: 0 })
     }
 }
 
@@ -226,8 +223,8 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Counted<'_, A> {
         &mut self,
         inner: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        let seed = Counted { inner, room: self.room, places: self.places };
-        self.places = self.places.min(PLACES_NEXT);
+        let seed = Counted { inner, room: self.room, slots: self.slots };
+        self.slots = self.slots.min(SLOTS_NEXT);
         self.inner.next_element_seed(seed)
     }
 
@@ -243,12 +240,12 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Counted<'_, A> {
         &mut self,
         inner: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        self.inner.next_key_seed(Counted { inner, room: self.room, places: self.places })
+        self.inner.next_key_seed(Counted { inner, room: self.room, slots: self.slots })
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, inner: S) -> Result<S::Value, A::Error> {
-        let seed = Counted { inner, room: self.room, places: self.places };
-        self.places = self.places.min(PLACES_NEXT);
+        let seed = Counted { inner, room: self.room, slots: self.slots };
+        self.slots = self.slots.min(SLOTS_NEXT);
         self.inner.next_value_seed(seed)
     }
 
@@ -261,8 +258,8 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Counted<'_, S> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, inner: D) -> Result<S::Value, D::Error> {
-        self.room.take(self.places * size_of::<S::Value>()).map_err(D::Error::custom)?;
-        self.inner.deserialize(Counted { inner, room: self.room, places: 0 })
+        self.room.take(self.slots * size_of::<S::Value>()).map_err(D::Error::custom)?;
+        self.inner.deserialize(Counted { inner, room: self.room, slots: 0 })
     }
 }
 
@@ -275,7 +272,7 @@ impl<'de, 'r, A: EnumAccess<'de>> EnumAccess<'de> for Counted<'r, A> {
         seed: S,
     ) -> Result<(S::Value, Self::Variant), A::Error> {
         let (value, inner) = self.inner.variant_seed(seed)?;
-        Ok((value, Counted { inner, room: self.room, places: 0 }))
+        Ok((value, Counted { inner, room: self.room, slots: 0 }))
     }
 }
 
@@ -287,11 +284,11 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Counted<'_, A> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, inner: S) -> Result<S::Value, A::Error> {
-        self.inner.newtype_variant_seed(Counted { inner, room: self.room, places: 0 })
+        self.inner.newtype_variant_seed(Counted { inner, room: self.room, slots: 0 })
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, len: usize, inner: V) -> Result<V::Value, A::Error> {
-        self.inner.tuple_variant(len, Counted { inner, room: self.room, places: 0 })
+        self.inner.tuple_variant(len, Counted { inner, room: self.room, slots: 0 })
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -299,7 +296,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Counted<'_, A> {
         fields: &'static [&'static str],
         inner: V,
     ) -> Result<V::Value, A::Error> {
-        self.inner.struct_variant(fields, Counted { inner, room: self.room, places: 0 })
+        self.inner.struct_variant(fields, Counted { inner, room: self.room, slots: 0 })
     }
 }
 

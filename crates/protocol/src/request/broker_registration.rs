@@ -64,6 +64,8 @@ headers! {
         #[serde(rename = "heartbeatTimeoutMills")]
         heartbeat_timeout_millis: Option<i64>,
         election_priority: Option<i32>,
+        /// Skua only: the text of a [`crate::ReplicaSetId`].
+        replica_set_id: Option<ByteString>,
     }
 
     /// Java: `WipeWritePermOfBrokerRequestHeader`.

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Request, headers};
 use crate::RequestCode;
-use crate::command::Command;
-use crate::header::DecodeFieldsError;
+use crate::header::from_fields::in_place;
+use crate::header::{DecodeFieldsError, Fields};
 
 /// The default of Java's clients. Java brokers do not need the field if the topic exists.
 fn default_topic_queue_nums() -> i32 {
@@ -135,11 +135,11 @@ headers! {
 pub type SendHeader<'a> = SendMessage<&'a str>;
 
 impl<'a> SendHeader<'a> {
-    /// Reads the header of `request`, which must be a send request.
-    pub fn read(code: RequestCode, request: &'a Command) -> Result<Self, DecodeFieldsError> {
+    /// Reads the header of a send request.
+    pub fn read(code: RequestCode, fields: &'a Fields) -> Result<Self, DecodeFieldsError> {
         match code {
-            RequestCode::SendMessage | RequestCode::SendReplyMessage => request.header_in_place(),
-            _ => request.header_in_place().map(SendMessageV2::into),
+            RequestCode::SendMessage | RequestCode::SendReplyMessage => in_place(fields),
+            _ => in_place(fields).map(SendMessageV2::into),
         }
     }
 }

@@ -5,7 +5,7 @@ use skua_seeds::{Random, number};
 use super::*;
 use crate::options::{Peer, PeerId};
 
-const HEAD: Head = Head { group: 5, origin: 0, life: 3, from: 2, to: 1 };
+const HEAD: Head = Head { group: 5, origin: 0, incarnation: 3, from: 2, to: 1 };
 
 fn members() -> Members {
     let peer = |id| Peer { id: PeerId(id), address: format!("host{id}:40911") };
@@ -54,9 +54,15 @@ fn bodies() -> Vec<Body> {
     let ended = EndedQueue { topic: "T".to_owned(), queue_id: QueueId(1), next: QueueOffset(9) };
     vec![
         Body::Removed { at: 7 },
-        Body::AskLastLife,
+        Body::AskLastIncarnation,
         Body::LacksSpace,
-        Body::LastLife(LastLife { asked: 5, known: 4, term: 3, log_end: (2, 9), is_new: true }),
+        Body::LastIncarnation(LastIncarnation {
+            asked: 5,
+            known: 4,
+            term: 3,
+            log_end: (2, 9),
+            is_new: true,
+        }),
         Body::Hello(Hello { peers: 1, term: 2, first: 1, last: 3, first_members: members() }),
         Body::Raft(append()),
         Body::Raft(vote),

@@ -4,7 +4,7 @@
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, SnapshotStatus, StateRole};
-use skua_protocol::{Millis, PhysicalOffset, QueueId};
+use skua_protocol::{Millis, PhysicalOffset, TopicQueue};
 use skua_store::{EndedQueue, ReplicateError};
 
 use super::Group;
@@ -47,7 +47,7 @@ pub(super) struct OutgoingCopy {
 #[derive(Debug)]
 struct EndedQueueScan {
     min: u64,
-    left: Vec<(String, QueueId)>,
+    left: Vec<TopicQueue<String>>,
     ended: Vec<EndedQueue>,
 }
 
@@ -163,7 +163,7 @@ impl Group {
         }
         if !min.is_multiple_of(self.store.commit_log_file_size()) {
             let what = "its commit log starts in the middle of a file here; mappedFileSizeCommitLog must be equal on all members";
-            self.trouble(from, what.to_owned());
+            self.error(from, what.to_owned());
             return Ok(());
         }
         self.leader_heard = self.now;
@@ -211,7 +211,7 @@ impl Group {
             Err(ReplicateError::NoSpace(_)) => Ok(()),
             Err(cause @ (ReplicateError::Failed(_) | ReplicateError::Closed)) => Err(cause.into()),
             Err(cause) => {
-                self.trouble(from, format!("a piece of its log was refused: {cause}"));
+                self.error(from, format!("a piece of its log was refused: {cause}"));
                 Ok(())
             }
         }
@@ -288,7 +288,7 @@ impl Group {
             Ok(None) => return Ok(()),
             // The offset is not the start of a record, so the member has another log.
             Err(GroupError::Broken(cause)) => {
-                self.trouble(to, format!("it asks for an offset where no record starts: {cause}"));
+                self.error(to, format!("it asks for an offset where no record starts: {cause}"));
                 return Ok(());
             }
             Err(GroupError::Read(cause)) => {
@@ -308,9 +308,9 @@ impl Group {
         for (id, outgoing) in &mut self.outgoing {
             let Some(scan) = &mut outgoing.scan else { continue };
             for _ in 0..QUEUES_AT_ONCE {
-                let Some((topic, queue_id)) = scan.left.pop() else { break };
+                let Some(TopicQueue { topic, queue }) = scan.left.pop() else { break };
                 let min = PhysicalOffset(scan.min);
-                scan.ended.extend(self.store.ended_queue(&topic, queue_id, min)?);
+                scan.ended.extend(self.store.ended_queue(&topic, queue, min)?);
             }
             if scan.left.is_empty()
                 && let Some(EndedQueueScan { min, ended, .. }) = outgoing.scan.take()

@@ -34,7 +34,7 @@ impl Group {
             if term != 0 && own.is_some_and(|own| own != term) {
                 self.diverged = true;
                 let what = "it leads without acknowledged messages that this member has";
-                self.trouble(message.from, what.to_owned());
+                self.error(message.from, what.to_owned());
                 return Ok(true);
             }
         }

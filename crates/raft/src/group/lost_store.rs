@@ -25,7 +25,7 @@ use raft::{INVALID_ID, StateRole};
 
 use super::Group;
 use crate::error::GroupError;
-use crate::frame::{Body, Head, LastLife};
+use crate::frame::{Body, Head, LastIncarnation};
 
 /// Milliseconds between two questions.
 const ASK_MS: i64 = 100;
@@ -39,7 +39,7 @@ const PATIENCE_MS: i64 = 2000;
 const REFUSE_UNANSWERED_MS: i64 = 1000;
 /// A life is a time in milliseconds. Greater numbers are ignored, because no clock is that far
 /// ahead.
-const LIFE_MAX: u64 = u64::MAX / 2;
+const INCARNATION_MAX: u64 = u64::MAX / 2;
 
 /// Term and index of a log's last entry. The greater of two ends belongs to the log that has all
 /// acknowledged entries of both.
@@ -51,7 +51,7 @@ pub(super) struct LostStoreCheck {
     /// The life before this one, as the store says; 0 if there was none.
     previous: u64,
     asked: i64,
-    answers: BTreeMap<u64, LastLife>,
+    answers: BTreeMap<u64, LastIncarnation>,
 }
 
 impl LostStoreCheck {
@@ -78,9 +78,10 @@ impl Group {
     fn other_voters(&self) -> Vec<u64> {
         let own = self.options.id.0;
         let log = self.log.lock();
-        let voters = match log.state.members.is_empty() {
-            true => self.options.peers.iter().map(|peer| peer.id.0).collect(),
-            false => log.state.members.voters.clone(),
+        let voters = if log.state.members.is_empty() {
+            self.options.peers.iter().map(|peer| peer.id.0).collect()
+        } else {
+            log.state.members.voters.clone()
         };
         voters.into_iter().filter(|id| *id != own).collect()
     }
@@ -114,7 +115,7 @@ impl Group {
         self.age() < REFUSE_UNANSWERED_MS && !self.lost_store_check.answers.contains_key(&candidate)
     }
 
-    pub(super) fn ask_last_lives(&mut self) {
+    pub(super) fn ask_last_incarnations(&mut self) {
         let suspect = self.log.lock().state.suspect;
         let age = self.age();
         if age - self.lost_store_check.asked < ASK_MS || (age >= ASK_FOR_MS && !suspect) {
@@ -123,50 +124,55 @@ impl Group {
         self.lost_store_check.asked = age;
         for id in self.other_voters() {
             if !self.lost_store_check.answers.contains_key(&id) {
-                self.send(id, &Body::AskLastLife);
+                self.send(id, &Body::AskLastIncarnation);
             }
         }
     }
 
     /// Answers which earlier life of the asking member is known, and where this log ends.
-    pub(super) fn tell_last_life(&mut self, head: &Head) {
+    pub(super) fn tell_last_incarnation(&mut self, head: &Head) {
         let Some(heard) = self.heard.get(&head.from) else { return };
-        let known = if heard.life == head.life { heard.life_before } else { heard.life };
+        let known = if heard.incarnation == head.incarnation {
+            heard.previous_incarnation
+        } else {
+            heard.incarnation
+        };
         let answer = {
             let log = self.log.lock();
             let last = log.index.last();
             let term = log.index.term(last).ok().flatten().unwrap_or(0);
             let log_end = (term, last);
             let term = self.node.raft.term;
-            LastLife { asked: head.life, known, term, log_end, is_new: log.is_new() }
+            LastIncarnation { asked: head.incarnation, known, term, log_end, is_new: log.is_new() }
         };
-        self.send(head.from, &Body::LastLife(answer));
+        self.send(head.from, &Body::LastIncarnation(answer));
     }
 
-    pub(super) fn take_last_life(
+    pub(super) fn take_last_incarnation(
         &mut self,
         head: &Head,
-        answer: LastLife,
+        answer: LastIncarnation,
     ) -> Result<(), GroupError> {
-        let (from, known, life) = (head.from, answer.known, self.log.lock().state.life);
-        if answer.asked != life || known >= LIFE_MAX {
+        let (from, known, incarnation) =
+            (head.from, answer.known, self.log.lock().state.incarnation);
+        if answer.asked != incarnation || known >= INCARNATION_MAX {
             return Ok(());
         }
         self.answered_origins.insert(from, head.origin);
         let has_answered = self.lost_store_check.answers.contains_key(&from);
         let leads = self.node.raft.state == StateRole::Leader;
-        if known > life && (has_answered || leads) {
+        if known > incarnation && (has_answered || leads) {
             // This store is not older than that life, so a stranger has used this member's id.
             let mut log = self.log.lock();
-            log.state.life = known + 1;
+            log.state.incarnation = known + 1;
             log.save(true)?;
         }
         if has_answered {
             return Ok(());
         }
         if known > self.lost_store_check.previous && !leads {
-            self.note_unknown_life(known)?;
-            if known > life {
+            self.note_unknown_incarnation(known)?;
+            if known > incarnation {
                 // This life has just changed, and the other members ignore the old one. They are
                 // asked again.
                 return Ok(());
@@ -180,12 +186,12 @@ impl Group {
     }
 
     /// Notes that another member heard this one in a life that the store does not know.
-    fn note_unknown_life(&mut self, known: u64) -> Result<(), GroupError> {
+    fn note_unknown_incarnation(&mut self, known: u64) -> Result<(), GroupError> {
         let mut log = self.log.lock();
         let state = &mut log.state;
-        if known > state.life {
+        if known > state.incarnation {
             // The clock was set back.
-            state.life = known + 1;
+            state.incarnation = known + 1;
             self.lost_store_check.answers.clear();
             self.lost_store_check.asked = -ASK_MS;
         }

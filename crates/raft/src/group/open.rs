@@ -43,11 +43,12 @@ pub fn log_hint(disk: Arc<dyn Disk>, options: &GroupOptions) -> Result<LogHint, 
     let Some((_, state)) = StateFile::read(&*disk, root)? else {
         return Ok(LogHint { confirmed: u64::MAX, ..LogHint::default() });
     };
-    let confirmed = match state.clean || state.boot == options.boot {
-        true => state.committed_end,
+    let confirmed = if state.clean || state.boot == options.boot {
+        state.committed_end
+    } else {
         // After a power cut even committed bytes may be torn. Readers see nothing before the index
         // was compared with the log.
-        false => 0,
+        0
     };
     let index = Index::open(disk, root, Arc::default(), options.index_file_slots, state.base)?;
     let void_from = Some(index.end().max(state.committed_end));
@@ -91,8 +92,8 @@ impl Group {
         let was_clean = state.clean;
         let lost_cache = !is_new && !boot_is_same && !was_clean;
 
-        let previous = state.life;
-        state.life = next_life(previous, now, options.seed);
+        let previous = state.incarnation;
+        state.incarnation = next_incarnation(previous, now, options.seed);
         state.boot = options.boot;
         state.clean = false;
         let hint = state.committed;
@@ -169,7 +170,7 @@ impl Group {
             flush_asked: Millis(0),
             pending: None,
             heard: BTreeMap::new(),
-            troubles: BTreeMap::new(),
+            peer_errors: BTreeMap::new(),
             copying: None,
             outgoing: BTreeMap::new(),
             target: None,
@@ -204,7 +205,7 @@ impl Group {
 /// The id of this run: the time of its start. If the clock is not ahead of the run before, the id
 /// grows by a small random number, so that two members that started from copies of one store get
 /// different ids.
-fn next_life(previous: u64, now: Millis, seed: u64) -> u64 {
+fn next_incarnation(previous: u64, now: Millis, seed: u64) -> u64 {
     let dice = hash(&[&now.0.to_be_bytes(), &seed.to_be_bytes()]) >> 44;
     (previous + 1 + dice).max(u64::try_from(now.0).unwrap_or(0))
 }

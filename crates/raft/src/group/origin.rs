@@ -39,7 +39,8 @@ impl Group {
     pub(super) fn draw_origin(&mut self) -> Result<(), GroupError> {
         let mut log = self.log.lock();
         if log.index.last() == 0 {
-            let dice = [self.options.seed, self.options.id.0, log.state.life, self.node.raft.term];
+            let dice =
+                [self.options.seed, self.options.id.0, log.state.incarnation, self.node.raft.term];
             log.state.origin =
                 hash(&[&dice.map(u64::to_be_bytes).concat()]).clamp(1, NO_ORIGIN - 1);
             log.save(true)?;
@@ -72,7 +73,7 @@ impl Group {
             None => answer_of(head.from) == Some(&head.origin),
         };
         if !is_trusted {
-            self.send(head.from, &Body::AskLastLife);
+            self.send(head.from, &Body::AskLastIncarnation);
         }
         is_trusted
     }

@@ -8,7 +8,7 @@ use crate::error::{FrameError, GroupError};
 use crate::frame::{self, Body, Head, Hello, NO_ORIGIN};
 use crate::members::Members;
 use crate::options::PeerId;
-use crate::state::{LIVES_MAX, Lives};
+use crate::state::{INCARNATIONS_MAX, Incarnations};
 
 /// The most answers to heartbeats from one peer that the library gets in one tick. Heartbeats are
 /// sent every second tick.
@@ -20,8 +20,8 @@ const OTHER_LIST: &str = "its dLegerPeers differs from ours, so the group does n
 pub(super) struct PeerContact {
     pub at: Millis,
     /// The newest life in which that member was heard, and the one before.
-    pub life: u64,
-    pub life_before: u64,
+    pub incarnation: u64,
+    pub previous_incarnation: u64,
     pub lacks_space_until: Millis,
     /// The last tick in which it answered a heartbeat, and the number of answers in that tick.
     heartbeat_answers: (u64, u32),
@@ -55,19 +55,20 @@ impl Group {
         let (head, body) = match checked {
             Ok(frame) => frame,
             Err(cause) => {
-                self.trouble(from.0, cause.to_string());
+                self.error(from.0, cause.to_string());
                 return Ok(Sender::Stranger);
             }
         };
         let is_hello = matches!(body, Body::Hello(_));
-        let is_harmless = is_hello || matches!(body, Body::AskLastLife | Body::LastLife(_));
+        let is_harmless =
+            is_hello || matches!(body, Body::AskLastIncarnation | Body::LastIncarnation(_));
         if !is_harmless && !self.trusts_origin(&head) {
             return Ok(Sender::Peer);
         }
         let is_heard = self.note_contact(&head, &body)?;
         // A stranger with an empty store may have used the sender's id and a later life.
-        if body == Body::AskLastLife || (is_hello && !is_heard) {
-            self.tell_last_life(&head);
+        if body == Body::AskLastIncarnation || (is_hello && !is_heard) {
+            self.tell_last_incarnation(&head);
             return Ok(Sender::Peer);
         }
         if !is_heard || self.pending.is_some() {
@@ -84,9 +85,9 @@ impl Group {
             Body::Chunk(chunk) => self.take_chunk(head.from, &chunk)?,
             Body::StartAt { min, ended } => self.take_start(head.from, min, &ended)?,
             Body::Removed { at } => self.take_removed(head.from, at),
-            Body::AskLastLife => {}
+            Body::AskLastIncarnation => {}
             Body::LacksSpace => self.take_lacks_space(head.from),
-            Body::LastLife(answer) => self.take_last_life(&head, answer)?,
+            Body::LastIncarnation(answer) => self.take_last_incarnation(&head, answer)?,
         }
         self.advance()?;
         let leads =
@@ -94,12 +95,12 @@ impl Group {
         Ok(if leads { Sender::Leader } else { Sender::Peer })
     }
 
-    pub(super) fn trouble(&mut self, of: u64, what: String) {
-        if self.troubles.get(&of) != Some(&what) {
+    pub(super) fn error(&mut self, of: u64, what: String) {
+        if self.peer_errors.get(&of) != Some(&what) {
             tracing::warn!(member = %PeerId(of), "peer of the group: {what}");
             // Only members and configured peers can connect. The limit is a precaution.
-            if self.troubles.len() < 64 {
-                self.troubles.insert(of, what);
+            if self.peer_errors.len() < 64 {
+                self.peer_errors.insert(of, what);
             }
         }
     }
@@ -120,20 +121,21 @@ impl Group {
     /// Records the contact with a peer. Returns false if the frame is from an earlier life of that
     /// peer.
     fn note_contact(&mut self, head: &Head, body: &Body) -> Result<bool, GroupError> {
-        if !self.heard.contains_key(&head.from) && self.heard.len() >= LIVES_MAX {
+        if !self.heard.contains_key(&head.from) && self.heard.len() >= INCARNATIONS_MAX {
             return Ok(false);
         }
-        let known = || self.log.lock().state.lives.get(&head.from).copied().unwrap_or_default();
+        let known =
+            || self.log.lock().state.incarnations.get(&head.from).copied().unwrap_or_default();
         let heard = self.heard.entry(head.from).or_insert_with(|| {
-            let Lives { last: life, before: life_before } = known();
+            let Incarnations { last: incarnation, before: previous_incarnation } = known();
             let lacks_space_until = Millis(0);
             let (is_blank, has_begun, peers) = (false, true, 0);
             let at = self.now;
             let heartbeat_answers = (0, 0);
             PeerContact {
                 at,
-                life,
-                life_before,
+                incarnation,
+                previous_incarnation,
                 lacks_space_until,
                 heartbeat_answers,
                 is_blank,
@@ -141,18 +143,19 @@ impl Group {
                 peers,
             }
         });
-        if head.life < heard.life {
+        if head.incarnation < heard.incarnation {
             return Ok(false);
         }
-        if head.life > heard.life {
-            (heard.life, heard.life_before) = (head.life, heard.life);
+        if head.incarnation > heard.incarnation {
+            (heard.incarnation, heard.previous_incarnation) = (head.incarnation, heard.incarnation);
             // The peer may have lost entries since its answer, so it is asked again.
             self.lost_store_check.forget(head.from);
             // Saved because the peer asks for this after its next start, and this member may
             // restart before then.
             let mut log = self.log.lock();
-            let lives = Lives { last: heard.life, before: heard.life_before };
-            log.state.lives.insert(head.from, lives);
+            let incarnations =
+                Incarnations { last: heard.incarnation, before: heard.previous_incarnation };
+            log.state.incarnations.insert(head.from, incarnations);
             log.save(true)?;
         }
         heard.at = self.now;
@@ -162,8 +165,8 @@ impl Group {
             heard.peers = hello.peers;
             let disagrees = self.disagrees(hello);
             let is_over = |what: &String| what != OTHER_LIST || !disagrees;
-            if self.troubles.get(&head.from).is_some_and(is_over) {
-                self.troubles.remove(&head.from);
+            if self.peer_errors.get(&head.from).is_some_and(is_over) {
+                self.peer_errors.remove(&head.from);
             }
         }
         Ok(true)
@@ -180,7 +183,7 @@ impl Group {
             }
             log.state.members_at
         };
-        self.trouble(to, "it asks for votes, but it is not a member of the group".to_owned());
+        self.error(to, "it asks for votes, but it is not a member of the group".to_owned());
         self.send(to, &Body::Removed { at });
     }
 
@@ -216,7 +219,7 @@ impl Group {
                 self.begin(hello.first_members.clone())?;
             }
         } else if self.disagrees(hello) {
-            self.trouble(head.from, OTHER_LIST.to_owned());
+            self.error(head.from, OTHER_LIST.to_owned());
         }
         Ok(())
     }

@@ -58,7 +58,7 @@ fn filled(seed: u64) -> (Cluster, u64) {
 }
 
 fn store(cluster: &Cluster, id: u64) -> std::sync::Arc<Store> {
-    cluster.nodes[&id].life.as_ref().expect("it lives").store.clone()
+    cluster.nodes[&id].incarnation.as_ref().expect("it lives").store.clone()
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn a_member_whose_log_is_damaged_starts_after_a_kill() {
             damage(&cluster, id, at);
         }
         cluster.start(id);
-        assert!(cluster.nodes[&id].life.is_some(), "{:?}", cluster.nodes[&id].refusal);
+        assert!(cluster.nodes[&id].incarnation.is_some(), "{:?}", cluster.nodes[&id].refusal);
         cluster.run(3000);
         cluster.heal_and_check(&[1, 2, 3]);
     }

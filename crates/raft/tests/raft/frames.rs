@@ -16,7 +16,7 @@ fn seal(frame: &mut [u8]) {
 
 fn receive(cluster: &mut Cluster, from: u64, to: u64, frame: &[u8]) {
     let node = cluster.nodes.get_mut(&to).expect("a member");
-    node.run(|life| life.group.receive(PeerId(from), frame).map(drop));
+    node.run(|incarnation| incarnation.group.receive(PeerId(from), frame).map(drop));
     assert!(node.died().is_none());
 }
 
@@ -38,7 +38,10 @@ fn bytes_that_are_no_frames_of_the_group_change_nothing() {
     let (mut cluster, leader) = recorded(51);
     let seen = cluster.seen.take().expect("recorded");
     let term = |cluster: &Cluster| {
-        cluster.nodes[&leader].life.as_ref().map(|life| life.group.status().term)
+        cluster.nodes[&leader]
+            .incarnation
+            .as_ref()
+            .map(|incarnation| incarnation.group.status().term)
     };
     let before = term(&cluster);
     for nth in 0..3000 {
@@ -73,7 +76,7 @@ fn forged_frames_panic_nowhere() {
             let nth_seen = cluster.random.below(seen.len() as u64) as usize;
             let (from, to, mut frame) = seen[nth_seen].clone();
             let body = (frame.len() - BODY_AT) as u64;
-            if body == 0 || cluster.nodes[&to].life.is_none() {
+            if body == 0 || cluster.nodes[&to].incarnation.is_none() {
                 continue;
             }
             for _ in 0..1 + nth % 3 {

@@ -74,7 +74,10 @@ fn a_connection_that_flaps_deposes_no_leader_that_others_hear() {
         let leader = elected(&mut cluster);
         cluster.run(1000);
         let term = |cluster: &Cluster| {
-            cluster.nodes[&leader].life.as_ref().map(|life| life.group.status().term)
+            cluster.nodes[&leader]
+                .incarnation
+                .as_ref()
+                .map(|incarnation| incarnation.group.status().term)
         };
         let before = term(&cluster);
         let flaps = (1..=3).find(|id| *id != leader).expect("there are three");
@@ -153,7 +156,10 @@ fn a_leader_that_comes_back_is_sent_what_it_missed_once() {
         });
         let new = cluster.leader().expect("just seen");
         let end = |cluster: &Cluster, id: u64| {
-            cluster.nodes[&id].life.as_ref().map_or(0, |life| life.store.confirmed().0)
+            cluster.nodes[&id]
+                .incarnation
+                .as_ref()
+                .map_or(0, |incarnation| incarnation.store.confirmed().0)
         };
         let before = end(&cluster, old);
         for _ in 0..60 {
@@ -182,8 +188,8 @@ fn who_asks_whether_a_member_leads_still_writes_nothing() {
         let leader = elected(&mut cluster);
         cluster.run(1000);
         let entries = |cluster: &Cluster| {
-            let life = cluster.nodes[&leader].life.as_ref().expect("it lives");
-            (life.group.status().last, life.store.appended())
+            let incarnation = cluster.nodes[&leader].incarnation.as_ref().expect("it lives");
+            (incarnation.group.status().last, incarnation.store.appended())
         };
         let before = entries(&cluster);
         cluster.seen = Some(Vec::new());
@@ -332,7 +338,10 @@ fn elect_and_crash_twice(seed: u64) {
     let first = elected(&mut cluster);
     // The election's entry is the last in its index file, so no other write syncs it.
     let last = |cluster: &Cluster| {
-        cluster.nodes[&first].life.as_ref().map_or(0, |life| life.group.status().last)
+        cluster.nodes[&first]
+            .incarnation
+            .as_ref()
+            .map_or(0, |incarnation| incarnation.group.status().last)
     };
     while last(&cluster) % 16 != 15 {
         cluster.send(first);
@@ -340,7 +349,9 @@ fn elect_and_crash_twice(seed: u64) {
     }
     cluster.run(500);
     for node in cluster.nodes.values_mut() {
-        while node.life.as_ref().is_some_and(|life| life.store.dispatch() > 0) {}
+        while node.incarnation.as_ref().is_some_and(|incarnation| incarnation.store.dispatch() > 0)
+        {
+        }
         node.work(cluster.now, 17);
     }
     cluster.nodes.get_mut(&first).expect("there").up_at = cluster.now + 400;
@@ -360,7 +371,7 @@ fn elect_and_crash_twice(seed: u64) {
     cluster.send(leader);
     cluster.run(200);
     let node = cluster.nodes.get_mut(&second).expect("there");
-    while node.life.as_ref().is_some_and(|life| life.store.dispatch() > 0) {}
+    while node.incarnation.as_ref().is_some_and(|incarnation| incarnation.store.dispatch() > 0) {}
     node.work(cluster.now, 17);
     cluster.crash(second, Crash::Power);
     cluster.run(500);

@@ -45,7 +45,9 @@ fn restart(cluster: &mut Cluster, id: u64) {
 fn filled(cluster: &mut Cluster, id: u64) {
     cluster.run_until(5000, "it is filled again", |cluster| {
         let Some(leader) = cluster.leader() else { return false };
-        let end = |id: &u64| cluster.nodes[id].life.as_ref().map(|life| life.store.confirmed());
+        let end = |id: &u64| {
+            cluster.nodes[id].incarnation.as_ref().map(|incarnation| incarnation.store.confirmed())
+        };
         cluster.nodes[&id].is_whole && end(&id) == end(&leader)
     });
 }
@@ -191,8 +193,8 @@ fn a_member_that_was_removed_and_emptied_can_be_added_again() {
     send(&mut cluster, 20);
     let id = follower(&cluster);
     let change = |cluster: &mut Cluster, change: Change| {
-        let life = cluster.nodes.get_mut(&leader).and_then(|node| node.life.as_mut());
-        life.expect("it lives").group.propose_change(&change).expect("begins");
+        let incarnation = cluster.nodes.get_mut(&leader).and_then(|node| node.incarnation.as_mut());
+        incarnation.expect("it lives").group.propose_change(&change).expect("begins");
         cluster.run(1000);
     };
     for _ in 0..3 {

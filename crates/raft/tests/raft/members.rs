@@ -17,12 +17,18 @@ fn a_new_member_is_filled_while_sends_go_on_and_takes_over() {
             cluster.send(leader);
             cluster.run(5);
         }
-        let min = cluster.nodes[&leader].life.as_ref().map(|life| life.store.min_physical_offset());
+        let min = cluster.nodes[&leader]
+            .incarnation
+            .as_ref()
+            .map(|incarnation| incarnation.store.min_physical_offset());
         assert!(min.is_some_and(|min| min.0 > 0), "the log's head has expired");
         change(&mut cluster, Change::AddLearner(cluster::peer(4)));
         cluster.add(4);
         let caught_up = |cluster: &Cluster| {
-            let status = cluster.nodes[&leader].life.as_ref().map(|life| life.group.status());
+            let status = cluster.nodes[&leader]
+                .incarnation
+                .as_ref()
+                .map(|incarnation| incarnation.group.status());
             let peer = status.and_then(|status| status.peers.into_iter().find(|p| p.id.0 == 4));
             peer.is_some_and(|peer| peer.matched.is_some_and(|at| at > 0) && peer.lag < Some(4000))
         };
@@ -36,8 +42,8 @@ fn a_new_member_is_filled_while_sends_go_on_and_takes_over() {
         assert!(caught_up(&cluster), "{}", cluster.describe());
         change(&mut cluster, Change::Promote(PeerId(4)));
         cluster.run(500);
-        let life = cluster.nodes.get_mut(&leader).and_then(|node| node.life.as_mut());
-        life.expect("it lives").group.transfer(PeerId(4)).expect("begins");
+        let incarnation = cluster.nodes.get_mut(&leader).and_then(|node| node.incarnation.as_mut());
+        incarnation.expect("it lives").group.transfer(PeerId(4)).expect("begins");
         let before = cluster.unknown;
         cluster.run_until(3000, "the new one leads", |cluster| cluster.leader() == Some(4));
         assert_eq!(cluster.unknown, before, "a transfer leaves no send without an answer");
@@ -56,8 +62,8 @@ fn change(cluster: &mut Cluster, change: Change) {
 }
 
 fn change_at(cluster: &mut Cluster, id: u64, change: Change) {
-    let life = cluster.nodes.get_mut(&id).and_then(|node| node.life.as_mut());
-    life.expect("it lives").group.propose_change(&change).expect("begins");
+    let incarnation = cluster.nodes.get_mut(&id).and_then(|node| node.incarnation.as_mut());
+    incarnation.expect("it lives").group.propose_change(&change).expect("begins");
     cluster.run(500);
 }
 
@@ -91,7 +97,7 @@ fn members_whose_lists_differ_begin_no_group() {
         // This is longer than a group waits for missing members.
         cluster.run(150_000);
         let status = |cluster: &Cluster, id: u64| {
-            cluster.nodes[&id].life.as_ref().expect("it lives").group.status()
+            cluster.nodes[&id].incarnation.as_ref().expect("it lives").group.status()
         };
         for (id, of) in [(1, 3), (2, 3), (3, 1), (3, 2)] {
             let status = status(&cluster, id);
@@ -99,7 +105,7 @@ fn members_whose_lists_differ_begin_no_group() {
             let named = |(peer, what): &(PeerId, String)| {
                 *peer == PeerId(of) && what.contains("differs from ours")
             };
-            assert!(status.troubles.iter().any(named), "n{id} of n{of}: {status:?}");
+            assert!(status.peer_errors.iter().any(named), "n{id} of n{of}: {status:?}");
         }
         assert_eq!(cluster.leader(), None);
         assert!(!cluster.send(1) && !cluster.send(3));
@@ -114,7 +120,7 @@ fn members_whose_lists_differ_begin_no_group() {
         cluster.run(2000);
         for id in 1..=3 {
             let status = status(&cluster, id);
-            assert!(status.troubles.is_empty(), "n{id}: {status:?}");
+            assert!(status.peer_errors.is_empty(), "n{id}: {status:?}");
         }
     }
 }
@@ -133,9 +139,9 @@ fn one_whose_list_is_too_short_is_taken_in_by_a_majority_that_agrees() {
     cluster.heal_and_check(&[1, 2, 3]);
     cluster.run(2000);
     for id in 1..=3 {
-        let life = cluster.nodes[&id].life.as_ref().expect("it lives");
-        let status = life.group.status();
-        assert!(status.troubles.is_empty(), "n{id}: {status:?}");
+        let incarnation = cluster.nodes[&id].incarnation.as_ref().expect("it lives");
+        let status = incarnation.group.status();
+        assert!(status.peer_errors.is_empty(), "n{id}: {status:?}");
     }
 }
 
@@ -154,8 +160,8 @@ fn a_list_that_is_changed_later_changes_no_member() {
     cluster.run(3000);
     assert_eq!(cluster.members(), [1, 2, 3]);
     cluster.heal_and_check(&[1, 2, 3]);
-    let life = cluster.nodes[&3].life.as_ref().expect("it lives");
-    let known: Vec<u64> = life.group.status().peers.iter().map(|peer| peer.id.0).collect();
+    let incarnation = cluster.nodes[&3].incarnation.as_ref().expect("it lives");
+    let known: Vec<u64> = incarnation.group.status().peers.iter().map(|peer| peer.id.0).collect();
     assert_eq!(known, [1, 2, 3]);
 }
 
@@ -175,16 +181,18 @@ fn two_logs_that_began_differently_do_not_mix() {
         assert!(cluster.send(leader));
         cluster.run(20);
     }
-    let end = |cluster: &Cluster| cluster.nodes[&1].life.as_ref().map(|life| life.store.appended());
+    let end = |cluster: &Cluster| {
+        cluster.nodes[&1].incarnation.as_ref().map(|incarnation| incarnation.store.appended())
+    };
     cluster.start(1);
     let before = end(&cluster);
     cluster.run(5000);
     assert_eq!(end(&cluster), before, "nothing of it is touched");
-    let life = cluster.nodes[&1].life.as_ref().expect("it lives");
-    let troubles = life.group.status().troubles;
+    let incarnation = cluster.nodes[&1].incarnation.as_ref().expect("it lives");
+    let peer_errors = incarnation.group.status().peer_errors;
     assert!(
-        troubles.iter().any(|(_, what)| what.contains("another group uses this name")),
-        "{troubles:?}"
+        peer_errors.iter().any(|(_, what)| what.contains("another group uses this name")),
+        "{peer_errors:?}"
     );
 }
 
@@ -219,9 +227,9 @@ fn one_that_is_left_becomes_the_group_and_grows_again() {
     // join as a new member.
     cluster.start(2);
     cluster.run(3000);
-    let heard = cluster.nodes[&2].life.as_ref().expect("it lives").group.status();
+    let heard = cluster.nodes[&2].incarnation.as_ref().expect("it lives").group.status();
     assert!(
-        heard.troubles.iter().any(|(_, what)| what.contains("another group uses this name")),
+        heard.peer_errors.iter().any(|(_, what)| what.contains("another group uses this name")),
         "{heard:?}"
     );
     for id in [2, 3] {
@@ -254,12 +262,12 @@ fn a_member_that_was_removed_while_it_was_away_learns_it_and_stands_for_no_elect
         node.up_at = 0;
     }
     let told = |cluster: &Cluster| {
-        let life = cluster.nodes[&gone].life.as_ref();
-        life.and_then(|life| life.group.status().removed_by).is_some()
+        let incarnation = cluster.nodes[&gone].incarnation.as_ref();
+        incarnation.and_then(|incarnation| incarnation.group.status().removed_by).is_some()
     };
     cluster.run_until(20_000, "it is told", told);
     let term = |cluster: &Cluster, id: u64| {
-        cluster.nodes[&id].life.as_ref().map(|life| life.group.status().term)
+        cluster.nodes[&id].incarnation.as_ref().map(|incarnation| incarnation.group.status().term)
     };
     let before = (term(&cluster, leader), term(&cluster, gone));
     cluster.run(20_000);

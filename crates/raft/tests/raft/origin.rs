@@ -9,7 +9,7 @@ use crate::elected;
 const THEIRS: &str = "theirs";
 
 fn status(cluster: &Cluster, id: u64) -> Status {
-    cluster.nodes[&id].life.as_ref().expect("it lives").group.status()
+    cluster.nodes[&id].incarnation.as_ref().expect("it lives").group.status()
 }
 
 fn stop(cluster: &mut Cluster, id: u64) {

@@ -36,7 +36,7 @@ fn a_member_with_messages_that_the_majority_has_lost_joins_again() {
         }
         // Only the leader gets its last messages to the disk, and it stays away.
         let node = cluster.nodes.get_mut(&old).expect("a member");
-        node.run(|life| life.group.close());
+        node.run(|incarnation| incarnation.group.close());
         node.is_wanted = false;
         cluster.crash_all();
         let new = elected_within(&mut cluster, 150_000);

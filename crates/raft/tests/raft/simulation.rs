@@ -54,8 +54,8 @@ impl Run {
         // messages in memory.
         self.cluster.sync
             || self.cluster.nodes.values().filter(|node| node.id != id).all(|node| {
-                node.life.as_ref().is_some_and(|life| {
-                    let status = life.group.status();
+                node.incarnation.as_ref().is_some_and(|incarnation| {
+                    let status = incarnation.group.status();
                     !status.suspect && status.copying.is_none() && status.last > 0
                 })
             })
@@ -66,7 +66,8 @@ impl Run {
         let down = 20 + self.below(1500) as i64;
         let power = self.below(2) == 0 && self.may_cut_power(id);
         let now = self.cluster.now;
-        let Some(node) = self.cluster.nodes.get_mut(&id).filter(|node| node.life.is_some()) else {
+        let Some(node) = self.cluster.nodes.get_mut(&id).filter(|node| node.incarnation.is_some())
+        else {
             return;
         };
         node.up_at = now + down;
@@ -86,7 +87,7 @@ impl Run {
     fn crash_all(&mut self) {
         let since = self.cluster.now - cluster::UNSYNCED_MS;
         let is_well = |node: &cluster::Node| {
-            let status = node.life.as_ref().map(|life| life.group.status());
+            let status = node.incarnation.as_ref().map(|incarnation| incarnation.group.status());
             let is_idle = status.is_some_and(|status| !status.suspect && status.copying.is_none());
             is_idle && node.paused_until < since && node.started < since && !node.faults.no_space
         };
@@ -102,7 +103,7 @@ impl Run {
         let down = 20 + self.below(1500) as i64;
         let is_safe = self.cluster.nodes.values().filter(|node| node.id != id).all(|node| {
             // With `ASYNC_FLUSH` the others have the messages only in memory.
-            node.is_whole && (self.cluster.sync || node.life.is_some())
+            node.is_whole && (self.cluster.sync || node.incarnation.is_some())
         });
         if !is_safe {
             return;
@@ -143,7 +144,7 @@ impl Run {
                 let calls = self.below(60);
                 if self.cluster.sync
                     && let Some(node) = self.cluster.nodes.get_mut(&id)
-                    && node.life.is_some()
+                    && node.incarnation.is_some()
                 {
                     node.faults.crash_in = Some(calls);
                     node.disk.set_faults(node.faults.clone());
@@ -176,10 +177,13 @@ impl Run {
             11 => {
                 if let Some(leader) = self.cluster.leader() {
                     let to = 1 + self.below(self.cluster.nodes.len() as u64);
-                    if let Some(life) =
-                        self.cluster.nodes.get_mut(&leader).and_then(|node| node.life.as_mut())
+                    if let Some(incarnation) = self
+                        .cluster
+                        .nodes
+                        .get_mut(&leader)
+                        .and_then(|node| node.incarnation.as_mut())
                     {
-                        let _ = life.group.transfer(PeerId(to));
+                        let _ = incarnation.group.transfer(PeerId(to));
                     }
                 }
             }
@@ -189,7 +193,7 @@ impl Run {
                 let (sync, calls) = (self.below(2) == 0, self.below(12));
                 if self.cluster.sync
                     && let Some(node) = self.cluster.nodes.get_mut(&id)
-                    && node.life.is_some()
+                    && node.incarnation.is_some()
                 {
                     node.faults.sync_fails_in = sync.then_some(calls);
                     node.faults.write_fails_in = (!sync).then_some(calls);
@@ -212,7 +216,9 @@ impl Run {
             17 => {
                 // Only a stopped member is copied, because nobody can recognise a copy that was
                 // made of a running member.
-                if let Some(node) = self.cluster.nodes.get_mut(&id).filter(|n| n.life.is_none()) {
+                if let Some(node) =
+                    self.cluster.nodes.get_mut(&id).filter(|n| n.incarnation.is_none())
+                {
                     node.backup = Some(node.disk.copy());
                 }
             }
@@ -241,8 +247,8 @@ impl Run {
             return;
         }
         let Some(leader) = self.cluster.leader() else { return };
-        let Some(life) = self.cluster.nodes[&leader].life.as_ref() else { return };
-        let status = life.group.status();
+        let Some(incarnation) = self.cluster.nodes[&leader].incarnation.as_ref() else { return };
+        let status = incarnation.group.status();
         let learner = status.peers.iter().find(|peer| !peer.votes).map(|peer| peer.id);
         let next = self.cluster.nodes.len() as u64 + 1;
         let change = match learner {
@@ -257,11 +263,12 @@ impl Run {
             None => return,
         };
         let is_new = matches!(change, Change::AddLearner(_));
-        let Some(life) = self.cluster.nodes.get_mut(&leader).and_then(|node| node.life.as_mut())
+        let Some(incarnation) =
+            self.cluster.nodes.get_mut(&leader).and_then(|node| node.incarnation.as_mut())
         else {
             return;
         };
-        match life.group.propose_change(&change) {
+        match incarnation.group.propose_change(&change) {
             Ok(()) | Err(ChangeError::LeaderFails(_)) => {}
             Err(_) => return,
         }
@@ -281,8 +288,10 @@ impl Run {
             for _ in 0..self.below(3) {
                 // Clients ask any member that seems to lead.
                 let leads = |id: &u64| {
-                    let life = self.cluster.nodes[id].life.as_ref();
-                    life.is_some_and(|life| matches!(life.role, skua_raft::Role::Leader { .. }))
+                    let incarnation = self.cluster.nodes[id].incarnation.as_ref();
+                    incarnation.is_some_and(|incarnation| {
+                        matches!(incarnation.role, skua_raft::Role::Leader { .. })
+                    })
                 };
                 let leaders: Vec<u64> = self.cluster.nodes.keys().copied().filter(leads).collect();
                 if !leaders.is_empty() {
@@ -305,8 +314,10 @@ impl Run {
             self.wanted = self.cluster.members();
         }
         for id in &self.wanted {
-            let life = self.cluster.nodes[id].life.as_ref();
-            self.copies += u64::from(life.is_some_and(|life| life.group.status().first > 1));
+            let incarnation = self.cluster.nodes[id].incarnation.as_ref();
+            self.copies += u64::from(
+                incarnation.is_some_and(|incarnation| incarnation.group.status().first > 1),
+            );
         }
         let wanted = self.wanted.clone();
         self.cluster.heal_and_check(&wanted);

@@ -153,9 +153,10 @@ impl ServerTls {
 
     fn load(&self) -> Result<ServerConfig, TlsError> {
         let ServerTlsOptions { test, own, client_auth, check_clients, trust, .. } = &self.options;
-        let own = match test {
-            true => self_signed()?,
-            false => files::certified(own, ["tls.server.keyPath", "tls.server.certPath"])?,
+        let own = if *test {
+            self_signed()?
+        } else {
+            files::certified(own, ["tls.server.keyPath", "tls.server.certPath"])?
         };
         let client_auth = if *test { ClientAuth::Optional } else { *client_auth };
         let versions = ServerConfig::builder_with_provider(provider())
@@ -236,15 +237,13 @@ impl ClientTls {
         let ClientTlsOptions { test, own, check_servers, trust } = &self.options;
         let versions = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?;
-        let verifier: Arc<dyn rustls::client::danger::ServerCertVerifier> = match check_servers
-            & !test
+        let verifier: Arc<dyn rustls::client::danger::ServerCertVerifier> = if check_servers & !test
         {
-            true => {
-                let trust =
-                    trust.as_ref().ok_or(TlsError::Missing { key: "tls.client.trustCertPath" })?;
-                Arc::new(KnownServers::new(files::certs(trust)?)?)
-            }
-            false => Arc::new(AnyServer),
+            let trust =
+                trust.as_ref().ok_or(TlsError::Missing { key: "tls.client.trustCertPath" })?;
+            Arc::new(KnownServers::new(files::certs(trust)?)?)
+        } else {
+            Arc::new(AnyServer)
         };
         let config = versions.dangerous().with_custom_certificate_verifier(verifier);
         if *test || *own == KeyFiles::default() {

@@ -54,9 +54,10 @@ fn inserted(dice: &mut Random) -> Vec<u8> {
         b"\x14\x03\x03\0\x01\x01",
         b"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n",
     ];
-    match dice.one_in(2) {
-        true => plain_frame(),
-        false => dice.pick(&records).repeat(1 + dice.below(300) as usize),
+    if dice.one_in(2) {
+        plain_frame()
+    } else {
+        dice.pick(&records).repeat(1 + dice.below(300) as usize)
     }
 }
 

@@ -312,9 +312,10 @@ async fn a_notice_goes_out_one_way() {
     let (mut notices, mut answers) = (0, 0);
     for _ in 0..2 {
         let frame = client.answer().await;
-        match frame.is_response() {
-            true => answers += i32::from(frame.body == "true"),
-            false => notices += i32::from(frame.is_one_way() && frame.code == CALL_BACK),
+        if frame.is_response() {
+            answers += i32::from(frame.body == "true");
+        } else {
+            notices += i32::from(frame.is_one_way() && frame.code == CALL_BACK);
         }
     }
     assert_eq!((notices, answers), (1, 1));

@@ -8,7 +8,7 @@ mod promises;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::history::{Down, Event, Kind, MessageId, What};
+use crate::history::{Down, Event, Kind, MessageId, Table, What};
 pub use promises::{Copies, Promises};
 
 /// A promise that was broken.
@@ -36,6 +36,8 @@ pub enum Violation {
     NotCopied { slave: String },
     /// A name server does not know the master of a topic, long after the last fault.
     NoRoute { topic: String },
+    /// The members of a group cannot be changed, long after the last fault.
+    CommandHangs,
     /// No send succeeded after the last fault.
     NoService,
     /// A delayed message was stored in its queue again, long after its first delivery.
@@ -46,6 +48,8 @@ pub enum Violation {
     Undone { change: String },
     /// Service came back too late after a partition.
     SlowReturn { ms: i64 },
+    /// A proxy goes on sending to a master that is silent, although there is another one.
+    SlowSends { count: u32 },
     /// Two brokers of one name are masters at the same time.
     TwoMasters { brokers: Vec<String> },
 }
@@ -84,6 +88,8 @@ impl fmt::Display for Violation {
             Self::Undone { change } => write!(f, "an acknowledged change is gone: {change}"),
             Self::SlowReturn { ms } => write!(f, "service is back only {ms} ms after a partition"),
             Self::TwoMasters { brokers } => write!(f, "{brokers:?} are masters at the same time"),
+            Self::SlowSends { count } => write!(f, "{count} sends have waited for a silent master"),
+            Self::CommandHangs => f.write_str("a command of the operator never succeeds"),
             Self::NoService => f.write_str("no send succeeds after all faults have ended"),
         }
     }
@@ -181,13 +187,23 @@ pub struct Checker {
     ends: Vec<(String, i64)>,
     starts: Vec<(String, i64)>,
     /// When a machine had a fault.
-    troubles: Vec<(String, i64)>,
+    disruptions: Vec<(String, i64)>,
     /// The start and the end of each time when flushing waited.
     stalls: Vec<(i64, i64)>,
     /// When which configuration file began to say "master" or "slave".
     roles: Vec<(String, i64, bool)>,
     /// When which clock got which error.
     clocks: Vec<(String, i64, i64)>,
+    /// The machines whose stores were emptied.
+    emptied: BTreeSet<String>,
+    /// From when to when an operator's action has removed records, and whether it was a promotion.
+    removals: Vec<(i64, i64, bool)>,
+    /// An operator has replaced the tables of the master by older ones.
+    has_older_tables: bool,
+    /// A file that nothing checks was damaged.
+    has_unchecked_damage: bool,
+    /// Acknowledged changes that are gone: the table, what, and when it was acknowledged.
+    undone: Vec<(Table, String, i64)>,
     /// True after an event that allows messages to come twice.
     disturbed: bool,
     faults_end: Option<i64>,
@@ -248,14 +264,28 @@ impl Checker {
             What::OffsetMoved { group, from, to, .. } => {
                 let was_reset =
                     self.groups.get(group).is_some_and(|group| !group.resets.is_empty());
-                if to < from && self.power_cuts.is_empty() && !was_reset {
+                self.disturbed |= to < from;
+                if to < from && self.power_cuts.is_empty() && self.removals.is_empty() && !was_reset
+                {
                     self.found_beside_log
                         .push(Violation::SentBackWithoutLoss { group: group.clone() });
                 }
             }
-            What::ChangeUndone { change } => {
-                self.found_beside_log.push(Violation::Undone { change: change.clone() });
+            What::ChangeUndone { table, change, acknowledged } => {
+                self.undone.push((*table, change.clone(), *acknowledged));
             }
+            What::ByHand { lacks_since, is_promotion, .. } => {
+                (self.disturbed, self.has_older_tables) = (true, true);
+                self.removals.extend(lacks_since.map(|since| (since, at, *is_promotion)));
+            }
+            What::BitFlips { machine, can_heal, .. } => {
+                self.disturbed = true;
+                self.has_unchecked_damage |= !can_heal;
+                self.disruptions.push((machine.clone(), at));
+            }
+            What::SlowSends { count: 0 } => {}
+            What::SlowSends { count } => self.found.push(Violation::SlowSends { count: *count }),
+            What::StoreLost { machine } => drop(self.emptied.insert(machine.clone())),
             What::Consumed { message, group } => self.progress(group, *message).consumed = true,
             What::SentBack { message, group } => {
                 self.progress(group, *message).sent_back = Some(at);
@@ -277,7 +307,7 @@ impl Checker {
             What::OfOtherServer(what) => self.disturbed |= !matches!(**what, What::Started { .. }),
             What::Stops { machine } => {
                 self.disturbed = true;
-                self.troubles.push((machine.clone(), at));
+                self.disruptions.push((machine.clone(), at));
             }
             What::RoleSaved { machine, is_master } => {
                 self.roles.push((machine.clone(), at, *is_master));
@@ -321,7 +351,7 @@ impl Checker {
             }
             What::WentDown { how, machine } => {
                 self.disturbed = true;
-                self.troubles.push((machine.clone(), at));
+                self.disruptions.push((machine.clone(), at));
                 if *how == Down::PowerCut {
                     // Nothing is flushed while no process runs.
                     let is_own = |(of, _): &&(String, i64)| of == machine;
@@ -338,21 +368,22 @@ impl Checker {
             }
             What::Hangs { ms, keeps_from_flushing, machine, .. } => {
                 self.disturbed = true;
-                self.troubles.extend([(machine.clone(), at), (machine.clone(), at + ms)]);
+                self.disruptions.extend([(machine.clone(), at), (machine.clone(), at + ms)]);
                 if *keeps_from_flushing {
                     self.stalls.push((at, at + ms));
                 }
             }
             What::DiskFull { machine, ms } | What::CutOff { machine, ms } => {
                 self.disturbed = true;
-                self.troubles.extend([(machine.clone(), at), (machine.clone(), at + ms)]);
+                self.disruptions.extend([(machine.clone(), at), (machine.clone(), at + ms)]);
             }
             // After a failed sync, the kernel drops the data that it could not write.
             What::SyncFails { machine } => {
                 self.disturbed = true;
-                self.troubles.push((machine.clone(), at));
+                self.disruptions.push((machine.clone(), at));
                 self.power_cuts.push((machine.clone(), at, at));
             }
+            What::CommandHangs => self.found.push(Violation::CommandHangs),
             What::FaultsEnd => self.faults_end = Some(at),
             What::Follows { slave, is_whole: false } => {
                 self.found.push(Violation::NotCopied { slave: slave.clone() });
@@ -360,9 +391,9 @@ impl Checker {
             What::NoRoute { topic } => self.found.push(Violation::NoRoute { topic: topic.clone() }),
             What::Started { machine } => {
                 self.starts.push((machine.clone(), at));
-                self.troubles.push((machine.clone(), at));
+                self.disruptions.push((machine.clone(), at));
             }
-            What::StoreLost { .. } | What::ServiceBack { .. } | What::Follows { .. } => {}
+            What::ServiceBack { .. } | What::Follows { .. } => {}
             What::TopicCreated { .. } | What::Note(_) => {}
         }
     }
@@ -411,7 +442,7 @@ impl Checker {
         let own_group = || group.to_owned();
         if let Kind::Delayed(ms) | Kind::Timer(ms) = message.kind {
             let early_ms = message.first_sent + ms - at;
-            if early_ms > clock_error_ms {
+            if early_ms > clock_error_ms && !self.has_unchecked_damage {
                 self.found.push(Violation::TooEarly { message: id, group: own_group(), early_ms });
             }
         }
@@ -420,7 +451,10 @@ impl Checker {
         }
         let deletion = self.deletions.get(&message.topic);
         if deletion.is_some_and(|Deletion { begins, ends }| {
-            message.acknowledged.is_some_and(|acked| acked < *begins) && ends.is_some()
+            // An attempt without an answer may arrive much later.
+            message.acknowledged.is_some_and(|acked| acked < *begins)
+                && ends.is_some()
+                && message.sends == 1
         }) {
             self.found.push(Violation::Resurrected { message: id, group: own_group() });
         }
@@ -452,7 +486,7 @@ impl Checker {
         };
         let near = (first_at - 2 * SETTLED_MS).max(1)..first_at + SETTLED_MS;
         if self.messages.get(&id).is_some_and(waits)
-            && !self.troubles.iter().any(|(_, trouble)| near.contains(trouble))
+            && !self.disruptions.iter().any(|(_, disruption)| near.contains(disruption))
         {
             self.found_beside_log.push(Violation::StoredAgain { message: id });
         }
@@ -466,14 +500,23 @@ impl Checker {
         let Some(&(_, start)) = starts.next() else { return false };
         let until = start + promises::ASKS_FOR_MS;
         let is_well = |name: &str, from: i64| {
-            let mut troubles = self.troubles.iter().filter(|(of, _)| of == name);
-            !troubles.any(|&(_, trouble)| trouble > from && trouble <= until)
+            let mut disruptions = self.disruptions.iter().filter(|(of, _)| of == name);
+            !disruptions.any(|&(_, disruption)| disruption > from && disruption <= until)
         };
         is_well(other, at) && is_well(machine, start)
     }
 
-    /// True if a later power cut may undo an event at `at`.
+    /// True if a later power cut, or an operator's action, may undo an event at `at`.
     fn may_be_lost(&self, at: i64, promises: &Promises) -> bool {
+        let slave_has_all = promises.copies == Copies::Pair { is_sync: true }
+            && self.power_cuts.is_empty()
+            && self.emptied.is_empty();
+        let removes = |&(from, to, is_promotion): &(i64, i64, bool)| {
+            (from..=to + ANSWER_MS).contains(&at) && !(is_promotion && slave_has_all)
+        };
+        if self.removals.iter().any(removes) {
+            return true;
+        }
         let Some(window) = promises.lost_before_power_cut_ms else { return false };
         let takes = |&&(ref machine, ended, cut): &&(String, i64, i64)| {
             if let Copies::Pair { is_sync } = promises.copies {
@@ -507,7 +550,11 @@ impl Checker {
             (Some(at), _) if !self.may_be_lost(at, promises) => true,
             // A message that a consumer has seen is on the disk, even if its producer got no
             // answer.
-            (_, Some(at)) => promises.shows_only_durable && !self.may_be_lost(at, promises),
+            (_, Some(at)) => {
+                promises.shows_only_durable
+                    && self.removals.is_empty()
+                    && !self.may_be_lost(at, promises)
+            }
             _ => false,
         };
         let is_due = message.kind != Kind::Transaction || message.commits == Some(true);
@@ -533,7 +580,12 @@ impl Checker {
                 let sent = (message.first_sent, message.acknowledged.unwrap_or(i64::MAX));
                 let counted = sent_back.map(|at| (at - 5000, at)).or(waits.then_some(sent));
                 let is_late = counted.is_some_and(|(from, to)| self.clock_error_ms(from, to) > 0);
-                if !may_miss && !is_late && self.must_be_there(message, promises) {
+                // New messages get the offsets of removed ones, and consumers can skip them.
+                let is_new = waits || sent_back.is_some() || message.kind == Kind::Transaction;
+                let follows = |&(_, to, _): &(i64, i64, bool)| is_new || sent.1 > to;
+                let may_skip = !promises.has_state_in_log
+                    && (self.has_unchecked_damage || self.removals.iter().any(follows));
+                if !may_miss && !is_late && !may_skip && self.must_be_there(message, promises) {
                     missing.push(Violation::Missing { message: id, group: name.clone() });
                 }
             }
@@ -545,6 +597,14 @@ impl Checker {
     pub fn finish(mut self, promises: &Promises) -> Vec<Violation> {
         let missing = self.missing(promises);
         self.found.extend(missing);
+        for (table, change, acknowledged) in std::mem::take(&mut self.undone) {
+            let is_kept = promises.tables_kept.contains(&table)
+                && !self.has_older_tables
+                && !self.has_unchecked_damage;
+            if (is_kept || promises.has_state_in_log) && !self.may_be_lost(acknowledged, promises) {
+                self.found.push(Violation::Undone { change });
+            }
+        }
         if promises.has_state_in_log {
             self.found.append(&mut self.found_beside_log);
         }

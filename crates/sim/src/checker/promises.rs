@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::history::Table;
+
 /// Milliseconds after a partition within which a send must be acknowledged.
 pub const SERVICE_BACK_MS: i64 = 5000;
 
@@ -29,6 +31,8 @@ pub struct Promises {
     /// Users, and the progress of delays and consumers, are as safe as messages. No mode keeps this
     /// promise yet, because that state is copied beside the log.
     pub has_state_in_log: bool,
+    /// The tables whose changes are as safe as messages already.
+    pub tables_kept: Vec<Table>,
     /// True if consumers see only messages that a power cut cannot remove.
     pub shows_only_durable: bool,
     /// Groups that get the messages of a queue in order.
@@ -42,6 +46,7 @@ impl Promises {
             lost_before_power_cut_ms: Some(FLUSH_EVERY_MS + SLACK_MS),
             copies: Copies::One,
             has_state_in_log: false,
+            tables_kept: Vec::new(),
             shows_only_durable: false,
             ordered_groups: BTreeSet::new(),
         }
@@ -53,6 +58,7 @@ impl Promises {
             lost_before_power_cut_ms: None,
             copies: Copies::One,
             has_state_in_log: false,
+            tables_kept: Vec::new(),
             shows_only_durable: true,
             ordered_groups: BTreeSet::new(),
         }

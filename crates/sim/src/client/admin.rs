@@ -22,7 +22,8 @@ impl Admin {
 
     async fn ask(&self, request: Command) {
         loop {
-            let answer = self.client.link.call(request.clone(), TIMEOUT_MS).await;
+            // A frozen broker must not get a deletion twice, because the topic is new the second time.
+            let answer = self.client.link.call(request.clone(), 60_000).await;
             if answer.is_ok_and(|answer| answer.code == 0) {
                 return;
             }
@@ -31,16 +32,7 @@ impl Admin {
     }
 
     pub async fn create_topic(&self, topic: &str, queues: i32) {
-        let request = Command::request(&UpdateAndCreateTopic {
-            topic: topic.into(),
-            default_topic: "TBW102".into(),
-            read_queue_nums: queues,
-            write_queue_nums: queues,
-            perm: 6,
-            topic_filter_type: "SINGLE_TAG".into(),
-            ..UpdateAndCreateTopic::default()
-        });
-        self.ask(request).await;
+        self.ask(topic_creation(topic, queues)).await;
         self.client.history.note(What::TopicCreated { topic: topic.to_owned() });
     }
 
@@ -74,4 +66,16 @@ impl Admin {
             self.client.history.note(reset(true));
         }
     }
+}
+
+pub fn topic_creation(topic: &str, queues: i32) -> Command {
+    Command::request(&UpdateAndCreateTopic {
+        topic: topic.into(),
+        default_topic: "TBW102".into(),
+        read_queue_nums: queues,
+        write_queue_nums: queues,
+        perm: 6,
+        topic_filter_type: "SINGLE_TAG".into(),
+        ..UpdateAndCreateTopic::default()
+    })
 }

@@ -19,6 +19,17 @@ pub struct Route {
     pub master: Cell<SocketAddr>,
 }
 
+impl Route {
+    /// A route from the same host to one server.
+    pub fn to(&self, server: SocketAddr) -> Rc<Self> {
+        Rc::new(Self {
+            site: self.site.clone(),
+            host: self.host.clone(),
+            master: Cell::new(server),
+        })
+    }
+}
+
 /// A client's end of its connections. It connects again if necessary.
 pub struct Link {
     pub route: Rc<Route>,

@@ -1,11 +1,13 @@
 //! Models of the official clients. Brokers cannot see a difference.
 
 pub mod admin;
+pub mod grpc;
 pub mod link;
 pub mod nasty;
 pub mod pop;
 pub mod producer;
 pub mod push;
+pub mod tables;
 pub mod witness;
 
 use std::rc::Rc;
@@ -93,7 +95,11 @@ impl Client {
 
     /// Records a delivery. Returns the message's id.
     pub fn note_delivery(&self, group: &str, message: &Message) -> Option<MessageId> {
-        let text = String::from_utf8_lossy(&message.body);
+        self.note_body(group, &message.body, message.queue_id, message.queue_offset)
+    }
+
+    fn note_body(&self, group: &str, body: &[u8], queue: i32, offset: i64) -> Option<MessageId> {
+        let text = String::from_utf8_lossy(body);
         let number = text.strip_prefix('m').and_then(|rest| rest.split(' ').next()?.parse().ok());
         match number {
             Some(number) if text == body_of(MessageId(number)) => {
@@ -102,8 +108,8 @@ impl Client {
                     message: message_id,
                     group: group.to_owned(),
                     client: self.number,
-                    queue: message.queue_id,
-                    offset: message.queue_offset,
+                    queue,
+                    offset,
                 });
                 Some(message_id)
             }

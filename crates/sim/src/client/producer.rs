@@ -36,7 +36,7 @@ pub struct Habits {
 pub struct Numbers(Rc<Cell<u32>>);
 
 impl Numbers {
-    fn next(&self) -> MessageId {
+    pub fn next(&self) -> MessageId {
         self.0.set(self.0.get() + 1);
         MessageId(self.0.get())
     }

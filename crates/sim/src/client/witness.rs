@@ -21,10 +21,14 @@ pub const PROBE_TOPIC: &str = "Probe";
 ///
 /// An election may undo a lock, so two brokers can grant it one after the other. But if both renew
 /// it afterwards, they are masters at the same time.
-pub async fn ask_for_locks(client: Rc<Client>, brokers: Vec<SocketAddr>, stops: Rc<Cell<bool>>) {
+pub async fn ask_for_locks(
+    client: Rc<Client>,
+    brokers: impl Fn() -> Vec<SocketAddr>,
+    stops: Rc<Cell<bool>>,
+) {
     for queue_id in (0..).take_while(|_| !stops.get()) {
         client.world.sleep(client.world.between(500, 3000)).await;
-        let mut granting = brokers.clone();
+        let mut granting = brokers();
         for _ in 0..3 {
             let mut again = Vec::new();
             for broker in granting {

@@ -151,3 +151,14 @@ fn a_slave_empties_the_queues_of_a_deleted_topic() {
         ..Plan::plain(seed, Flush::Async)
     });
 }
+
+/// A message of queue 0 got the receipt of a retry, if both came in one answer. Its acknowledgement
+/// then removed another message.
+#[test]
+fn a_grpc_consumer_loses_no_retry_that_comes_together_with_new_messages() {
+    check(|seed| {
+        let mut plan = Plan::plain(seed, Flush::Async);
+        (plan.groups[0].mode, plan.groups[0].fails_one_in) = (ConsumeMode::Pop, 2);
+        Plan { brokers: Brokers::Proxied, faults: vec![Fault::Freeze], faulty_ms: 25_000, ..plan }
+    });
+}

@@ -1,5 +1,7 @@
 //! The tests of this crate: histories of whole brokers.
 
+mod directed;
+mod identity;
 mod known_faults;
 mod open_faults;
 mod planted;

@@ -3,7 +3,7 @@
 //! When one is mended, its test fails. Move its plan to `known_faults.rs` then.
 
 use skua_sim::checker::Violation;
-use skua_sim::history::Kind;
+use skua_sim::history::{Kind, Table};
 use skua_sim::plan::{Brokers, ConsumeMode, Fault, Flush, Plan};
 use skua_sim::run::run;
 
@@ -28,13 +28,12 @@ fn plan(seed: u64, brokers: Brokers, fault: Fault) -> Plan {
 
 #[test]
 fn a_member_leads_without_the_newest_users() {
-    let conf = format!(
-        "{PREFERS_ONE}authenticationEnabled=true\n\
-         initAuthenticationUser={{\"username\":\"admin\",\"password\":\"the first one\"}}\n\
-         innerClientAuthenticationCredentials={{\"accessKey\":\"brokers\",\"secretKey\":\"their own\"}}\n"
-    );
     find(
-        |seed| Plan { conf: conf.clone(), ..plan(seed, Brokers::Group, Fault::UserCreated) },
+        |seed| Plan {
+            conf: PREFERS_ONE.to_owned(),
+            tables: vec![Table::Users],
+            ..plan(seed, Brokers::Group, Fault::LongOutage)
+        },
         |violation| matches!(violation, Violation::Undone { .. }),
     );
 }

@@ -16,7 +16,7 @@ fn every_planted_fault_is_found() {
 
 #[test]
 fn short_histories_find_every_planted_fault() {
-    find_all(Plan::short);
+    find_all(|seed| Plan::of(seed).shortened());
 }
 
 #[test]
@@ -26,6 +26,7 @@ fn mistakes_between_brokers_are_found() {
         (Planted::SilentConnectionsStay, Brokers::Controlled, Fault::Partition),
         (Planted::FenceCoversOnlySends, Brokers::Controlled, Fault::CutOff),
         (Planted::RefusalUndoesEarlierAttempt, Brokers::Pair, Fault::CrashInMove),
+        (Planted::SilentBrokersStayInUse, Brokers::Proxied, Fault::MasterGoesDark),
     ] {
         let plan = |seed| Plan { faults: vec![fault], ..Plan::of_brokers(brokers, seed) };
         let seed = (0..500).find(|&seed| shows(&plan(seed), planted));

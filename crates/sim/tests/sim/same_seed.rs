@@ -5,7 +5,7 @@ use skua_sim::run::run;
 
 #[test]
 fn a_seed_gives_its_history_again() {
-    skua_seeds::each(12, |seed| {
+    skua_seeds::each(14, |seed| {
         let plan = Plan::of_brokers(Brokers::ALL[seed as usize % Brokers::ALL.len()], seed);
         let (first, second) = (run(&plan), run(&plan));
         assert!(first.steps > 100, "too little happens");

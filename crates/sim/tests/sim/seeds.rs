@@ -6,47 +6,53 @@ use skua_sim::plan::{Brokers, Plan};
 use skua_sim::run::run;
 use skua_sim::shrink::shrink;
 
-/// The number of histories with a single broker, and in each other mode.
-const SINGLE: u64 = 100;
-const OTHERS: u64 = 30;
-/// The number of short histories.
-const SHORT: u64 = 400;
+/// The number of histories in each mode, and of short ones in each mode.
+const SEEDS: u64 = 30;
+const SHORT: u64 = 30;
 /// The number of lines that are printed of a failed history.
 const LINES: usize = 80;
 
 #[test]
 fn every_history_keeps_the_promises() {
-    skua_seeds::each(SINGLE, |seed| judge(&Plan::of(seed)));
+    skua_seeds::each(2 * SEEDS, |seed| judge(&Plan::of_brokers(Brokers::Single, seed)));
 }
 
 #[test]
 fn a_pair_keeps_the_promises() {
-    skua_seeds::each(OTHERS, |seed| judge(&Plan::of_brokers(Brokers::Pair, seed)));
+    skua_seeds::each(SEEDS, |seed| judge(&Plan::of_brokers(Brokers::Pair, seed)));
 }
 
 #[test]
 fn a_group_keeps_the_promises() {
-    skua_seeds::each(OTHERS, |seed| judge(&Plan::of_brokers(Brokers::Group, seed)));
+    skua_seeds::each(SEEDS, |seed| judge(&Plan::of_brokers(Brokers::Group, seed)));
 }
 
 #[test]
 fn an_async_pair_keeps_the_promises() {
-    skua_seeds::each(OTHERS, |seed| judge(&Plan::of_brokers(Brokers::AsyncPair, seed)));
+    skua_seeds::each(SEEDS, |seed| judge(&Plan::of_brokers(Brokers::AsyncPair, seed)));
 }
 
 #[test]
 fn a_slave_that_acts_keeps_the_promises() {
-    skua_seeds::each(OTHERS, |seed| judge(&Plan::of_brokers(Brokers::ActingPair, seed)));
+    skua_seeds::each(SEEDS, |seed| judge(&Plan::of_brokers(Brokers::ActingPair, seed)));
 }
 
 #[test]
 fn controlled_brokers_keep_the_promises() {
-    skua_seeds::each(OTHERS, |seed| judge(&Plan::of_brokers(Brokers::Controlled, seed)));
+    skua_seeds::each(SEEDS, |seed| judge(&Plan::of_brokers(Brokers::Controlled, seed)));
+}
+
+#[test]
+fn masters_behind_a_proxy_keep_the_promises() {
+    skua_seeds::each(SEEDS, |seed| judge(&Plan::of_brokers(Brokers::Proxied, seed)));
 }
 
 #[test]
 fn short_histories_keep_the_promises() {
-    skua_seeds::each(SHORT, |seed| judge(&Plan::short(seed)));
+    let modes = Brokers::ALL.len() as u64;
+    skua_seeds::each(SHORT * modes, |seed| {
+        judge(&Plan::of_brokers(Brokers::ALL[(seed % modes) as usize], seed).shortened());
+    });
 }
 
 /// Panics with the end of the history if a promise was broken.
@@ -68,7 +74,7 @@ fn judge(plan: &Plan) {
     if outcome.violations.is_empty() {
         return;
     }
-    let kinds = format!("{:?}, {:?}", plan.flush, plan.faults);
+    let kinds = format!("{:?}, {:?}, {:?}", plan.brokers, plan.flush, plan.faults);
     let broken = |violations: &[skua_sim::checker::Violation]| {
         let lines: Vec<String> = violations.iter().map(ToString::to_string).collect();
         lines.join("\n")
@@ -80,9 +86,10 @@ fn judge(plan: &Plan) {
     let text = outcome.history.text();
     let lines: Vec<&str> = text.lines().collect();
     let end = lines[lines.len().saturating_sub(LINES)..].join("\n");
-    let shrunk = match shrinks {
-        true => format!("\n\nIn the smaller history:\n{}", broken(&outcome.violations)),
-        false => String::new(),
+    let shrunk = if shrinks {
+        format!("\n\nIn the smaller history:\n{}", broken(&outcome.violations))
+    } else {
+        String::new()
     };
     if is_alone {
         println!("The smaller plan:\n{plan:#?}\n{}", outcome.history.text());

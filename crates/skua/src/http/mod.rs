@@ -3,7 +3,7 @@
 //! recovering its store.
 
 pub mod console;
-mod figures;
+mod exposition;
 pub mod metric;
 pub mod process;
 
@@ -33,7 +33,7 @@ use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::timeout;
 
-pub use figures::{Distribution, Family};
+pub use exposition::{Distribution, Family};
 
 /// Most connections at the same time. Beyond this, the oldest connections of the client with the
 /// most are closed, so that a probe always gets its answer.
@@ -58,7 +58,7 @@ pub trait Watched: Send + Sync + 'static {
     fn why_not_ready(&self) -> Vec<String>;
 
     /// The role's metrics. May wait for the disk.
-    fn figures(&self) -> Vec<Family>;
+    fn metrics(&self) -> Vec<Family>;
 }
 
 /// The roles of this process that have started.
@@ -250,10 +250,7 @@ async fn live(State(health): State<Arc<Health>>) -> Response {
 
 async fn ready(State(health): State<Arc<Health>>) -> Response {
     let reasons = health.why_not_ready();
-    let code = match reasons.is_empty() {
-        true => StatusCode::OK,
-        false => StatusCode::SERVICE_UNAVAILABLE,
-    };
+    let code = if reasons.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (code, Json(json!({ "ready": reasons.is_empty(), "reasons": reasons }))).into_response()
 }
 
@@ -262,12 +259,12 @@ async fn metrics(State(health): State<Arc<Health>>) -> Response {
     let _place = health.pages.acquire().await;
     let health = health.clone();
     let page = tokio::task::spawn_blocking(move || {
-        let mut families = process::figures();
-        families.extend(health.roles().iter().flat_map(|role| role.figures()));
-        figures::page(families)
+        let mut families = process::metrics();
+        families.extend(health.roles().iter().flat_map(|role| role.metrics()));
+        exposition::page(families)
     });
     match page.await {
-        Ok(page) => ([(header::CONTENT_TYPE, figures::CONTENT_TYPE)], page).into_response(),
+        Ok(page) => ([(header::CONTENT_TYPE, exposition::CONTENT_TYPE)], page).into_response(),
         Err(cause) => (StatusCode::INTERNAL_SERVER_ERROR, cause.to_string()).into_response(),
     }
 }

@@ -9,7 +9,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 const PAGE_LEN: u64 = 4096;
 
 /// The metrics that the system provides.
-pub fn figures() -> Vec<Family> {
+pub fn metrics() -> Vec<Family> {
     let mut families =
         vec![Family::of(metric::BUILD_INFO).with([("version", env!("CARGO_PKG_VERSION"))], 1_u32)];
     // The command name is in parentheses and may contain anything, so count the fields after it.

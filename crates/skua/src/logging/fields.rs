@@ -79,9 +79,10 @@ impl fmt::Write for Shown<'_, '_> {
                 return Err(fmt::Error);
             }
             self.left -= 1;
-            match is_command(char) {
-                true => write!(self.writer, "{}", char.escape_default())?,
-                false => self.writer.write_char(char)?,
+            if is_command(char) {
+                write!(self.writer, "{}", char.escape_default())?
+            } else {
+                self.writer.write_char(char)?
             }
         }
         Ok(())

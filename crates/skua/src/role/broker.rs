@@ -53,6 +53,7 @@ impl BrokerRole {
             }
             _ => None,
         };
+        let runtime = runtime::of_server(tls, config_file);
         let open_ports = async |serving: Serving<'_>| {
             let Serving { settings, broker, java_slaves, leader_check } = serving;
             let (authorizer, following) = start_authorizer(settings, broker)?;
@@ -60,6 +61,7 @@ impl BrokerRole {
             let pushes = options.pushes.clone();
             let transport = grpc_transport(&settings.server, tls);
             let grpc = Port::of_broker(
+                &runtime,
                 settings,
                 broker.clone(),
                 &authorizer,
@@ -78,7 +80,6 @@ impl BrokerRole {
             }
             Ok(Ports { servers, grpc, following })
         };
-        let runtime = runtime::of_server(tls, config_file);
         let options = NodeOptions { settings, store_host: given.host, address: given.text.clone() };
         let (node, ports) = Node::start(&runtime, options, open_ports).await?;
         Ok(Self { node, ports, address: given.text })

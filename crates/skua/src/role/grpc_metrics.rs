@@ -16,7 +16,7 @@ pub struct WatchedPort {
 }
 
 impl WatchedPort {
-    pub fn figures(&self) -> Vec<Family> {
+    pub fn metrics(&self) -> Vec<Family> {
         let Self { metrics, cluster, name, mode } = self;
         let [cluster, node_type, node_id, mode] = [
             ("cluster", cluster.as_str()),

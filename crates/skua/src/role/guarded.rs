@@ -31,13 +31,14 @@ pub fn guarded(
     authorizer: &Arc<Authorizer>,
     java_slaves: &Arc<JavaSlaves>,
 ) -> Arc<dyn Service> {
-    match authorizer.is_enabled() {
-        true => Arc::new(Guarded {
+    if authorizer.is_enabled() {
+        Arc::new(Guarded {
             authorizer: authorizer.clone(),
             service,
             java_slaves: java_slaves.clone(),
-        }),
-        false => service,
+        })
+    } else {
+        service
     }
 }
 

@@ -81,7 +81,7 @@ pub fn server_options(
 /// The TLS, the trusted proxies and the options for calls of a port for gRPC clients.
 fn grpc_transport(config: &skua_config::ServerConfig, tls: &Tls) -> Transport {
     let proxies = proxies(config, tls.brokers.guarded);
-    Transport { server_tls: tls.server.clone(), proxies, calls: tls.signed_calls() }
+    Transport { server_tls: tls.server.clone(), proxies }
 }
 
 /// Decides which senders may name a client's address (PROXY protocol). With access control the

@@ -395,9 +395,10 @@ impl Guard {
             return Ok(());
         }
         let known = lock(&self.brokers).registered.get(&(change.sender.0, addr.clone())).cloned();
-        match known.is_some_and(|known| known == *identity) {
-            true => Ok(()),
-            false => Err("no known broker confirms the signature".to_owned().into()),
+        if known.is_some_and(|known| known == *identity) {
+            Ok(())
+        } else {
+            Err("no known broker confirms the signature".to_owned().into())
         }
     }
 

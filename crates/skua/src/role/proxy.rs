@@ -4,8 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use skua_config::Settings;
-use skua_node::NameServers;
-use skua_proxy::Readiness;
+use skua_proxy::{ProxyNode, Readiness};
 use tokio::task::JoinHandle;
 
 use super::grpc_metrics::WatchedPort;
@@ -25,13 +24,11 @@ impl Proxy {
     /// Listens at once. Clients get an error that names the reason while there is no broker.
     pub async fn start(settings: &Settings, tls: &Tls) -> anyhow::Result<Self> {
         let config = &settings.proxy;
-        let name_servers = NameServers::of_proxy(&runtime::of_server(tls, None), config).await?;
-        let name_servers = Box::new(move || name_servers.now());
-        let account = tls.brokers.account.clone();
+        let (runtime, account) = (runtime::of_server(tls, None), tls.brokers.account.clone());
+        let node = ProxyNode::start(&runtime, settings, account).await?;
         let (bind, _) = server_options(&settings.server, tls);
         let transport = grpc_transport(&settings.server, tls);
-        let proxy =
-            skua_proxy::Proxy::start(settings, name_servers, account, &bind, &transport).await?;
+        let proxy = skua_proxy::Proxy::open(node, settings, &bind, &transport).await?;
         let port = WatchedPort {
             metrics: proxy.port().metrics(),
             cluster: config.proxy_cluster_name.clone(),
@@ -67,7 +64,7 @@ impl Watched for WatchedProxy {
         self.readiness.why_not_ready()
     }
 
-    fn figures(&self) -> Vec<Family> {
-        self.port.figures()
+    fn metrics(&self) -> Vec<Family> {
+        self.port.metrics()
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use skua_acl::Authorizer;
-use skua_broker::{Broker, Figures};
+use skua_broker::{Broker, BrokerMetrics};
 use skua_node::{Control, RegisteredAt};
 use skua_protocol::sync::lock;
 use skua_protocol::times::Times;
@@ -52,9 +52,9 @@ impl Watched for WatchedBroker {
             reasons.push(format!("messages are refused: {full}"));
         }
         if let Some(link) = self.broker.link_to_master()
-            && let (true, Some(trouble)) = (link.diverged, link.trouble)
+            && let (true, Some(error)) = (link.diverged, link.error)
         {
-            reasons.push(format!("replication stands still: {trouble}"));
+            reasons.push(format!("replication stands still: {error}"));
         }
         if self.broker.lacks_lease() {
             reasons.push("messages are refused: no controller answers".to_owned());
@@ -63,14 +63,14 @@ impl Watched for WatchedBroker {
         reasons
     }
 
-    fn figures(&self) -> Vec<Family> {
-        let figures = self.broker.figures(clock::now());
-        let mut families = self.of_tables(&figures);
-        families.extend(self.of_clients(&figures));
+    fn metrics(&self) -> Vec<Family> {
+        let metrics = self.broker.metrics(clock::now());
+        let mut families = self.of_tables(&metrics);
+        families.extend(self.of_clients(&metrics));
         families.extend(self.of_requests());
-        families.extend(self.of_transactions(&figures));
-        families.extend(self.of_retries(&figures));
-        families.extend(self.of_times(&figures));
+        families.extend(self.of_transactions(&metrics));
+        families.extend(self.of_retries(&metrics));
+        families.extend(self.of_times(&metrics));
         families.extend(self.of_store());
         match &self.group {
             Some(group) => families.extend(self.of_group(&group.status())),
@@ -89,7 +89,7 @@ impl Watched for WatchedBroker {
                 .with([("registered", "true")], registered)
                 .with([("registered", "false")], known - registered),
         );
-        families.extend(self.grpc.iter().flat_map(WatchedPort::figures));
+        families.extend(self.grpc.iter().flat_map(WatchedPort::metrics));
         families
     }
 }
@@ -106,7 +106,7 @@ impl WatchedBroker {
         [cluster, node_type, node_id, ("storage_type", "local"), ("storage_medium", "disk")]
     }
 
-    fn of_tables(&self, figures: &Figures) -> Vec<Family> {
+    fn of_tables(&self, metrics: &BrokerMetrics) -> Vec<Family> {
         let node = self.node();
         let [cluster, node_type, node_id] = node;
         let mut lag = Family::of(metric::CONSUMER_LAG_MESSAGES);
@@ -114,7 +114,7 @@ impl WatchedBroker {
         let mut ready = Family::of(metric::CONSUMER_READY_MESSAGES);
         let mut in_flight = Family::of(metric::CONSUMER_INFLIGHT_MESSAGES);
         let mut ready_age = Family::of(metric::CONSUMER_QUEUEING_LATENCY);
-        for of in &figures.lags {
+        for of in &metrics.lags {
             let labels = [
                 cluster,
                 node_type,
@@ -145,7 +145,7 @@ impl WatchedBroker {
         ];
         let [messages_in, bytes_in, messages_out, bytes_out] = &mut traffic;
         let mut sizes = Family::of(metric::MESSAGE_SIZE);
-        for of in &figures.sent {
+        for of in &metrics.sent {
             let labels = [
                 cluster,
                 node_type,
@@ -158,7 +158,7 @@ impl WatchedBroker {
             bytes_in.add(labels, of.bytes);
             sizes.add_distribution(labels, of.sizes.clone());
         }
-        for of in &figures.handed_out {
+        for of in &metrics.handed_out {
             let labels = [
                 cluster,
                 node_type,
@@ -172,30 +172,30 @@ impl WatchedBroker {
             bytes_out.add(labels, of.bytes);
         }
         let families = vec![
-            Family::of(metric::SENDS_FAILED).with(node, figures.sends_failed),
-            Family::of(metric::SEND_LATENCY).with(node, figures.send_latency_ms),
-            Family::of(metric::BROKER_PERMISSION).with(node, i64::from(figures.permission)),
-            Family::of(metric::TOPIC_NUMBER).with(node, figures.topics),
-            Family::of(metric::CONSUMER_GROUP_NUMBER).with(node, figures.groups),
+            Family::of(metric::SENDS_FAILED).with(node, metrics.sends_failed),
+            Family::of(metric::SEND_LATENCY).with(node, metrics.send_latency_ms),
+            Family::of(metric::BROKER_PERMISSION).with(node, i64::from(metrics.permission)),
+            Family::of(metric::TOPIC_NUMBER).with(node, metrics.topics),
+            Family::of(metric::CONSUMER_GROUP_NUMBER).with(node, metrics.groups),
             lag,
             age,
             ready,
             in_flight,
             ready_age,
             sizes,
-            Family::of(metric::PARKED_PULLS).with(node, figures.parked_pulls),
-            Family::of(metric::PARKED_PULLS_MAX).with(node, figures.parked_pulls_max),
+            Family::of(metric::PARKED_PULLS).with(node, metrics.parked_pulls),
+            Family::of(metric::PARKED_PULLS_MAX).with(node, metrics.parked_pulls_max),
         ];
         families.into_iter().chain(traffic).collect()
     }
 
-    fn of_clients(&self, figures: &Figures) -> [Family; 2] {
+    fn of_clients(&self, metrics: &BrokerMetrics) -> [Family; 2] {
         let [cluster, node_type, node_id] = self.node();
         let mut producers = Family::of(metric::PRODUCER_CONNECTIONS);
         let mut consumers = Family::of(metric::CONSUMER_CONNECTIONS);
         // Several numbers can have the same name of a version.
         let mut counts = BTreeMap::<_, usize>::new();
-        for (kind, count) in &figures.connections {
+        for (kind, count) in &metrics.connections {
             let version = skua_admin::text::version_name(kind.version).to_lowercase();
             *counts.entry((&kind.consumes, kind.language.to_lowercase(), version)).or_default() +=
                 count;
@@ -268,13 +268,13 @@ impl WatchedBroker {
         [latency, of_topics, of_groups, queued]
     }
 
-    fn of_transactions(&self, figures: &Figures) -> [Family; 4] {
+    fn of_transactions(&self, metrics: &BrokerMetrics) -> [Family; 4] {
         let [cluster, node_type, node_id] = self.node();
         let mut open = Family::of(metric::HALF_MESSAGES);
         let mut commits = Family::of(metric::COMMIT_MESSAGES);
         let mut rollbacks = Family::of(metric::ROLLBACK_MESSAGES);
         let mut latency = Family::of(metric::FINISH_MESSAGE_LATENCY);
-        for of in &figures.transactions {
+        for of in &metrics.transactions {
             let labels = [cluster, node_type, node_id, ("topic", of.topic.as_str())];
             open.add(labels, of.open);
             commits.add(labels, of.commits.count());
@@ -287,14 +287,14 @@ impl WatchedBroker {
     }
 
     /// Dead letters, and popped messages that come back.
-    fn of_retries(&self, figures: &Figures) -> [Family; 7] {
+    fn of_retries(&self, metrics: &BrokerMetrics) -> [Family; 7] {
         let [cluster, node_type, node_id] = self.node();
         let mut dead = Family::of(metric::SEND_TO_DLQ_MESSAGES);
         let mut revived = Family::of(metric::POP_REVIVE_RETRY_MESSAGES);
         let mut written = Family::of(metric::POP_REVIVE_IN);
         let mut read = Family::of(metric::POP_REVIVE_OUT);
         let stored = ("put_status", "PUT_OK");
-        for of in &figures.handed_out {
+        for of in &metrics.handed_out {
             let (group, topic) = (("consumer_group", &*of.group), ("topic", &*of.topic));
             let labels = |last| [cluster, node_type, node_id, group, topic, last];
             // Zero is on the page, too, so that an alert sees the first dead letter as an increase.
@@ -313,26 +313,26 @@ impl WatchedBroker {
         }
         let mut unread = Family::of(metric::POP_REVIVE_LAG);
         let mut late = Family::of(metric::POP_REVIVE_LATENCY);
-        for (id, of) in figures.revivals.iter().enumerate() {
+        for (id, of) in metrics.revivals.iter().enumerate() {
             let id = id.to_string();
             let labels = [cluster, node_type, node_id, ("queue_id", id.as_str())];
             unread.add(labels, of.unread);
             late.add(labels, of.late_ms);
         }
-        let pending: usize = figures.revivals.iter().map(|of| of.pending).sum();
+        let pending: usize = metrics.revivals.iter().map(|of| of.pending).sum();
         let pending = Family::of(metric::POP_CHECKPOINT_BUFFER_SIZE).with(self.node(), pending);
         [dead, revived, written, read, unread, late, pending]
     }
 
     /// The timer, and the age of the log.
-    fn of_times(&self, figures: &Figures) -> Vec<Family> {
+    fn of_times(&self, metrics: &BrokerMetrics) -> Vec<Family> {
         let labels @ [cluster, node_type, node_id, kind, medium] = self.storage();
         let mut waiting = Family::of(metric::TIMING_MESSAGES);
         for (topic, of) in self.store.timer_metrics().unwrap_or_default().timing_count {
             waiting.add([cluster, node_type, node_id, kind, medium, ("topic", &topic)], of.count);
         }
         let mut delivered = Family::of(metric::TIMER_DEQUEUE);
-        for of in figures.sent.iter().filter(|of| of.from_timer > 0) {
+        for of in metrics.sent.iter().filter(|of| of.from_timer > 0) {
             delivered.add(
                 [cluster, node_type, node_id, kind, medium, ("topic", &of.topic)],
                 of.from_timer,
@@ -340,14 +340,14 @@ impl WatchedBroker {
         }
         let mut sent = Family::of(metric::TIMER_ENQUEUE);
         let mut delays = Family::of(metric::DELAY_MESSAGE_LATENCY);
-        for (topic, of) in &figures.delays {
+        for (topic, of) in &metrics.delays {
             let labels = [cluster, node_type, node_id, kind, medium, ("topic", topic)];
             sent.add(labels, of.count());
             delays.add_distribution(labels, of.clone());
         }
         let mut families = vec![waiting, delivered, sent, delays];
         families.extend(self.of_timer(clock::now()).into_iter().flatten());
-        if let Some(age_ms) = figures.reserved_ms {
+        if let Some(age_ms) = metrics.reserved_ms {
             families.push(Family::of(metric::STORAGE_MESSAGE_RESERVE_TIME).with(labels, age_ms));
         }
         families
@@ -473,7 +473,7 @@ impl Watched for WatchedNameServer {
         Vec::new()
     }
 
-    fn figures(&self) -> Vec<Family> {
+    fn metrics(&self) -> Vec<Family> {
         of_ports(&self.ports)
     }
 }

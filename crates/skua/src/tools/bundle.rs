@@ -85,9 +85,10 @@ impl Bundle {
         if !output.status.success() && !output.stderr.is_empty() {
             self.add(name, Err(anyhow!("{}", String::from_utf8_lossy(&output.stderr))))?;
         }
-        match output.stdout.is_empty() {
-            true => Ok(()),
-            false => self.add(name, Ok(String::from_utf8_lossy(&output.stdout).into_owned())),
+        if output.stdout.is_empty() {
+            Ok(())
+        } else {
+            self.add(name, Ok(String::from_utf8_lossy(&output.stdout).into_owned()))
         }
     }
 
@@ -119,11 +120,10 @@ impl Bundle {
             self.add("machine/broker.conf", settings(path).context(path.display().to_string()))?;
             inspect.extend([OsStr::new("-c"), path.as_os_str()]);
         }
-        match config.is_some() || args.data.is_some() {
-            true => self.add_output("machine/store.txt", &inspect)?,
-            false => {
-                self.add("machine/store.txt", Err(anyhow!("name a store with --data or -c")))?
-            }
+        if config.is_some() || args.data.is_some() {
+            self.add_output("machine/store.txt", &inspect)?
+        } else {
+            self.add("machine/store.txt", Err(anyhow!("name a store with --data or -c")))?
         }
         for (number, path) in args.logs.iter().flat_map(|path| log_files(path)).enumerate() {
             let name = file_name(&path.file_name().unwrap_or_default().to_string_lossy());

@@ -6,8 +6,6 @@ use std::fs;
 use std::path::Path;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-/// These crates still have circles.
-const TANGLED: [&str; 2] = ["protocol", "store"];
 
 /// The parts of a path, counted from the root of the crate.
 type Name = Vec<String>;
@@ -95,8 +93,7 @@ fn circles(imports: &Imports) -> BTreeSet<(String, String)> {
 fn modules_do_not_import_each_other_in_a_circle() {
     let crates = fs::read_dir(Path::new(ROOT).join("crates")).expect("a folder");
     let crates = crates.map(|entry| entry.expect("an entry").path());
-    let checked = crates.filter(|path| !TANGLED.iter().any(|name| path.ends_with(name)));
-    for path in checked.chain([Path::new(ROOT).join("bench")]) {
+    for path in crates.chain([Path::new(ROOT).join("bench")]) {
         let mut imports = Imports::new();
         read(&path.join("src"), &Name::new(), &mut imports);
         let found = circles(&imports);
@@ -168,4 +165,23 @@ fn the_broker_has_few_methods() {
     let is_method = |line: &&str| !line.trim().starts_with("//") && line.contains(" fn ");
     let methods = lines.filter(is_method).count();
     assert!((1..=METHODS_MAX).contains(&methods), "Broker has {methods} methods");
+}
+
+/// The node supplies the facts that differ between the modes, as `ReplicaSetOptions`.
+#[test]
+fn the_broker_never_asks_for_its_mode() {
+    const QUESTIONS: [&str; 4] =
+        ["is_raft", "is_controlled", "enable_dleger_commit_log", "enable_controller_mode"];
+    /// These files turn keys into options.
+    const EXEMPT: [&str; 2] = ["replica_set.rs", "store_options.rs"];
+    for entry in fs::read_dir(Path::new(ROOT).join("crates/broker/src")).expect("a folder") {
+        let path = entry.expect("an entry").path();
+        let mut code = String::new();
+        read_code(&path, &mut code);
+        let asked = QUESTIONS.iter().find(|question| code.contains(**question));
+        assert!(
+            asked.is_none() || EXEMPT.iter().any(|name| path.ends_with(name)),
+            "{path:?} asks {asked:?}; use a fact of `ReplicaSetOptions`"
+        );
+    }
 }

@@ -29,11 +29,10 @@ impl Desk {
     /// Starts a broker. The first one brings the name server.
     fn start(&mut self, name: &str, more: &str) {
         let ([listen, ha, http], store) = (ports(), self.dir.path().join(name));
-        let (role, store) = match self.servers.is_empty() {
-            true => {
-                (format!("standalone --data {name} --namesrv-port {}", self.port), String::new())
-            }
-            false => ("broker -n ADDR".to_owned(), format!("storePathRootDir={}", store.display())),
+        let (role, store) = if self.servers.is_empty() {
+            (format!("standalone --data {name} --namesrv-port {}", self.port), String::new())
+        } else {
+            ("broker -n ADDR".to_owned(), format!("storePathRootDir={}", store.display()))
         };
         let conf = format!(
             "brokerName={name}\nbrokerIP1=127.0.0.1\nlistenPort={listen}\nhaListenPort={ha}\n\

@@ -288,9 +288,12 @@ fn a_member_that_is_added_again_at_a_new_address_is_reached_despite_old_files() 
     let moved = member_with_role(&members, "follower");
     let status = wire::raft_status(&members[moved].addr).expect("a status");
     let address = format!("127.0.0.1:{}", free_port());
-    let listed = (0..3).map(|nth| match nth == moved {
-        true => format!("n{nth}-{address}"),
-        false => format!("n{nth}-{}", status["members"][nth]["address"].as_str().expect("text")),
+    let listed = (0..3).map(|nth| {
+        if nth == moved {
+            format!("n{nth}-{address}")
+        } else {
+            format!("n{nth}-{}", status["members"][nth]["address"].as_str().expect("text"))
+        }
     });
     let peers: &str = format!("dLegerPeers={}", listed.collect::<Vec<_>>().join(";")).leak();
     let raft = |action: &str, words: &str| {

@@ -36,9 +36,12 @@ fn command_line(root: &Path, unit: &str) -> Vec<String> {
     let text = fs::read_to_string(path).expect("the unit is installed");
     let line = text.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
     line.split(' ')
-        .map(|word| match word.starts_with('/') {
-            true => format!("{}{word}", root.display()),
-            false => word.to_owned(),
+        .map(|word| {
+            if word.starts_with('/') {
+                format!("{}{word}", root.display())
+            } else {
+                word.to_owned()
+            }
         })
         .collect()
 }

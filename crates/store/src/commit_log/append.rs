@@ -11,7 +11,6 @@ use skua_protocol::{Millis, PhysicalOffset, QueueOffset};
 use super::window::ActiveWindow;
 use super::write::put;
 use super::{CommitLog, END_OF_FILE_LEN, Tail};
-use crate::consume_queue::Queue;
 use crate::disk::DiskError;
 use crate::error::AppendError;
 use crate::watermark::Epoch;
@@ -29,24 +28,34 @@ impl std::fmt::Debug for Clock {
     }
 }
 
+/// What an append needs of a queue. The log calls this under its append lock, so that queue offsets
+/// grow in the order of the log.
+pub(crate) trait QueueOffsets {
+    /// The queue offset that the next record gets.
+    fn next(&self) -> u64;
+    /// Takes `count` queue offsets, and returns the first.
+    fn assign_many(&self, count: u64) -> QueueOffset;
+    fn is_deleted(&self) -> bool;
+}
+
 /// One record of an append: its bytes in the buffer, and its queue.
 #[derive(Debug)]
-pub(crate) struct AppendPart<'a> {
+pub(crate) struct AppendPart<'a, Q> {
     pub bytes: Range<usize>,
     /// `None` if the record gets no queue entry.
-    pub queue: Option<&'a Queue>,
+    pub queue: Option<&'a Q>,
     /// How many queue offsets the record uses.
     pub messages: u64,
     /// The first of these queue offsets, if the record already contains it.
     pub expected: Option<u64>,
     /// More queues for the same record, with the queue offsets that the record contains for them.
-    pub more: &'a [ExpectedOffset],
+    pub more: &'a [ExpectedOffset<Q>],
 }
 
 /// A queue offset that a record contains already, so it must still be the queue's next one.
 #[derive(Debug)]
-pub(crate) struct ExpectedOffset {
-    pub queue: Arc<Queue>,
+pub(crate) struct ExpectedOffset<Q> {
+    pub queue: Arc<Q>,
     pub offset: u64,
 }
 
@@ -68,10 +77,10 @@ impl CommitLog {
 
     /// Appends all parts of `buffer` as one contiguous piece of one file. Assigns a queue offset to
     /// each record, and calls `assigned` with both offsets of each.
-    pub(crate) fn append(
+    pub(crate) fn append<Q: QueueOffsets>(
         &self,
         buffer: &mut [u8],
-        parts: &[AppendPart<'_>],
+        parts: &[AppendPart<'_, Q>],
         now: Millis,
         mut assigned: impl FnMut(PhysicalOffset, QueueOffset),
     ) -> Result<Appended, AppendError> {
@@ -93,15 +102,15 @@ impl CommitLog {
                 return Err(self.failure().map_or(AppendError::Closed, AppendError::Failed));
             }
             epoch = tail.epoch.ok_or(AppendError::Copy)?;
-            if parts.iter().any(|part| part.queue.is_some_and(Queue::is_deleted)) {
+            if parts.iter().any(|part| part.queue.is_some_and(Q::is_deleted)) {
                 return Ok(Appended::QueueGone);
             }
-            let mut places = parts.iter().flat_map(|part| part.more);
-            if places.any(|place| place.queue.is_deleted() || place.queue.next() != place.offset) {
+            let mut others = parts.iter().flat_map(|part| part.more);
+            if others.any(|other| other.queue.is_deleted() || other.queue.next() != other.offset) {
                 return Ok(Appended::QueueMoved);
             }
-            let is_at = |part: &AppendPart<'_>| {
-                let next = part.queue.map(Queue::next);
+            let is_at = |part: &AppendPart<'_, Q>| {
+                let next = part.queue.map(Q::next);
                 part.expected.is_none_or(|expected| next.is_none_or(|next| next == expected))
             };
             if !parts.iter().all(is_at) {
@@ -120,8 +129,8 @@ impl CommitLog {
                 if self.seals {
                     seal(record);
                 }
-                for place in part.more {
-                    place.queue.assign();
+                for other in part.more {
+                    other.queue.assign_many(1);
                 }
                 assigned(physical_offset, queue_offset);
             }
@@ -181,9 +190,10 @@ impl CommitLog {
 
     /// A full disk is temporary. Any other disk error stops all writes.
     fn no_room(&self, cause: DiskError) -> AppendError {
-        match cause.is_temporary() && self.failure().is_none() {
-            true => AppendError::NoSpace(cause),
-            false => self.fail(cause).into(),
+        if cause.is_temporary() && self.failure().is_none() {
+            AppendError::NoSpace(cause)
+        } else {
+            self.fail(cause).into()
         }
     }
 }

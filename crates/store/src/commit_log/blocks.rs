@@ -75,7 +75,7 @@ impl Default for Blocks {
 struct Kept {
     slots: Vec<Slot>,
     /// Maps the first offset of a block to its index in `slots`.
-    places: HashMap<u64, usize>,
+    slot_of: HashMap<u64, usize>,
     hand: usize,
     /// Memory of an evicted block, reused for the next one so that it need not be filled with zeros
     /// again.
@@ -94,12 +94,12 @@ impl Blocks {
         let mut kept = lock(&self.kept);
         self.cuts.fetch_add(1, Ordering::Relaxed);
         kept.slots.clear();
-        kept.places.clear();
+        kept.slot_of.clear();
     }
 
     fn get(&self, start: u64) -> Option<Block> {
         let mut kept = lock(&self.kept);
-        let at = *kept.places.get(&start)?;
+        let at = *kept.slot_of.get(&start)?;
         let slot = kept.slots.get_mut(at)?;
         slot.used = true;
         Some(slot.block.clone())
@@ -120,13 +120,13 @@ impl Blocks {
             return;
         }
         // Two readers may have read the same block at the same time.
-        if kept.places.contains_key(&block.start) {
+        if kept.slot_of.contains_key(&block.start) {
             return;
         }
         let slot = Slot { block, used: true };
         if kept.slots.len() < BLOCKS {
             let at = kept.slots.len();
-            kept.places.insert(slot.block.start, at);
+            kept.slot_of.insert(slot.block.start, at);
             kept.slots.push(slot);
             return;
         }
@@ -134,9 +134,9 @@ impl Blocks {
             let at = kept.hand % BLOCKS;
             kept.hand = at + 1;
             if !std::mem::replace(&mut kept.slots[at].used, false) {
-                kept.places.insert(slot.block.start, at);
+                kept.slot_of.insert(slot.block.start, at);
                 let gone = std::mem::replace(&mut kept.slots[at], slot).block;
-                kept.places.remove(&gone.start);
+                kept.slot_of.remove(&gone.start);
                 if let Ok(bytes) = Arc::try_unwrap(gone.bytes) {
                     kept.spare = bytes;
                 }
@@ -149,15 +149,12 @@ impl Blocks {
     /// whole.
     fn visit(&self, start: u64) -> bool {
         let number = start / BLOCK_LEN;
-        let place = &self.visited[number as usize % VISITED];
-        let before = place.load(Ordering::Relaxed);
-        let visits = match before >> 8 == number {
-            true => (before & 0xff) + 1,
-            false => 1,
-        };
+        let counter = &self.visited[number as usize % VISITED];
+        let before = counter.load(Ordering::Relaxed);
+        let visits = if before >> 8 == number { (before & 0xff) + 1 } else { 1 };
         // If two readers count at the same time, one read is lost. The block is then cached a
         // little later.
-        place.store(number << 8 | visits.min(VISITS), Ordering::Relaxed);
+        counter.store(number << 8 | visits.min(VISITS), Ordering::Relaxed);
         visits >= VISITS
     }
 }
@@ -195,9 +192,10 @@ impl CommitLog {
                 let block = block.map_err(|cause| {
                     out.truncate(filled);
                     // The file may have been deleted since the range was checked.
-                    match cause.is_not_found() && base < self.min() {
-                        true => self.not_there(from, to),
-                        false => cause.into(),
+                    if cause.is_not_found() && base < self.min() {
+                        self.not_there(from, to)
+                    } else {
+                        cause.into()
                     }
                 })?;
                 *last = Some(block);

@@ -10,9 +10,10 @@ use skua_protocol::sync::lock;
 
 use super::heal::PIECE_MAX;
 use super::sums::{SUM_BLOCK, Sum};
-use super::{CommitLog, Fetched, Healed, LOG};
+use super::{CommitLog, Healed, LOG};
 use crate::disk::{Allocation, DiskError, DiskResult, Wait};
 use crate::handles::FileKey;
+use crate::other_copies::Fetched;
 
 /// The most damaged blocks that are remembered.
 const DAMAGED_MAX: usize = 1 << 20;

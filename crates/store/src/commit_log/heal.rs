@@ -7,7 +7,6 @@
 //! The reader that finds damage waits for the healing. If a broker that may have the bytes cannot
 //! be reached, the read fails with a temporary error, so that no consumer skips the message.
 
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,9 +19,9 @@ use skua_protocol::sync::lock;
 use super::CommitLog;
 use super::window::HotWindow;
 use crate::disk::{DiskError, DiskResult, Wait};
-use crate::dispatch::{Checks, RECORD_LEN_MAX, Trust, check};
 use crate::error::ReadError;
-use crate::{LogHealth, damage};
+use crate::other_copies::Fetched;
+use crate::record_check::{Checks, RECORD_LEN_MAX, Trust, check};
 
 /// Maximum bytes of one fetched piece, unless a single record is longer.
 pub(crate) const PIECE_MAX: usize = 1 << 20;
@@ -31,24 +30,13 @@ const HEAD_LEN: usize = 8;
 /// These first bytes identify a record. They have its CRC, its offsets and both of its times.
 const IDENTITY_LEN: u64 = 76;
 
-/// The answer of another broker for a range of its log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fetched {
-    /// The whole range, or its first bytes.
-    Bytes(Bytes),
-    /// The broker does not have the first byte, or its copy is damaged there.
-    Missing,
-    /// The broker cannot be reached or cannot answer at the moment.
-    NotNow,
-}
-
-/// The other brokers that have a copy of the log. Calls may wait for some seconds.
-pub trait OtherCopies: fmt::Debug + Send + Sync {
-    /// Returns the addresses of these brokers, also of those that are away.
-    fn members(&self) -> Vec<String>;
-
-    /// Returns the result of [`Store::bytes_for_copy`](crate::Store::bytes_for_copy) at a member.
-    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> Fetched;
+/// Figures about damage in the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogHealth {
+    /// Bytes that were replaced from other brokers since the store was opened.
+    pub healed_bytes: u64,
+    /// Blocks and records that are known to be damaged now.
+    pub damaged: usize,
 }
 
 /// Result of a repair.
@@ -259,7 +247,7 @@ impl CommitLog {
         if is_same(last..last + IDENTITY_LEN)? {
             return Ok(true);
         }
-        match damage::next_offset(self, last)? {
+        match self.next_record_offset(last)? {
             Some(next) => is_same(next..next + IDENTITY_LEN),
             // The damage reaches to the end of the log, so only earlier bytes can be compared.
             None => is_same(first.saturating_sub(PIECE_MAX as u64).max(self.min())..first),

@@ -9,8 +9,8 @@ use skua_protocol::record::{self, Record};
 use super::CommitLog;
 use super::window::HotWindow;
 use crate::disk::{Wait, WindowSlice};
-use crate::dispatch::RECORD_LEN_MAX;
 use crate::error::ReadError;
+use crate::record_check::RECORD_LEN_MAX;
 
 /// Bytes to read ahead for a consumer whose messages are not in the page cache, because it will ask
 /// for the next ones.

@@ -35,9 +35,12 @@ impl CommitLog {
                 return Err(ReplicateError::NotTheEnd { at, end: tail.end });
             }
             let to = at + bytes.len() as u64;
-            self.cover(tail, at, to).map_err(|cause| match cause.is_temporary() {
-                true => ReplicateError::NoSpace(cause),
-                false => self.fail(cause).into(),
+            self.cover(tail, at, to).map_err(|cause| {
+                if cause.is_temporary() {
+                    ReplicateError::NoSpace(cause)
+                } else {
+                    self.fail(cause).into()
+                }
             })?;
             if let Some(newest) = newest {
                 self.last_timestamp.fetch_max(newest.0.max(0) as u64, Ordering::Relaxed);

@@ -19,12 +19,11 @@ use std::sync::{Arc, RwLock};
 
 use skua_protocol::sync::{read_lock, write_lock};
 
-use super::base_of;
 use crate::disk::{Allocation, Disk, DiskFile, DiskResult, Wait};
+use crate::file_names::CHECKSUMS_FOLDER;
+use crate::file_names::base_of;
 use crate::handles::{FileKey, Handles};
 
-/// Name of the folder in the store's root.
-pub const CHECKSUMS_FOLDER: &str = "checksums";
 /// Bytes of a block. Blocks count from the start of their file.
 pub(crate) const SUM_BLOCK: u64 = 4096;
 const ENTRY_LEN: usize = 8;

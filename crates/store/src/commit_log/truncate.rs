@@ -63,9 +63,12 @@ impl CommitLog {
     /// Creates the first file of a log that begins at `at`. Its name tells the next start where the
     /// log begins; otherwise the start would report the missing records as damage.
     pub(crate) fn make_first(&self, at: u64) -> Result<(), ReplicateError> {
-        self.add_file(at).map_err(|cause| match cause.is_temporary() {
-            true => ReplicateError::NoSpace(cause),
-            false => self.fail(cause).into(),
+        self.add_file(at).map_err(|cause| {
+            if cause.is_temporary() {
+                ReplicateError::NoSpace(cause)
+            } else {
+                self.fail(cause).into()
+            }
         })
     }
 

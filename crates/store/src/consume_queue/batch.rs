@@ -17,11 +17,11 @@ use std::sync::atomic::Ordering;
 use skua_protocol::properties::{INNER_BASE, INNER_NUM};
 use skua_protocol::record::{FLAG_INNER_BATCH, Record};
 
+use super::entry::tags_code;
 use super::queue::{Queue, QueueState};
 use super::{Entry, Queues, bisect};
 use crate::commit_log::dirty_bytes;
 use crate::disk::{DiskError, DiskResult, Wait};
-use crate::dispatch::tags_code;
 use crate::error::ReadError;
 
 /// Bytes of an entry on disk.
@@ -199,15 +199,14 @@ impl Queues {
         // records between them.
         let (mut next_index, mut next_record) = (start, 0);
         for index in start..=end {
-            let at = match index < end {
-                true => {
-                    let slot = self.batch(queue, index, Wait::ForDisk)?;
-                    let found = all.binary_search_by_key(&slot.physical_offset, |(record, _)| {
-                        record.physical_offset
-                    });
-                    found.ok().filter(|at| all[*at].0 == slot && *at >= next_record)
-                }
-                false => Some(all.len()),
+            let at = if index < end {
+                let slot = self.batch(queue, index, Wait::ForDisk)?;
+                let found = all.binary_search_by_key(&slot.physical_offset, |(record, _)| {
+                    record.physical_offset
+                });
+                found.ok().filter(|at| all[*at].0 == slot && *at >= next_record)
+            } else {
+                Some(all.len())
             };
             let Some(at) = at else { continue };
             let mut between: Vec<_> = all[next_record..at].to_vec();
@@ -225,8 +224,8 @@ impl Queues {
                 .get(at)
                 .is_none_or(|(after, _)| next.is_none_or(|next| next == after.first));
             if fits && between.len() as u64 == index - next_index {
-                for (place, (slot, _)) in (next_index..index).zip(between) {
-                    let byte = place * LEN;
+                for (entry_index, (slot, _)) in (next_index..index).zip(between) {
+                    let byte = entry_index * LEN;
                     let base = self.base(queue, byte);
                     self.file(queue, base)?.write_at(&slot.encode(), byte - base)?;
                     self.note_dirty(queue, &mut state, byte..byte + LEN);

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use skua_protocol::sync::lock;
 
 use super::{Queue, Queues};
-use crate::commit_log::CHECKSUMS_FOLDER;
 use crate::disk::{Disk, DiskResult};
+use crate::file_names::CHECKSUMS_FOLDER;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Bounds {

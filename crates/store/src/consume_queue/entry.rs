@@ -7,7 +7,12 @@
 //! or 0 without tags. In `SCHEDULE_TOPIC_XXXX` it is the delivery time. A value below all 32-bit
 //! hashes is an address in the queue's extension file.
 
+use skua_protocol::names::SCHEDULE_TOPIC;
+use skua_protocol::properties::DELAY;
+use skua_protocol::record::Record;
 use skua_protocol::{PhysicalOffset, QueueOffset};
+
+use crate::options::deliver_time;
 
 /// Bytes of an entry on disk.
 pub(crate) const ENTRY_LEN: usize = 20;
@@ -86,6 +91,19 @@ impl Entry {
     /// then only there and in the record (Java: `ConsumeQueueExt.isExtAddr`).
     pub(crate) fn has_extension(&self) -> bool {
         self.tags_code < i64::from(i32::MIN)
+    }
+}
+
+/// Returns the tags code for the record's queue entry: the hash of its tags, or the delivery time
+/// of a delayed message.
+pub(crate) fn tags_code(record: &Record<'_>, delay_levels: &[i64]) -> i64 {
+    let deliver = || {
+        let level = record.properties().get(DELAY)?.parse().ok()?;
+        deliver_time(delay_levels, level, record.store_timestamp())
+    };
+    match record.topic() {
+        SCHEDULE_TOPIC => deliver().map_or_else(|| record.tags_code(), |time| time.0),
+        _ => record.tags_code(),
     }
 }
 

@@ -10,16 +10,15 @@
 //! durable before its entry. An invalid unit is ignored, because the record contains the same
 //! facts.
 
-use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::entry::{ENTRY_LEN, Slot};
-use super::queue::{Queue, QueueState};
+use super::queue::{Extension, Queue, QueueState};
 use super::{Queues, merge};
-use crate::commit_log::base_of;
 use crate::disk::{Allocation, DiskFile, DiskResult, Wait};
+use crate::file_names::base_of;
 use crate::handles::FileKey;
 
 /// Bytes of a unit without a bit map.
@@ -29,7 +28,7 @@ const UNIT_LEN_MAX: usize = i16::MAX as usize;
 const END_LEN: u64 = 4;
 const END_MARK: [u8; 2] = (-1i16).to_be_bytes();
 /// The last position whose address is below all hashes.
-const PLACE_MAX: u64 = (i32::MIN as i64 - 1).wrapping_sub(i64::MIN) as u64;
+const POSITION_MAX: u64 = (i32::MIN as i64 - 1).wrapping_sub(i64::MIN) as u64;
 /// Maximum number of entries searched for the last one with an address.
 const LOOKS_BACK: u64 = 4096;
 /// This bit in the owner number of an open file marks the queue's extension files.
@@ -41,19 +40,6 @@ pub(crate) struct ExtensionUnit {
     pub tags_code: i64,
     pub store_time: i64,
     pub bits: Box<[u8]>,
-}
-
-/// The extension files of a queue.
-#[derive(Debug, Default)]
-pub(super) struct Extension {
-    /// The bytes that the files cover.
-    files: Range<u64>,
-    /// Position of the next unit.
-    end: u64,
-    /// Bytes that are written but not durable yet.
-    dirty: Option<Range<u64>>,
-    /// During recovery, a unit on disk was wrong. The units after it are written again.
-    differs: bool,
 }
 
 impl ExtensionUnit {
@@ -72,12 +58,12 @@ impl ExtensionUnit {
     }
 }
 
-fn address(place: u64) -> i64 {
-    (place as i64).wrapping_add(i64::MIN)
+fn address(position: u64) -> i64 {
+    (position as i64).wrapping_add(i64::MIN)
 }
 
 /// Returns the position for an address; `None` if the value is a tags code.
-fn place_of(tags_code: i64) -> Option<u64> {
+fn position_of(tags_code: i64) -> Option<u64> {
     (tags_code < i64::from(i32::MIN)).then(|| tags_code.wrapping_sub(i64::MIN) as u64)
 }
 
@@ -107,10 +93,10 @@ impl Queues {
         tags_code: i64,
         wait: Wait,
     ) -> DiskResult<Option<ExtensionUnit>> {
-        let Some(place) = place_of(tags_code) else { return Ok(None) };
+        let Some(position) = position_of(tags_code) else { return Ok(None) };
         let file_size = self.extension_file_size;
-        let base = place / file_size * file_size;
-        let at = place - base;
+        let base = position / file_size * file_size;
+        let at = position - base;
         if at + HEAD_LEN as u64 > file_size {
             return Ok(None);
         }
@@ -172,19 +158,19 @@ impl Queues {
                 if !extension.differs
                     && found.tags_code == unit.tags_code
                     && found.store_time == unit.store_time
-                    && let Some(place) = place_of(old.tags_code)
+                    && let Some(position) = position_of(old.tags_code)
                 {
-                    let end = place + found.len() as u64;
+                    let end = position + found.len() as u64;
                     extension.end = extension.end.max(end);
-                    merge(&mut extension.dirty, place..end);
+                    merge(&mut extension.dirty, position..end);
                     slot.tags_code = old.tags_code;
                     continue;
                 }
                 extension.differs = true;
             }
             let extension = state.extension.get_or_insert_default();
-            if let Some(place) = self.put_unit(queue, extension, unit)? {
-                slot.tags_code = address(place);
+            if let Some(position) = self.put_unit(queue, extension, unit)? {
+                slot.tags_code = address(position);
             }
         }
         Ok(())
@@ -200,16 +186,18 @@ impl Queues {
     ) -> DiskResult<Option<u64>> {
         let file_size = self.extension_file_size;
         let len = unit.len() as u64;
-        if unit.len() > UNIT_LEN_MAX || len + END_LEN > file_size || extension.end > PLACE_MAX - len
+        if unit.len() > UNIT_LEN_MAX
+            || len + END_LEN > file_size
+            || extension.end > POSITION_MAX - len
         {
             return Ok(None);
         }
         let mut base = extension.end / file_size * file_size;
         if extension.end + len + END_LEN > base + file_size {
             if extension.files.contains(&extension.end) {
-                let place = extension.end;
-                self.extension_file(queue, base)?.write_at(&END_MARK, place - base)?;
-                merge(&mut extension.dirty, place..place + END_MARK.len() as u64);
+                let position = extension.end;
+                self.extension_file(queue, base)?.write_at(&END_MARK, position - base)?;
+                merge(&mut extension.dirty, position..position + END_MARK.len() as u64);
             }
             base += file_size;
             extension.end = base;
@@ -223,11 +211,11 @@ impl Queues {
             }
             extension.files.end = base + file_size;
         }
-        let place = extension.end;
-        self.extension_file(queue, base)?.write_at(&unit.encode(), place - base)?;
-        merge(&mut extension.dirty, place..place + len);
-        extension.end = place + len;
-        Ok(Some(place))
+        let position = extension.end;
+        self.extension_file(queue, base)?.write_at(&unit.encode(), position - base)?;
+        merge(&mut extension.dirty, position..position + len);
+        extension.end = position + len;
+        Ok(Some(position))
     }
 
     /// Finds the files and the position of the next unit: after the unit of the last entry before
@@ -248,11 +236,11 @@ impl Queues {
         let start = state.files.start / ENTRY_LEN as u64;
         for index in (start.max(index.saturating_sub(LOOKS_BACK))..index).rev() {
             let tags_code = self.slot(queue, index)?.tags_code;
-            let Some(place) = place_of(tags_code) else { continue };
+            let Some(position) = position_of(tags_code) else { continue };
             end = match self.unit(queue, tags_code, Wait::ForDisk)? {
-                Some(unit) => place + unit.len() as u64,
+                Some(unit) => position + unit.len() as u64,
                 // No other unit may get its address.
-                None => end.max((place / file_size + 1) * file_size),
+                None => end.max((position / file_size + 1) * file_size),
             };
             break;
         }
@@ -317,11 +305,11 @@ impl Queues {
         if !state.files.contains(&(at * ENTRY_LEN as u64)) {
             return Ok(());
         }
-        let Some(place) = place_of(self.slot(queue, at)?.tags_code) else { return Ok(()) };
+        let Some(position) = position_of(self.slot(queue, at)?.tags_code) else { return Ok(()) };
         let bases = self.extension_bases(queue)?;
         for base in &bases[..bases.len().saturating_sub(1)] {
             let end = base + self.extension_file_size;
-            if end > place {
+            if end > position {
                 break;
             }
             self.handles.forget(FileKey { owner: Self::extension_owner(queue), base: *base });
@@ -340,12 +328,12 @@ mod tests {
 
     #[test]
     fn addresses_are_below_all_hashes_and_lead_back() {
-        for place in [0, 20, PLACE_MAX] {
-            assert!(address(place) < i64::from(i32::MIN));
-            assert_eq!(place_of(address(place)), Some(place));
+        for position in [0, 20, POSITION_MAX] {
+            assert!(address(position) < i64::from(i32::MIN));
+            assert_eq!(position_of(address(position)), Some(position));
         }
-        assert_eq!(place_of(i64::from(i32::MIN)), None);
-        assert_eq!(place_of(1_700_000_000_000), None);
+        assert_eq!(position_of(i64::from(i32::MIN)), None);
+        assert_eq!(position_of(1_700_000_000_000), None);
     }
 
     #[test]

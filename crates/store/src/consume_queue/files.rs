@@ -11,8 +11,8 @@ use skua_protocol::sync::lock;
 use super::entry::{ENTRY_LEN, Slot};
 use super::queue::{Queue, QueueState};
 use super::{Entry, Queues};
-use crate::commit_log::base_of;
 use crate::disk::{Allocation, Disk, DiskFile, DiskResult, Wait};
+use crate::file_names::base_of;
 use crate::handles::FileKey;
 
 /// Page size for the flush rules.

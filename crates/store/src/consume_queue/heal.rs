@@ -9,14 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use skua_protocol::QueueId;
+use skua_protocol::names::SCHEDULE_TOPIC;
 use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, Peek, Record, RecordError, next};
 use skua_protocol::sync::lock;
 
+use super::entry::tags_code;
 use super::entry::{ENTRY_LEN, Slot};
 use super::queue::Queue;
-use super::{Entry, Queues, has_place};
+use super::{Entry, Queues, gets_queue_entry};
 use crate::disk::{DiskError, DiskResult};
-use crate::dispatch::{SCHEDULE_TOPIC, tags_code};
 use crate::error::ReadError;
 use crate::multi_dispatch::is_lmq;
 
@@ -89,7 +90,7 @@ impl Queues {
     /// wrong tags code, because its filter then skips the record.
     pub(crate) fn check_entry(&self, record: &Record<'_>) -> DiskResult<()> {
         let queue = self.get_loaded(record.topic(), QueueId(record.queue_id() as u32));
-        let queue = queue.filter(|queue| !queue.is_batch() && has_place(record.sys_flag()));
+        let queue = queue.filter(|queue| !queue.is_batch() && gets_queue_entry(record.sys_flag()));
         let entry = self.entry_of(record, record.physical_offset() as u64);
         let Some((queue, (index, right))) = queue.zip(entry) else { return Ok(()) };
         let is_in_file = {
@@ -258,7 +259,7 @@ impl Queues {
     fn is_own(&self, queue: &Queue, record: &Record<'_>, offset: u64) -> bool {
         record.topic() == &*queue.topic
             && record.queue_id() as u32 == queue.id.0
-            && has_place(record.sys_flag())
+            && gets_queue_entry(record.sys_flag())
             && !self.was_deleted(record.topic(), offset)
     }
 

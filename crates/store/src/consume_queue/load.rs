@@ -15,9 +15,10 @@ use skua_protocol::record::Record;
 use super::Queues;
 use super::entry::ENTRY_LEN;
 use super::queue::{Queue, QueueState};
-use crate::commit_log::{base_of, dirty_bytes};
+use crate::commit_log::dirty_bytes;
 use crate::disk::{Allocation, DiskError, DiskResult};
 use crate::error::ReadError;
+use crate::file_names::base_of;
 use crate::multi_dispatch::is_lmq;
 
 /// Position of the size in an entry.

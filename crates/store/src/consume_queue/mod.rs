@@ -28,11 +28,12 @@ use skua_protocol::record::{
     Record,
 };
 use skua_protocol::sync::{lock, read_lock, write_lock};
-use skua_protocol::{QueueId, by_name};
+use skua_protocol::{QueueId, TopicQueue, by_name};
 
 use crate::commit_log::CommitLog;
 use crate::disk::{Disk, DiskError, DiskResult, FileSystem};
 use crate::error::OpenError;
+use crate::file_names::is_storable_topic;
 use crate::handles::Handles;
 use crate::multi_dispatch::is_lmq;
 use crate::options::{FileSize, StoreOptions};
@@ -40,6 +41,7 @@ use queue::merge;
 
 pub(crate) use batch::{BATCH_ENTRY_LEN, BatchSlot, inner_messages};
 pub use entry::Entry;
+pub(crate) use entry::tags_code;
 pub(crate) use entry::{ENTRY_LEN, Slot};
 pub(crate) use extension::ExtensionUnit;
 pub(crate) use files::found_file_size;
@@ -351,20 +353,20 @@ impl Queues {
     }
 
     /// Returns topics and queue ids that have files or messages, sorted.
-    pub(crate) fn list(&self) -> DiskResult<Vec<(String, QueueId)>> {
+    pub(crate) fn list(&self) -> DiskResult<Vec<TopicQueue<String>>> {
         let mut all = BTreeSet::new();
         for dir in [&self.dir, &self.batch_dir] {
             for topic in self.disk.list(dir)?.into_iter().filter(|entry| entry.is_dir) {
                 for queue in self.disk.list(&dir.join(&topic.name))? {
                     if let Ok(id) = queue.name.parse() {
-                        all.insert((topic.name.clone(), QueueId(id)));
+                        all.insert(TopicQueue { topic: topic.name.clone(), queue: QueueId(id) });
                     }
                 }
             }
         }
         for queue in self.loaded() {
             if queue.max() > 0 {
-                all.insert((queue.topic.to_string(), queue.id));
+                all.insert(TopicQueue { topic: queue.topic.to_string(), queue: queue.id });
             }
         }
         Ok(all.into_iter().collect())
@@ -519,14 +521,9 @@ fn check_file_size(
 }
 
 /// Returns true if a record gets a queue entry. Half messages and rolled back messages do not.
-pub(crate) fn has_place(sys_flag: i32) -> bool {
+pub(crate) fn gets_queue_entry(sys_flag: i32) -> bool {
     let transaction = sys_flag & FLAG_TRANSACTION_MASK;
     transaction != FLAG_TRANSACTION_PREPARED && transaction != FLAG_TRANSACTION_ROLLBACK
-}
-
-/// Returns true if the topic can be the name of a directory.
-pub fn is_storable_topic(topic: &str) -> bool {
-    !matches!(topic, "" | "." | "..") && !topic.bytes().any(|byte| matches!(byte, b'/' | 0))
 }
 
 /// The folder of a topic in `parent`. Names come from clients, so every such path is made here. A

@@ -268,9 +268,10 @@ impl Queues {
                 continue;
             }
             // A power cut may have torn the entry.
-            let unit = match old[..TAGS_AT] == new[..TAGS_AT] {
-                true => self.unit(queue, Slot::decode(old).tags_code, Wait::ForDisk)?,
-                false => None,
+            let unit = if old[..TAGS_AT] == new[..TAGS_AT] {
+                self.unit(queue, Slot::decode(old).tags_code, Wait::ForDisk)?
+            } else {
+                None
             };
             if unit.is_some_and(|unit| unit.tags_code == Slot::decode(new).tags_code) {
                 *new = *old;

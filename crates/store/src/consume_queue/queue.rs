@@ -9,7 +9,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{QueueId, QueueOffset};
 
 use super::entry::Slot;
-use super::extension::Extension;
+use crate::commit_log::QueueOffsets;
 
 /// One queue. [`super::Queues`] finds, loads and fills it.
 #[derive(Debug)]
@@ -56,6 +56,20 @@ pub(super) struct QueueState {
     pub extension: Option<Box<Extension>>,
 }
 
+impl QueueOffsets for Queue {
+    fn next(&self) -> u64 {
+        Self::next(self)
+    }
+
+    fn assign_many(&self, count: u64) -> QueueOffset {
+        Self::assign_many(self, count)
+    }
+
+    fn is_deleted(&self) -> bool {
+        Self::is_deleted(self)
+    }
+}
+
 impl Queue {
     pub(super) fn new(topic: Arc<str>, id: QueueId, owner: u64, is_batch: bool) -> Self {
         Self {
@@ -88,11 +102,6 @@ impl Queue {
 
     pub(crate) fn is_batch(&self) -> bool {
         self.is_batch
-    }
-
-    /// Assigns the next queue offset. The caller holds the append lock.
-    pub(crate) fn assign(&self) -> QueueOffset {
-        self.assign_many(1)
     }
 
     /// Assigns the next `count` queue offsets and returns the first. The caller holds the append
@@ -167,6 +176,19 @@ impl Queue {
     pub(super) fn state(&self) -> MutexGuard<'_, QueueState> {
         lock(&self.state)
     }
+}
+
+/// The extension files of a queue.
+#[derive(Debug, Default)]
+pub(super) struct Extension {
+    /// The bytes that the files cover.
+    pub files: Range<u64>,
+    /// Position of the next unit.
+    pub end: u64,
+    /// Bytes that are written but not durable yet.
+    pub dirty: Option<Range<u64>>,
+    /// During recovery, a unit on disk was wrong. The units after it are written again.
+    pub differs: bool,
 }
 
 impl QueueState {

@@ -10,35 +10,35 @@ use super::{Queue, Queues};
 use crate::disk::DiskResult;
 
 /// Number of queues that can be found. The name of a queue decides its only possible place.
-const PLACES: usize = 512;
+const SLOTS: usize = 512;
 
 /// Gives out numbers instead of queues, because a clone of a queue costs two atomic writes.
 #[derive(Default)]
 pub(crate) struct RecentQueues {
     queues: Vec<Arc<Queue>>,
     /// Positions in `queues`. A place may point to another queue, or after the end.
-    places: Vec<usize>,
+    slots: Vec<usize>,
 }
 
 impl RecentQueues {
     /// Like [`Queues::get`], but returns an index for this cache. The index is valid until
     /// [`trim`](Self::trim).
     pub(crate) fn get(&mut self, queues: &Queues, topic: &str, id: QueueId) -> DiskResult<usize> {
-        if self.places.is_empty() {
-            self.places.resize(PLACES, 0);
+        if self.slots.is_empty() {
+            self.slots.resize(SLOTS, 0);
         }
-        let place = &mut self.places[(mix(0, topic) as usize).wrapping_add(id.0 as usize) % PLACES];
+        let slot = &mut self.slots[(mix(0, topic) as usize).wrapping_add(id.0 as usize) % SLOTS];
         let is_wanted = |it: &Arc<Queue>| it.id() == id && it.topic() == topic && !it.is_deleted();
-        if !self.queues.get(*place).is_some_and(is_wanted) {
+        if !self.queues.get(*slot).is_some_and(is_wanted) {
             self.queues.push(queues.get(topic, id)?);
-            *place = self.queues.len() - 1;
+            *slot = self.queues.len() - 1;
         }
-        Ok(*place)
+        Ok(*slot)
     }
 
     /// Empties the cache if most of its queues have lost their place.
     pub(crate) fn trim(&mut self) {
-        if self.queues.len() > 4 * PLACES {
+        if self.queues.len() > 4 * SLOTS {
             self.queues = Vec::new();
         }
     }

@@ -17,7 +17,7 @@ use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
 pub use real::{RealDisk, physical_memory};
-pub use sim::{Crash, Faults, SimDisk};
+pub use sim::{Crash, Faults, SimDisk, Stall};
 pub(crate) use window::WindowSlice;
 pub use window::{Window, WindowReader, WindowWriter};
 

@@ -454,11 +454,11 @@ impl DiskFile for RealFile {
             }
             let len = usize::try_from(range.end - range.start)
                 .map_err(|e| self.error("map a window of", io::Error::other(e)))?;
-            let mut place = MmapOptions::new();
-            place.offset(range.start).len(len);
+            let mut mapping = MmapOptions::new();
+            mapping.offset(range.start).len(len);
             let map = match by {
-                WriteBy::Mapping => place.map_raw(&self.file),
-                WriteBy::Call => place.map_raw_read_only(&self.file),
+                WriteBy::Mapping => mapping.map_raw(&self.file),
+                WriteBy::Call => mapping.map_raw_read_only(&self.file),
             };
             let map = map.map_err(|e| self.error("map a window of", e))?;
             // A page fault then loads one page instead of megabytes of zeros. This is only a hint.

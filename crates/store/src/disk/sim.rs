@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::Millis;
-use skua_protocol::sync::lock;
+use skua_protocol::sync::{lock, yield_thread};
 
 use super::{
     Allocation, Disk, DiskError, DiskFile, DiskLock, DiskResult, FileSystem, Listed, Space,
@@ -50,6 +50,15 @@ pub struct Faults {
     pub available: Option<u64>,
 }
 
+/// Syncs that do not return until the stall is taken away.
+#[derive(Clone, Debug)]
+pub struct Stall {
+    /// Only files and directories below this path stall.
+    pub below: PathBuf,
+    /// True if a sync saves its data first. It then lacks what is written while it waits.
+    pub saves_first: bool,
+}
+
 /// The simulated disk. Clones share their content.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
@@ -69,8 +78,10 @@ impl FileSystem for SimFileSystem {
     }
 
     fn sync(&self) -> DiskResult<()> {
-        let mut state = lock(&self.disk.state);
-        let synced = state.alive(self.boot).and_then(|()| state.sync_all());
+        let synced = self.disk.stalling(&self.dir, || {
+            let mut state = lock(&self.disk.state);
+            state.alive(self.boot).and_then(|()| state.sync_all())
+        });
         synced.map_err(|e| DiskError::new("sync the file system of", &self.dir, e))
     }
 }
@@ -82,6 +93,17 @@ impl SimDisk {
 
     pub fn set_faults(&self, faults: Faults) {
         lock(&self.state).faults = faults;
+    }
+
+    /// Begins or ends a stall. A reboot also ends it.
+    pub fn set_stall(&self, stall: Option<Stall>) {
+        lock(&self.state).stall = stall;
+    }
+
+    /// Makes all calls fail until the next [`reboot`](Self::reboot), also those that stall now.
+    pub fn go_down(&self) {
+        let mut state = lock(&self.state);
+        (state.down, state.stall) = (true, None);
     }
 
     /// Sets the modification time for further writes.
@@ -112,6 +134,14 @@ impl SimDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
+    /// Replaces the content by that of `backup`. No file may be open.
+    pub fn restore(&self, backup: &Self) {
+        let (copy, mut state) = (lock(&backup.state).clone(), lock(&self.state));
+        let boot = state.boot;
+        *state = copy;
+        state.boot = boot + 1;
+    }
+
     /// Changes bytes of a file without the store's knowledge, like a bad disk.
     pub fn damage(&self, path: &Path, offset: u64, bytes: &[u8]) {
         let mut state = lock(&self.state);
@@ -129,6 +159,32 @@ impl SimDisk {
         let mut state = lock(&self.state);
         let boot = state.boot;
         state.alive(boot).and_then(|()| run(&mut state)).map_err(|e| DiskError::new(call, path, e))
+    }
+
+    /// Runs a sync of `path`, and waits before or after it while there is a [`Stall`].
+    fn stalling<T>(&self, path: &Path, sync: impl FnOnce() -> T) -> T {
+        let saves_first = || {
+            let state = lock(&self.state);
+            let stall = state.stall.as_ref().filter(|stall| path.starts_with(&stall.below));
+            stall.map(|stall| stall.saves_first)
+        };
+        while saves_first() == Some(false) {
+            yield_thread();
+        }
+        let synced = sync();
+        while saves_first().is_some() {
+            yield_thread();
+        }
+        synced
+    }
+
+    fn sync_with(
+        &self,
+        call: &'static str,
+        path: &Path,
+        sync: impl FnOnce(&mut State) -> io::Result<()>,
+    ) -> DiskResult<()> {
+        self.stalling(path, || self.run(call, path, sync))
     }
 
     fn file(&self, state: &State, path: &Path, inode: usize) -> Arc<dyn DiskFile> {
@@ -173,7 +229,7 @@ impl Disk for SimDisk {
     }
 
     fn write_whole(&self, path: &Path, content: &[u8]) -> DiskResult<()> {
-        self.run("write", path, |state| {
+        self.sync_with("write", path, |state| {
             let inode = match state.names.get(path) {
                 Some(inode) => {
                     let inode = *inode;
@@ -275,7 +331,7 @@ impl Disk for SimDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> DiskResult<()> {
-        self.run("sync directory", dir, |state| {
+        self.sync_with("sync directory", dir, |state| {
             if state.crashes_now() {
                 return Err(io::Error::other("machine is down"));
             }

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use skua_protocol::record::Record;
 
-use super::follow::{KeyProperties, hashes_to_index};
+use super::hashes::{KeyProperties, hashes_to_index};
 
 /// Maximum number of waiting keys. The others are read from the log later.
 const KEYS_MAX: usize = 32 * 1024;

@@ -67,8 +67,8 @@ impl Header {
     pub(crate) fn encode(&self) -> [u8; HEADER_LEN] {
         let mut bytes = [0; HEADER_LEN];
         let longs = [self.first_time, self.last_time, self.first_offset, self.last_offset];
-        for (place, long) in bytes.chunks_exact_mut(8).zip(longs) {
-            place.copy_from_slice(&long.to_be_bytes());
+        for (chunk, long) in bytes.chunks_exact_mut(8).zip(longs) {
+            chunk.copy_from_slice(&long.to_be_bytes());
         }
         bytes[32..36].copy_from_slice(&self.used_slots.to_be_bytes());
         bytes[36..].copy_from_slice(&self.count.to_be_bytes());

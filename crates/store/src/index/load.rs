@@ -2,9 +2,9 @@
 
 use super::layout::{HEADER_LEN, Header, Layout, name_of};
 use super::{File, path_of};
+use crate::checkpoint::LastRun;
 use crate::checkpoint::{Checkpoint, IndexMark};
 use crate::disk::{Disk, DiskResult};
-use crate::recovery::LastRun;
 use std::path::Path;
 
 pub(super) struct Loaded {

@@ -13,10 +13,10 @@
 mod batch;
 mod follow;
 mod handed;
+mod hashes;
 pub(crate) mod layout;
 mod load;
 mod query;
-mod run;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -25,17 +25,17 @@ use std::sync::{Arc, Mutex};
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
+use crate::checkpoint::LastRun;
 use crate::checkpoint::{Checkpoint, IndexMark};
 use crate::disk::{Allocation, Disk, DiskFile, DiskResult};
 use crate::error::OpenError;
 use crate::handles::{FileKey, Handles};
 use crate::options::{IndexOptions, StoreOptions};
-use crate::recovery::LastRun;
 use batch::Batch;
 use layout::{Header, IndexEntry, Layout, entry_hash, hash_on, name_at};
 
-pub(crate) use follow::{KeyProperties, key_hashes};
 pub(crate) use handed::Keys;
+pub(crate) use hashes::{KeyProperties, key_hashes};
 pub use query::{Found, KeyKind, KeyQuery};
 
 /// Owner number of the index files among the open files. No queue has it.
@@ -279,7 +279,7 @@ fn path_of(dir: &Path, name: u64) -> PathBuf {
 
 /// Returns the hash of a key in entries: that of `topic#key` or `topic#T#tag` (Java:
 /// `IndexService.buildKey`).
-fn key_hash(topic: &str, kind: KeyKind, key: &str) -> u32 {
+pub(crate) fn key_hash(topic: &str, kind: KeyKind, key: &str) -> u32 {
     let start = hash_on(hash_on(0, topic), "#");
     entry_hash(match kind {
         KeyKind::Key => hash_on(start, key),

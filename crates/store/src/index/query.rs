@@ -1,33 +1,20 @@
 //! Finding messages by a key.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use skua_protocol::properties::{TAGS, UNIQ_KEY};
-use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
+use super::Index;
 use super::layout::{ENTRY_LEN, Header, IndexEntry, Layout, SLOT_LEN};
-use super::{Index, key_hash};
 use crate::disk::{DiskFile, DiskResult};
-use crate::error::ReadError;
-use crate::store::Store;
 
-/// Maximum bytes of messages in an answer, because clients refuse frames of 16 MiB.
-const BYTES_MAX: usize = 12 << 20;
 /// Maximum number of entries read for one search. Java has no limit, so a tag with millions of
 /// messages and a short time range can take minutes.
 const ENTRIES_MAX: u32 = 2_000_000;
-/// Maximum number of messages read for one search, because messages with other keys can have the same
-/// hash.
-const MESSAGES_MAX: usize = 4_096;
 /// Entries read at a time, because older entries of a slot are often close.
 const BLOCK_ENTRIES: u32 = 64;
-
-/// Maximum number of indexing rounds that a search runs first.
-const CATCH_UP_ROUNDS: usize = 64;
 
 /// The kind of key that the search compares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +58,7 @@ struct View {
 impl Index {
     /// Calls `hit` with the offsets of messages that may have a key with this hash, newest first,
     /// until it returns false.
-    fn search(
+    pub(crate) fn search(
         &self,
         hash: u32,
         begin: u64,
@@ -125,7 +112,7 @@ impl Index {
         Ok((views, waiting))
     }
 
-    fn last(&self) -> (Millis, PhysicalOffset) {
+    pub(crate) fn last(&self) -> (Millis, PhysicalOffset) {
         let state = lock(&self.state);
         state.files.last().map_or_else(Default::default, |file| {
             (Millis(file.header.last_time as i64), PhysicalOffset(file.header.last_offset))
@@ -179,78 +166,5 @@ impl<'a> Chain<'a> {
                 return Ok(Some(entry));
             }
         }
-    }
-}
-
-impl Store {
-    /// Searches the index, newest files first, and compares every hit with its message. Reads the
-    /// disk. Finds nothing in a store without an index.
-    pub fn find_by_key(&self, query: &KeyQuery<'_>, now: Millis) -> Result<Found, ReadError> {
-        let Some(index) = &self.index else { return Ok(Found::default()) };
-        // Index the newest messages first, so that the search finds them, unless indexing is far
-        // behind.
-        for _ in 0..CATCH_UP_ROUNDS {
-            // After an error, the search still finds what is indexed.
-            if self.index_round(now).unwrap_or(0) == 0 {
-                break;
-            }
-        }
-        let mut found = BTreeMap::new();
-        let mut bytes = 0;
-        let (begin, end) = (query.begin.0.max(0) as u64, query.end.0.max(0) as u64);
-        let hash = key_hash(query.topic, query.kind, query.key);
-        let mut failed = None;
-        let mut looked_at = 0;
-        index.search(hash, begin, end, &mut |offset| {
-            looked_at += 1;
-            if found.len() >= query.count || looked_at > MESSAGES_MAX {
-                return Ok(false);
-            }
-            match self.matching(query, offset) {
-                Ok(Some(message)) => {
-                    if !found.is_empty() && bytes + message.len() > BYTES_MAX {
-                        return Ok(false);
-                    }
-                    bytes += message.len();
-                    found.insert(offset, message);
-                }
-                Ok(None) => {}
-                Err(cause) => {
-                    failed = Some(cause);
-                    return Ok(false);
-                }
-            }
-            Ok(found.len() < query.count)
-        })?;
-        if let Some(cause) = failed {
-            return Err(cause);
-        }
-        if found.is_empty() {
-            return Ok(Found::default());
-        }
-        let (last_time, last_offset) = index.last();
-        Ok(Found { messages: found.into_values().collect(), last_time, last_offset })
-    }
-
-    /// Returns the message at `offset` if it matches the search.
-    fn matching(&self, query: &KeyQuery<'_>, offset: u64) -> Result<Option<Bytes>, ReadError> {
-        let Some(found) = self.record_at(PhysicalOffset(offset), None)? else { return Ok(None) };
-        let bytes = found.for_broker();
-        let Ok(record) = Record::parse_with(&bytes, true) else { return Ok(None) };
-        let properties = record.properties();
-        let has_key = match query.kind {
-            KeyKind::Key => {
-                properties.get(UNIQ_KEY) == Some(query.key)
-                    || properties.keys().any(|key| key == query.key)
-            }
-            KeyKind::Tag => properties.get(TAGS) == Some(query.key),
-        };
-        let time = record.store_timestamp();
-        let is_one = record.topic() == query.topic
-            && has_key
-            // Java compares only the seconds of the entry. This makes no difference, because
-            // clients send whole hours or no limits.
-            && (query.begin..=query.end).contains(&time);
-        Ok(is_one.then_some(bytes))
     }
 }

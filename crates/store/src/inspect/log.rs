@@ -2,20 +2,16 @@
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use skua_protocol::Millis;
-use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, Peek, Record, RecordError, next};
+use skua_protocol::record::Record;
 
-use super::{Directory, Pieces};
-use crate::commit_log::{Folders, base_of, dirty_bytes};
-use crate::disk::{Disk, DiskFile, DiskResult};
+use super::Directory;
+use crate::commit_log::{Folders, dirty_bytes};
+use crate::disk::{Disk, DiskResult};
+use crate::file_names::base_of;
+use crate::file_walk::{Piece, Pieces, record_in, walk_file};
 use crate::options::StoreOptions;
-
-/// A size above this is damage.
-const RECORD_LEN_MAX: usize = 256 << 20;
-/// Size and magic.
-const HEAD_LEN: usize = 8;
 
 /// One file of the commit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,20 +22,6 @@ pub struct LogFile {
     pub len: u64,
 }
 
-/// One piece of the commit log.
-#[derive(Debug)]
-pub enum Piece<'a> {
-    /// A valid record at its own offset.
-    Message(Record<'a>),
-    /// The file has no more records.
-    EndOfFile,
-    /// Damaged bytes. The next whole record of this file begins at `next`, or the file ends there.
-    Damage { reason: String, next: u64 },
-    /// The end of the log. `bytes` is the number of bytes after it that are not zero; they contain
-    /// no whole record.
-    End { bytes: u64, reason: String },
-}
-
 pub(super) fn files(disk: &dyn Disk, options: &StoreOptions) -> DiskResult<Vec<LogFile>> {
     let listed = Folders::new(options).list(disk, base_of)?;
     let mut files: Vec<_> = listed
@@ -48,15 +30,6 @@ pub(super) fn files(disk: &dyn Disk, options: &StoreOptions) -> DiskResult<Vec<L
         .collect();
     files.sort_by_key(|file| file.base);
     Ok(files)
-}
-
-/// Passes everything in the file that begins at `base` to `visit`, as if it were the last file.
-pub(crate) fn walk_one_file(
-    file: Arc<dyn DiskFile>,
-    base: u64,
-    visit: &mut dyn FnMut(u64, Piece<'_>) -> ControlFlow<()>,
-) -> DiskResult<()> {
-    walk_file(&mut Pieces::new(file), base, 0, &|| Ok(false), visit).map(drop)
 }
 
 impl Directory {
@@ -136,12 +109,12 @@ impl Directory {
 /// Reads single records. This is fast if their offsets increase.
 pub struct LogReader<'a> {
     directory: &'a Directory,
-    held: Option<(u64, Pieces)>,
+    open_file: Option<(u64, Pieces)>,
 }
 
 impl<'a> LogReader<'a> {
     pub fn new(directory: &'a Directory) -> Self {
-        Self { directory, held: None }
+        Self { directory, open_file: None }
     }
 
     /// Passes the record at `offset` to `with`. Returns `None` if no whole record begins there.
@@ -152,121 +125,12 @@ impl<'a> LogReader<'a> {
     ) -> DiskResult<Option<T>> {
         let Some(file) = self.directory.log_file_of(offset) else { return Ok(None) };
         let base = file.base.unwrap_or(0);
-        if self.held.as_ref().is_none_or(|(held, _)| *held != base) {
-            self.held = Some((base, Pieces::new(self.directory.disk.open_read(&file.path)?)));
+        if self.open_file.as_ref().is_none_or(|(open_file, _)| *open_file != base) {
+            self.open_file = Some((base, Pieces::new(self.directory.disk.open_read(&file.path)?)));
         }
-        match &mut self.held {
+        match &mut self.open_file {
             Some((_, pieces)) => record_in(pieces, base, offset - base, with),
             None => Ok(None),
         }
     }
-}
-
-/// Passes the record at position `at` of a file to `with`. The file begins at offset `base`.
-fn record_in<T>(
-    pieces: &mut Pieces,
-    base: u64,
-    at: u64,
-    with: impl FnOnce(&Record<'_>) -> T,
-) -> DiskResult<Option<T>> {
-    let size = match next(pieces.bytes(at, HEAD_LEN)?) {
-        Ok(Peek::Message { size }) | Err(RecordError::Truncated { size, .. })
-            if size <= RECORD_LEN_MAX =>
-        {
-            size
-        }
-        _ => return Ok(None),
-    };
-    let bytes = pieces.bytes(at, size)?;
-    Ok(whole(bytes, base + at).ok().map(|record| with(&record)))
-}
-
-/// Returns the record at the beginning of `bytes`, if it belongs at `offset`.
-fn whole(bytes: &[u8], offset: u64) -> Result<Record<'_>, String> {
-    let record = Record::parse_with(bytes, true).map_err(|why| why.to_string())?;
-    if record.physical_offset() as u64 != offset {
-        return Err(format!("the record here has physical offset {}", record.physical_offset()));
-    }
-    Ok(record)
-}
-
-fn walk_file(
-    pieces: &mut Pieces,
-    base: u64,
-    start: u64,
-    more: &dyn Fn() -> DiskResult<bool>,
-    visit: &mut dyn FnMut(u64, Piece<'_>) -> ControlFlow<()>,
-) -> DiskResult<ControlFlow<()>> {
-    let len = pieces.len();
-    let mut at = start;
-    while at + HEAD_LEN as u64 <= len {
-        let bytes = pieces.bytes(at, HEAD_LEN)?;
-        let reason = match next(bytes) {
-            Ok(Peek::EndOfFile { .. }) => return Ok(visit(base + at, Piece::EndOfFile)),
-            Err(RecordError::Truncated { .. })
-                if bytes[4..8] == MAGIC_END_OF_FILE.to_be_bytes() =>
-            {
-                return Ok(visit(base + at, Piece::EndOfFile));
-            }
-            Ok(Peek::Empty) => "no record begins there".to_owned(),
-            Ok(Peek::Message { size }) | Err(RecordError::Truncated { size, .. })
-                if size <= RECORD_LEN_MAX && at + size as u64 <= len =>
-            {
-                let bytes = pieces.bytes(at, size)?;
-                match whole(bytes, base + at) {
-                    Ok(record) => {
-                        if visit(base + at, Piece::Message(record)).is_break() {
-                            return Ok(ControlFlow::Break(()));
-                        }
-                        at += size as u64;
-                        continue;
-                    }
-                    Err(reason) => reason,
-                }
-            }
-            Ok(Peek::Message { size }) => format!("a record of {size} bytes does not fit the file"),
-            Err(why) => why.to_string(),
-        };
-        let found = next_whole(pieces, base, at)?;
-        if found.is_none() && !more()? {
-            let bytes = dirty_bytes(&*pieces.file, at)?;
-            let _ = visit(base + at, Piece::End { bytes, reason });
-            return Ok(ControlFlow::Break(()));
-        }
-        let next = found.unwrap_or(len);
-        if visit(base + at, Piece::Damage { reason, next: base + next }).is_break() {
-            return Ok(ControlFlow::Break(()));
-        }
-        at = next;
-    }
-    Ok(ControlFlow::Continue(()))
-}
-
-/// Returns the position of the next whole record after `at` in the file.
-fn next_whole(pieces: &mut Pieces, base: u64, at: u64) -> DiskResult<Option<u64>> {
-    const MAGIC_AT: u64 = 4;
-    let magic = &MAGIC_V1.to_be_bytes()[..3];
-    for stretch in pieces.file.data(at)? {
-        let mut from = stretch.start.max(at);
-        while from < stretch.end {
-            let bytes = pieces.bytes(from, HEAD_LEN)?;
-            let places: Vec<_> = bytes
-                .windows(magic.len())
-                .enumerate()
-                .filter(|(_, window)| *window == magic)
-                .map(|(place, _)| from + place as u64)
-                .collect();
-            let step = (bytes.len().saturating_sub(magic.len() - 1)).max(1) as u64;
-            for place in places {
-                let Some(start) = place.checked_sub(MAGIC_AT).filter(|start| *start > at) else {
-                    continue;
-                };
-                if record_in(pieces, base, start, |_| ())?.is_some() {
-                    return Ok(Some(start));
-                }
-            }
-            from += step;
-        }
-    }
-    Ok(None)
 }

@@ -12,24 +12,21 @@ mod queue;
 mod read_only;
 mod verify;
 
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use crate::file_walk::Piece;
 pub use dledger::{DLedger, DLedgerEnd, DLedgerEntry, DLedgerError, Positions};
 pub use index::{IndexFile, IndexHeader};
-pub(crate) use log::walk_one_file;
-pub use log::{LogFile, LogReader, Piece};
+pub use log::{LogFile, LogReader};
 pub use queue::{QueueEntry, QueueFiles};
 pub use verify::{Finding, Severity, Verified};
 
 use crate::checkpoint::{Checkpoint, CheckpointFile};
-use crate::disk::{Disk, DiskFile, DiskResult};
+use crate::disk::{Disk, DiskResult};
+use crate::file_walk::Pieces;
 use crate::options::StoreOptions;
 use read_only::ReadOnly;
-
-/// Bytes read at a time.
-const STEP: usize = 1 << 20;
 
 /// The directory of a store, opened for reading only.
 #[derive(Debug)]
@@ -110,39 +107,5 @@ impl Directory {
     /// Returns the content of a table; `None` if the file does not exist.
     pub fn table(&self, name: &str) -> DiskResult<Option<Vec<u8>>> {
         self.disk.read_whole(&self.options.root.join("config").join(name))
-    }
-}
-
-/// Reads a file in large pieces, from its start to its end.
-#[derive(Debug)]
-struct Pieces {
-    file: Arc<dyn DiskFile>,
-    buffer: Vec<u8>,
-    held: Range<u64>,
-}
-
-impl Pieces {
-    fn new(file: Arc<dyn DiskFile>) -> Self {
-        Self { file, buffer: Vec::new(), held: 0..0 }
-    }
-
-    fn len(&self) -> u64 {
-        self.file.len()
-    }
-
-    /// Returns the bytes from `at` on: at least `least`, unless the file ends earlier.
-    fn bytes(&mut self, at: u64, least: usize) -> DiskResult<&[u8]> {
-        let end = self.len();
-        let wanted = end.min(at.saturating_add(least as u64));
-        if at < self.held.start || wanted > self.held.end || at > self.held.end {
-            let to = end.min(at.saturating_add(least.max(STEP) as u64)).max(at);
-            self.buffer.resize((to - at) as usize, 0);
-            self.held = 0..0;
-            if to > at {
-                self.file.read_at(&mut self.buffer, at)?;
-            }
-            self.held = at..to;
-        }
-        Ok(&self.buffer[(at - self.held.start) as usize..])
     }
 }

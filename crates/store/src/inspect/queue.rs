@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use skua_protocol::QueueId;
 
 use super::{Directory, Pieces};
-use crate::commit_log::base_of;
 use crate::consume_queue::{BATCH_ENTRY_LEN, BatchSlot, ENTRY_LEN, Slot, bisect};
 use crate::disk::{DiskError, DiskResult};
+use crate::file_names::base_of;
 
 /// A queue and its files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl QueueFiles {
     }
 
     /// Returns the file that contains the entry at `index`, and its position there.
-    pub fn place(&self, index: u64) -> (PathBuf, u64) {
+    pub fn location(&self, index: u64) -> (PathBuf, u64) {
         let at = index * self.entry_len();
         let base = self.files.iter().rfind(|(base, _)| *base <= at).map_or(0, |file| file.0);
         (self.path(base), at.saturating_sub(base))
@@ -173,7 +173,7 @@ impl Directory {
         queue: &QueueFiles,
         index: u64,
     ) -> DiskResult<Option<QueueEntry>> {
-        let (path, position) = queue.place(index);
+        let (path, position) = queue.location(index);
         let file = self.disk.open_read(&path)?;
         let mut bytes = [0; BATCH_ENTRY_LEN];
         let bytes = &mut bytes[..queue.entry_len() as usize];

@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 
 use serde_json::Value;
+use skua_protocol::TopicQueue;
 use skua_protocol::body::TopicConfigSerializeWrapper;
 
 use super::{Directory, IndexFile, LogReader, QueueFiles};
@@ -52,10 +53,10 @@ struct Verify<'a> {
     topics: HashSet<String>,
     /// Queues that have no entries for existing records, with the queue offset and the physical
     /// offset of the first such record.
-    lacking: BTreeMap<(String, u32), (u64, u64)>,
+    lacking: BTreeMap<TopicQueue<String>, (u64, u64)>,
     tell: &'a mut dyn FnMut(Finding),
     done: Verified,
-    queues: BTreeMap<(String, u32), Seen>,
+    queues: BTreeMap<TopicQueue<String>, Seen>,
     blocks: HashMap<(PathBuf, u64), Vec<u8>>,
     checkpoint: Checkpoint,
     was_closed: bool,
@@ -83,7 +84,7 @@ impl Directory {
     pub fn verify(&self, tell: &mut dyn FnMut(Finding)) -> DiskResult<Verified> {
         let mut queues = BTreeMap::new();
         for files in self.queues()? {
-            let key = (files.topic.clone(), files.queue_id.0);
+            let key = TopicQueue { topic: files.topic.clone(), queue: files.queue_id };
             queues.insert(key, Seen { next: files.first(), files, matched: 0 });
         }
         let mut verify = Verify {

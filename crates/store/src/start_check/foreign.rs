@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use skua_protocol::names::ROCKSDB_HALF_TOPIC;
 
-use super::Obstacle;
-use crate::commit_log::base_of;
 use crate::disk::{Disk, DiskResult, Listed};
+use crate::error::Obstacle;
+use crate::file_names::base_of;
 use crate::options::StoreOptions;
 
 const HELP: &str = "docs/help/rocksdb.md";

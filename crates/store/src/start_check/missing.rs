@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use skua_protocol::record::{MAGIC_V1, MAGIC_V2, Record};
 
-use super::Obstacle;
 use super::foreign::has_entries;
 use crate::checkpoint::{Checkpoint, CheckpointFile};
-use crate::commit_log::{Extent, Folders, LOG_EXTENT_FILE, base_of, dirty_bytes, summed_files};
+use crate::commit_log::{Extent, Folders, LOG_EXTENT_FILE, dirty_bytes, summed_files};
 use crate::consume_queue::found_file_size;
 use crate::disk::{Disk, DiskFile, DiskResult, Listed};
-use crate::inspect::{Piece, walk_one_file};
+use crate::error::Obstacle;
+use crate::file_names::base_of;
+use crate::file_walk::{Piece, walk_one_file};
 use crate::options::StoreOptions;
 use crate::timer::TimerCheckpoint;
 

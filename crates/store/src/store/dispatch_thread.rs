@@ -10,8 +10,9 @@ use skua_protocol::sync::{lock, try_lock};
 
 use super::{LONG_SLEEP, Store};
 use crate::disk::{DiskError, DiskResult};
-use crate::dispatch::{Arrival, DispatchError, Dispatcher, Stop, Trust};
+use crate::dispatch::{Arrival, DispatchError, Dispatcher, Stop};
 use crate::error::ReadError;
+use crate::record_check::Trust;
 use crate::timer::TIMER_TOPIC;
 
 /// Pause of the dispatch thread when the disk is full.

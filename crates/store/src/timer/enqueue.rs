@@ -110,6 +110,8 @@ impl Timer {
         entry: &Entry,
         now: Millis,
     ) -> DiskResult<Taken> {
+        let mut entry = *entry;
+        let is_found = messages.record_of(&mut entry, &mut work.record)?;
         let offset = entry.physical_offset.0;
         while work.recovered.front().is_some_and(|known| *known < offset) {
             work.recovered.pop_front();
@@ -118,15 +120,12 @@ impl Timer {
             work.recovered.pop_front();
             return Ok(Taken::Done);
         }
-        let mut bytes = std::mem::take(&mut work.record);
-        let taken = match messages.record(offset, entry.size, &mut bytes) {
-            Ok(true) => self.take_record(work, messages, &bytes, offset, now),
-            Ok(false) => {
-                tracing::warn!(offset, "a timer message is not in the log and is skipped");
-                Ok(Taken::Done)
-            }
-            Err(cause) => Err(cause),
-        };
+        if !is_found {
+            tracing::warn!(offset, "a timer message is not in the log and is skipped");
+            return Ok(Taken::Done);
+        }
+        let bytes = std::mem::take(&mut work.record);
+        let taken = self.take_record(work, messages, &bytes, offset, now);
         work.record = bytes;
         taken
     }

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::layout::{BLANK_LEN, BLANK_MAGIC, DecodedUnit, TimerUnit, UNIT_LEN};
-use crate::commit_log::base_of;
 use crate::disk::{Allocation, Disk, DiskFile, DiskResult};
 use crate::error::OpenError;
+use crate::file_names::base_of;
 use crate::options::FileSize;
 
 /// Bytes read for a single unit, because chains lead backwards, often to the unit just before.
@@ -122,7 +122,7 @@ impl TimerLog {
     }
 
     /// Returns true if a unit may begin at `position`.
-    pub fn is_place(&self, position: u64) -> bool {
+    pub fn is_unit_start(&self, position: u64) -> bool {
         self.files.contains(&position)
             && (position % self.file_size).is_multiple_of(UNIT_LEN as u64)
     }

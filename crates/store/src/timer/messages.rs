@@ -2,17 +2,16 @@
 //! messages. Tests use a small implementation of their own.
 
 use skua_protocol::record::{NewRecord, Record};
-use skua_protocol::{Millis, PhysicalOffset, QueueId};
+use skua_protocol::{Millis, QueueId};
 
 use super::DueAction;
-use crate::Store;
 use crate::consume_queue::Entry;
-use crate::disk::{DiskError, DiskResult, Wait};
+use crate::disk::{DiskError, DiskResult};
 use crate::error::{AppendError, ReadError, Unconfirmed};
 use crate::watermark::Epoch;
 
 pub use skua_protocol::names::TIMER_TOPIC;
-pub(super) const TIMER_QUEUE: QueueId = QueueId(0);
+pub(crate) const TIMER_QUEUE: QueueId = QueueId(0);
 
 /// Messages that the timer has stored for one task. In a group, the task is done only when they are
 /// confirmed, because a leader that loses its leadership may lose them.
@@ -48,6 +47,11 @@ pub(crate) trait Messages {
     /// Reads the record of `size` bytes at `offset` into `buffer`. Returns false if there is none.
     fn record(&self, offset: u64, size: u32, buffer: &mut Vec<u8>) -> DiskResult<bool>;
 
+    /// Like `record`, for an entry of the timer topic's queue. Corrects the entry if it is damaged.
+    fn record_of(&self, entry: &mut Entry, buffer: &mut Vec<u8>) -> DiskResult<bool> {
+        self.record(entry.physical_offset.0, entry.size, buffer)
+    }
+
     fn put(&self, record: &NewRecord<'_>, now: Millis) -> Result<(), AppendError>;
 
     fn due_action(&self, _: &Record<'_>, _: Millis) -> DueAction {
@@ -70,64 +74,9 @@ pub(crate) trait Messages {
     fn min_physical_offset(&self) -> u64;
 }
 
-impl Messages for Store {
-    fn queue(&self) -> DiskResult<(u64, u64)> {
-        let queue = self.queues.get(TIMER_TOPIC, TIMER_QUEUE)?;
-        Ok((queue.min(), queue.max()))
-    }
-
-    fn entries(&self, from: u64, count: usize, out: &mut Vec<Entry>) -> DiskResult<()> {
-        let queue = self.queues.get(TIMER_TOPIC, TIMER_QUEUE)?;
-        self.queues.entries(&queue, from, count, Wait::ForDisk, out)
-    }
-
-    fn record(&self, offset: u64, size: u32, buffer: &mut Vec<u8>) -> DiskResult<bool> {
-        found(self.log.repaired_record_at(offset, Some(size as usize), buffer))
-    }
-
-    fn put(&self, record: &NewRecord<'_>, now: Millis) -> Result<(), AppendError> {
-        // The timer thread dispatches the message after the step.
-        let receipt = self.append_only(record, now)?;
-        if record.topic != TIMER_TOPIC
-            && let Some(tell) = self.on_timer_delivery.get()
-        {
-            tell(record.topic, record.queue_id, receipt.size);
-        }
-        Ok(())
-    }
-
-    fn due_action(&self, record: &Record<'_>, now: Millis) -> DueAction {
-        Self::due_action(self, record, now)
-    }
-
-    fn appended(&self) -> u64 {
-        self.log.appended()
-    }
-
-    fn epoch(&self) -> Option<Epoch> {
-        Self::epoch(self)
-    }
-
-    fn is_confirmed(&self, end: u64, epoch: Option<Epoch>) -> Option<Result<(), Unconfirmed>> {
-        Self::is_confirmed(self, PhysicalOffset(end), epoch)
-    }
-
-    fn dispatched(&self) -> u64 {
-        Self::dispatched(self).0
-    }
-
-    fn make_durable(&self) -> DiskResult<()> {
-        self.end.flush()
-    }
-
-    fn min_physical_offset(&self) -> u64 {
-        self.log.min()
-    }
-}
-
 /// Returns false if there is no record. Returns an error if the disk failed, or if the record is
 /// damaged and another copy of it may exist.
-pub(super) fn found(read: Result<(), ReadError>) -> Result<bool, DiskError> {
+pub(crate) fn found(read: Result<(), ReadError>) -> Result<bool, DiskError> {
     match read {
         Ok(()) => Ok(true),
         Err(ReadError::Disk(cause)) => Err(cause),

@@ -33,7 +33,6 @@ mod moved;
 mod rebuild;
 mod recover;
 mod rewind;
-mod run;
 #[cfg(test)]
 mod tests;
 mod waiting;
@@ -49,7 +48,7 @@ use skua_protocol::sync::lock;
 use crate::config_files::ConfigFiles;
 use crate::consume_queue::Entry;
 use crate::disk::{Disk, DiskFile, DiskResult};
-use crate::options::FileSize;
+use crate::options::TimerOptions;
 use crate::signal::Signal;
 use dequeue::SlotWork;
 use enqueue::Late;
@@ -59,14 +58,12 @@ use rewind::MasterState;
 use wheel::Wheel;
 
 pub use layout::TimerCheckpoint;
-pub(crate) use messages::Messages;
 pub use messages::TIMER_TOPIC;
+pub(crate) use messages::{Messages, TIMER_QUEUE, found};
 pub use moved::copy_timer;
 pub(crate) use waiting::DecideDue;
 pub use waiting::DueAction;
 
-/// Number of slots of half a turn: the seconds of a week (Java: `TIMER_WHEEL_TTL_DAY`).
-const WEEK_SLOTS: u32 = 7 * 24 * 3600;
 /// Slots of half a turn that no message is put into (Java: `TIMER_BLANK_SLOTS`).
 const BLANK_SLOTS: u32 = 60;
 /// With this many changed slots in memory, the timer flushes early.
@@ -79,36 +76,6 @@ const FINISH_STEPS_MAX: u32 = 8 * 1024;
 /// Pause after the store refused a message, for a precision of one second. Shorter for smaller
 /// ones.
 const RETRY_AFTER_MS: i64 = 500;
-
-/// The timer's options.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TimerOptions {
-    /// Milliseconds of a slot (`timerPrecisionMs`).
-    pub precision_ms: i64,
-    /// Slots of half a turn of the wheel.
-    pub slots: u32,
-    /// Maximum number of slots ahead into which a message is put (`timerRollWindowSlot`).
-    pub roll_window: u32,
-    /// Bytes of a timer log file (`mappedFileSizeTimerLog`).
-    pub log_file_size: FileSize,
-    /// Milliseconds between two flushes (`timerFlushIntervalMs`).
-    pub flush_interval_ms: i64,
-    /// Deliver due messages. False on a slave, because its master does this.
-    pub delivers: bool,
-}
-
-impl Default for TimerOptions {
-    fn default() -> Self {
-        Self {
-            precision_ms: 1000,
-            slots: WEEK_SLOTS,
-            roll_window: 2 * 24 * 3600,
-            log_file_size: FileSize::AsFound { otherwise: 100 << 20 },
-            flush_interval_ms: 1000,
-            delivers: true,
-        }
-    }
-}
 
 impl TimerOptions {
     /// Returns `roll_window`, or the maximum if that value is invalid, as in Java.

@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use super::layout::{DecodedUnit, UNIT_LEN};
-use crate::commit_log::base_of;
 use crate::disk::{Allocation, Disk, DiskResult};
+use crate::file_names::base_of;
 
 const CHUNK: usize = 4096 * UNIT_LEN;
 /// A physical offset without a record.

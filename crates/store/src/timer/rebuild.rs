@@ -128,9 +128,9 @@ impl Timer {
             entries.clear();
             messages.entries(next, count as usize, &mut entries)?;
             next = entries.last().map_or(next, |last| last.queue_offset.0.max(next)) + 1;
-            for entry in &entries {
+            for entry in &mut entries {
+                let is_found = messages.record_of(entry, &mut bytes)?;
                 let offset = entry.physical_offset.0;
-                let is_found = messages.record(offset, entry.size, &mut bytes)?;
                 let record = Record::parse(&bytes).ok();
                 let Some(record) = record.filter(|it| is_found && it.topic() == TIMER_TOPIC) else {
                     tracing::warn!(offset, "a timer message is not in the log and is skipped");
@@ -160,9 +160,10 @@ impl Timer {
         let slot = shared.wheel.get(tick)?;
         drop(shared);
         let [topic, deleted] = record.properties().get_each([REAL_TOPIC, TIMER_DEL_UNIQKEY]);
-        let (time, roll) = match tick < options.tick(*out) {
-            true => (tick * options.precision_ms, MAGIC_ROLL),
-            false => ((*out).max(tick * options.precision_ms), 0),
+        let (time, roll) = if tick < options.tick(*out) {
+            (tick * options.precision_ms, MAGIC_ROLL)
+        } else {
+            ((*out).max(tick * options.precision_ms), 0)
         };
         let (delete, counts) = if deleted.is_some() { (MAGIC_DELETE, -1) } else { (0, 1) };
         let delay = (time - stored * options.precision_ms).clamp(0, i32::MAX.into());

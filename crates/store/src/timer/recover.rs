@@ -19,10 +19,10 @@ use super::wheel::Wheel;
 use super::{
     BLANK_SLOTS, Messages, Paths, Shared, TIMER_TOPIC, Timer, TimerOptions, Work, checkpoint_file,
 };
+use crate::checkpoint::LastRun;
 use crate::config_files::ConfigFiles;
 use crate::disk::{Disk, DiskError, DiskResult};
 use crate::error::OpenError;
-use crate::recovery::LastRun;
 use crate::signal::Signal;
 
 impl Timer {
@@ -63,7 +63,7 @@ impl Timer {
         }
         let flushed = u64::try_from(checkpoint.log_flushed).unwrap_or(0);
         let is_known =
-            !is_ahead && flushed > 0 && (log.is_place(flushed) || log.is_file_end(flushed));
+            !is_ahead && flushed > 0 && (log.is_unit_start(flushed) || log.is_file_end(flushed));
         let from = if is_known { flushed } else { log.start() };
         let mut recovered = VecDeque::new();
         let mut record = Vec::new();

@@ -17,10 +17,10 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_seeds::Random;
 
 use super::*;
+use crate::checkpoint::LastRun;
 use crate::disk::{Crash, DiskError, Faults, SimDisk};
 use crate::error::{AppendError, Unconfirmed};
 use crate::options::FileSize;
-use crate::recovery::LastRun;
 use crate::watermark::Epoch;
 
 const SEEDS: u64 = 3000;

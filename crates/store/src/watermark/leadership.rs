@@ -10,7 +10,6 @@ use std::task::{Context, Poll, Waker};
 use skua_protocol::sync::{Wait, Wakers, lock};
 
 use super::{Epoch, Watermark};
-use crate::Store;
 use crate::error::Unconfirmed;
 
 /// All checks that were requested. Their numbers continue over all epochs.
@@ -30,7 +29,7 @@ impl LeadershipChecks {
 }
 
 /// Future that is ready when a majority of the group has confirmed, after this check was requested,
-/// that it knows no later leader. See [`Store::confirm_leadership`].
+/// that it knows no later leader. See [`Store::confirm_leadership`](crate::Store::confirm_leadership).
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
 pub struct LeadershipCheck {
@@ -69,33 +68,23 @@ impl Drop for LeadershipCheck {
     }
 }
 
-impl Store {
-    /// Asks the group whether this broker is still its leader in `epoch`. Success means that no
-    /// later leader has answered a request before this call. Returns an error if this broker is no
-    /// longer leader or loses its leadership first. Without a watermark the future is ready at once.
-    pub fn confirm_leadership(&self, epoch: Epoch) -> LeadershipCheck {
-        let number = {
-            let mut state = lock(&self.watermark.state);
-            state.checks.asked += 1;
-            state.checks.asked
-        };
-        if self.watermark.is_on()
-            && let Some(tell) = self.end.on_round.get()
-        {
-            tell();
+impl Watermark {
+    pub(crate) fn request_check(self: &Arc<Self>, epoch: Epoch) -> LeadershipCheck {
+        let mut state = lock(&self.state);
+        state.checks.asked += 1;
+        LeadershipCheck {
+            watermark: Arc::clone(self),
+            epoch,
+            wait: Wait::until(state.checks.asked),
         }
-        LeadershipCheck { watermark: Arc::clone(&self.watermark), epoch, wait: Wait::until(number) }
     }
 
-    /// Returns how many checks were requested, for the code that asks the group.
-    pub fn leadership_checks(&self) -> u64 {
-        lock(&self.watermark.state).checks.asked
+    pub(crate) fn leadership_checks(&self) -> u64 {
+        lock(&self.state).checks.asked
     }
 
-    /// Completes the first `number` checks: this broker was leader after they were requested. Does
-    /// nothing if the epoch has ended.
-    pub fn complete_leadership_checks(&self, number: u64) {
-        let mut state = lock(&self.watermark.state);
+    pub(crate) fn complete_checks(&self, number: u64) {
+        let mut state = lock(&self.state);
         if state.ended_at.is_some() || number <= state.checks.answered {
             return;
         }

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use crate::common::{NOW, dispatch_all, message, small_options};
 use skua_protocol::record::{FLAG_INNER_BATCH, FLAG_NEED_UNWRAP, Record, encode_batch_item};
-use skua_protocol::{Millis, QueueId};
+use skua_protocol::{Millis, QueueId, TopicQueue};
 use skua_seeds::Random;
 use skua_store::disk::{Crash, SimDisk};
 use skua_store::{
@@ -277,7 +277,7 @@ fn run(seed: u64) -> bool {
     };
     dispatch_all(&store);
     let mut served: BTreeMap<u64, Vec<u8>> = BTreeMap::new();
-    for (topic, id) in store.queue_list().expect("nothing fails") {
+    for TopicQueue { topic, queue: id } in store.queue_list().expect("nothing fails") {
         read_all(&store, &topic, id, &mut |bytes| {
             let record = Record::parse_with(bytes, true).expect("served records are whole");
             assert_eq!((record.topic(), record.queue_id() as u32), (&*topic, id.0), "{story}");

@@ -248,13 +248,14 @@ fn options(seed: u64) -> StoreOptions {
     // When the store closes, it syncs either the queues' file system or their files.
     let sync_at_once_from =
         if seed.is_multiple_of(3) { usize::MAX } else { 1 + (seed % 5) as usize };
-    let small = match has_windows(seed) {
-        true => StoreOptions {
+    let small = if has_windows(seed) {
+        StoreOptions {
             commit_log_file_size: FileSize::Exactly(300_000),
             hot_windows: 1,
             ..small_options()
-        },
-        false => small_options(),
+        }
+    } else {
+        small_options()
     };
     StoreOptions {
         retention,

@@ -138,3 +138,17 @@ fn a_slave_that_becomes_master_goes_on_where_the_old_one_stopped() {
     copy(&new, &old, end.0);
     assert_same(&new, &old, 0);
 }
+
+#[test]
+fn a_slave_that_has_missed_a_deletion_continues_the_new_queue_as_master() {
+    let (old, new) = (master(20), open(&SimDisk::new(5)));
+    copy(&old, &new, 0);
+    dispatch_all(&new);
+    old.delete_topic("TopicA").expect("deleted");
+    old.append(&message("TopicA", 0, b"first"), NOW).expect("stored");
+    copy(&old, &new, new.appended().0);
+    dispatch_all(&new);
+    new.become_own();
+    let stored = new.append(&message("TopicA", 0, b"second"), NOW).expect("its own log");
+    assert_eq!(stored.queue_offset.0, 1);
+}

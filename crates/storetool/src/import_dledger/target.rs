@@ -319,7 +319,7 @@ fn delete_topics(store: &Store, from: &Directory) -> Result<Vec<String>, ImportE
     if kept.is_empty() || !topics::is_table(&table) {
         return Ok(Vec::new());
     }
-    let mut gone: Vec<String> = store.queue_list()?.into_iter().map(|(topic, _)| topic).collect();
+    let mut gone: Vec<String> = store.queue_list()?.into_iter().map(|queue| queue.topic).collect();
     gone.dedup();
     gone.retain(|topic| {
         !is_lmq(topic)
@@ -336,7 +336,8 @@ fn delete_topics(store: &Store, from: &Directory) -> Result<Vec<String>, ImportE
 /// seconds.
 fn unknown_topics(store: &Store, from: &Directory) -> Result<Vec<String>, ImportError> {
     let table = from.table(topics::FILE)?.unwrap_or_default();
-    let mut topics: Vec<String> = store.queue_list()?.into_iter().map(|(topic, _)| topic).collect();
+    let mut topics: Vec<String> =
+        store.queue_list()?.into_iter().map(|queue| queue.topic).collect();
     topics.dedup();
     topics.retain(|topic| !is_lmq(topic) && topics::entry(&table, topic).is_none());
     Ok(topics)

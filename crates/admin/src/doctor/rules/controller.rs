@@ -55,11 +55,12 @@ fn controllers(group: &Controllers, out: &mut Vec<Finding>) {
 fn replicas(name: &str, set: &ReplicasInfo, controllers: &str, out: &mut Vec<Finding>) {
     let in_sync: Vec<_> = set.in_sync_replicas.iter().map(|one| &*one.broker_address).collect();
     if set.master_broker_id.is_none() {
-        let advice = match in_sync.is_empty() {
-            true => format!(
+        let advice = if in_sync.is_empty() {
+            format!(
                 "choose the broker that has all messages: `skua mqadmin electMaster -a '{controllers}' -c CLUSTER -bn {name} -b ID`"
-            ),
-            false => format!("start a broker that has all messages: {}", in_sync.join(" or ")),
+            )
+        } else {
+            format!("start a broker that has all messages: {}", in_sync.join(" or "))
         };
         let what = "the controller has no replica that it may elect";
         return out.tell(Level::Critical, "no-electable-replica", name, what, advice);

@@ -54,11 +54,12 @@ fn size(
         (None, Some(voters)) => voters as usize,
         (None, None) => addresses::split(answer.setting("dLegerPeers").unwrap_or_default()).count(),
     };
-    let advice = match answer.is_skua() {
-        true => format!(
+    let advice = if answer.is_skua() {
+        format!(
             "use three members or five: start a new one with an empty store, then run `skua raft add {options} ID HOST:PORT`"
-        ),
-        false => "list three members or five in dLegerPeers".to_owned(),
+        )
+    } else {
+        "list three members or five in dLegerPeers".to_owned()
     };
     if voters < 3 {
         let what = format!("a group of {voters} cannot lose any member");
@@ -90,8 +91,8 @@ fn silent_members(name: &str, leader: &RaftStatus, out: &mut Vec<Finding>) {
     for member in leader.members.iter().filter(|member| !member.is_leader) {
         if member.heard_millis.is_none_or(|ms| ms > SILENT_MS) {
             let (id, address) = (&member.id, &member.address);
-            let trouble = member.trouble.as_deref().unwrap_or("it gets no copy");
-            let what = format!("the leader does not hear {id}: {trouble}");
+            let error = member.error.as_deref().unwrap_or("it gets no copy");
+            let what = format!("the leader does not hear {id}: {error}");
             let advice = format!("start {id}, and check that the other members reach {address}");
             out.tell(Level::Warning, "raft-member-silent", name, what, advice);
         }

@@ -69,18 +69,19 @@ fn masterless(facts: &Facts, out: &mut Vec<Finding>) {
         let members = || facts.brokers.iter().filter(same);
         if members().all(|member| !member.is_master()) {
             let elects = members().any(|member| member.answer.as_ref().is_ok_and(Answer::elects));
-            let (what, advice) = match elects {
-                true => (
+            let (what, advice) = if elects {
+                (
                     "the group has no leader: clients cannot send to its queues",
                     format!(
                         "start members until more than half of them run; `skua raft status {}` shows them",
                         super::raft::options(facts, &broker.key.name)
                     ),
-                ),
-                false => (
+                )
+            } else {
+                (
                     "only slaves are registered and no master: clients cannot send to its queues",
                     "start the master (brokerId=0), or make a slave the master".to_owned(),
-                ),
+                )
             };
             out.tell(Level::Critical, "no-master", &broker.key.name, what, advice);
         }

@@ -120,7 +120,7 @@ impl ActingSlave<'_> {
         let mut masters = BTreeMap::new();
         for escape in &due {
             if !masters.contains_key(&escape.topic) {
-                let route = self.outside.route(&escape.topic).await.unwrap_or_default();
+                let route = self.runtime.route(&escape.topic).await.unwrap_or_default();
                 masters.insert(escape.topic.clone(), self.other_masters(&route));
             }
         }
@@ -158,7 +158,7 @@ impl ActingSlave<'_> {
         let mut send =
             Command::request(&SendMessageV2::from(header)).with_body(escape.body.clone());
         send.fields.push(ESCAPED, "true");
-        let answer = self.outside.call(addr, send, SEND_MS).await;
+        let answer = self.runtime.call_other(addr, send, SEND_MS).await;
         let answer = answer.map_err(|cause| cause.to_string())?;
         use ResponseCode as C;
         match C::from_i32(answer.code) {

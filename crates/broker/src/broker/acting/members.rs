@@ -82,7 +82,7 @@ impl Members {
             }
             self.waits_since = None;
             broker.escaped.set_complete(began.plus(timeout_ms));
-            broker.outside.wake(began);
+            broker.runtime.wake(began);
         }
         let is_lowest = listed.is_some_and(|listed| listed.values().next() == Some(own));
         let is_complete = broker.escaped.is_complete(began);
@@ -98,7 +98,7 @@ async fn copy(broker: &Broker, addr: &str, cursor: &mut Cursor) -> Option<GetEsc
         let asked = GetEscaped { broker_id: broker.role().id(), version, next };
         let mut request = Command::request(&asked);
         request.fields.push("bname", broker.identity.name.as_str());
-        let answer = broker.outside.call(addr, request, CALL_MS).await.ok()?;
+        let answer = broker.runtime.call(addr, request, CALL_MS).await.ok()?;
         let header: GetEscapedResponse = match ResponseCode::from_i32(answer.code)? {
             ResponseCode::Success => answer.header().ok()?,
             // A broker of RocketMQ has no list.

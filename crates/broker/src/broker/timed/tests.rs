@@ -2,6 +2,7 @@
 
 use skua_protocol::body::TopicConfig;
 
+use crate::group_queue::GroupQueue;
 use crate::test_broker::TestBroker;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -95,13 +96,16 @@ fn offsets_and_the_progress_of_levels_are_saved() {
     test.run_after(8 * HOUR_MS);
     delay(&test, 1, "once");
     test.run_after(5_000);
-    test.broker.tables.offsets.commit("g", "T", 0, 1, test.now);
+    test.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 1, test.now);
     test.broker.scheduler().wake_to_save_offsets(test.now);
     test.dispatch();
     test.run_after(-8 * HOUR_MS);
     test.run_after(10_000);
     let mut test = test.crash();
-    assert_eq!(test.broker.tables.offsets.committed("g", "T", 0), Some(1));
+    assert_eq!(
+        test.broker.tables.offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }),
+        Some(1)
+    );
     test.run_after(9 * HOUR_MS);
     assert_eq!(delivered(&test), ["once"]);
 }

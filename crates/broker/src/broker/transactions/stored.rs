@@ -133,7 +133,7 @@ impl StoredQueues<'_> {
         let mut messages = Vec::with_capacity(entries.len());
         for entry in entries {
             let offset = entry.queue_offset.0;
-            match self.broker.store.record_at(entry.physical_offset, Some(entry.size))? {
+            match self.broker.store.record_of(topic, HALF_QUEUE, &entry)? {
                 Some(found) => messages.push((offset, found.for_broker())),
                 None if entry.physical_offset < self.broker.store.min_physical_offset() => {}
                 None => {

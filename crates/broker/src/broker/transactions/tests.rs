@@ -8,6 +8,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, RequestCode, ResponseCode};
 
+use crate::group_queue::GroupQueue;
 use crate::test_broker::TestBroker;
 
 const CONF: &str = "transactionCheckMax=2\n";
@@ -79,8 +80,13 @@ fn pass_a_round(test: &mut TestBroker) {
 }
 
 fn kept(test: &TestBroker) -> [Option<i64>; 2] {
-    [HALF_TOPIC, OP_HALF_TOPIC]
-        .map(|topic| test.broker.tables.offsets.committed("CID_RMQ_SYS_TRANS", topic, 0))
+    [HALF_TOPIC, OP_HALF_TOPIC].map(|topic| {
+        test.broker.tables.offsets.committed(GroupQueue {
+            topic,
+            group: "CID_RMQ_SYS_TRANS",
+            queue: 0,
+        })
+    })
 }
 
 #[test]
@@ -314,8 +320,8 @@ fn a_delay_level_counts_from_the_commit_on() {
 fn metrics_count_open_and_ended_transactions_by_topic() {
     let mut test = TestBroker::with(CONF);
     let counted = |test: &TestBroker| {
-        let figures = test.broker.figures(test.now);
-        let [of] = &figures.transactions[..] else { panic!("{:?}", figures.transactions) };
+        let metrics = test.broker.metrics(test.now);
+        let [of] = &metrics.transactions[..] else { panic!("{:?}", metrics.transactions) };
         assert_eq!(of.topic, "T");
         (of.open, of.commits.count(), of.rollbacks)
     };

@@ -3,6 +3,7 @@ use std::sync::Arc;
 use super::*;
 use crate::files::Files;
 use crate::files::tests::MemoryFiles;
+use crate::group_queue::GroupQueue;
 
 const NOW: Millis = Millis(1_700_000_000_000);
 
@@ -17,15 +18,24 @@ fn javas_file_is_read_and_written() {
     files.write(FILE, text).expect("in memory");
     let open = || Orders::open(ConfigFile::new(files.clone(), FILE)).expect("whole");
     let orders = open();
-    assert!(orders.blocks("T", "g", 3, None, 0, NOW.plus(999)));
-    assert!(!orders.blocks("T", "g", 3, Some("one"), 0, NOW));
-    assert!(!orders.blocks("T", "g", 3, None, 0, NOW.plus(1000)));
-    assert_eq!(orders.ack("T", "g", 3, 6, NOW.0), Acked::Commit(7));
+    assert!(orders.blocks(GroupQueue { topic: "T", group: "g", queue: 3 }, None, 0, NOW.plus(999)));
+    assert!(!orders.blocks(GroupQueue { topic: "T", group: "g", queue: 3 }, Some("one"), 0, NOW));
+    assert!(!orders.blocks(
+        GroupQueue { topic: "T", group: "g", queue: 3 },
+        None,
+        0,
+        NOW.plus(1000)
+    ));
+    assert_eq!(
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 3 }, 6, NOW.0),
+        Acked::Commit(7)
+    );
     orders.save().expect("in memory");
     let orders = open();
-    assert!(!orders.blocks("T", "g", 3, None, 0, NOW));
+    assert!(!orders.blocks(GroupQueue { topic: "T", group: "g", queue: 3 }, None, 0, NOW));
     // It was delivered twice before, and is delivered again now.
-    let counts = orders.popped("T", "g", 3, &pop(&[6], None), NOW);
+    let counts =
+        orders.popped(GroupQueue { topic: "T", group: "g", queue: 3 }, &pop(&[6], None), NOW);
     assert_eq!(counts, Counts { each: vec![(6, 3)], least: 3 });
 }
 
@@ -33,25 +43,46 @@ fn javas_file_is_read_and_written() {
 fn acknowledgements_count_for_their_own_pop() {
     let orders =
         Orders::open(ConfigFile::new(Arc::new(MemoryFiles::default()), FILE)).expect("nothing");
-    assert_eq!(orders.ack("T", "g", 0, 4, 1), Acked::Commit(5), "nothing is known of the queue");
-    orders.popped("T", "g", 0, &pop(&[4, 5, 7], None), NOW);
-    assert_eq!(orders.ack("T", "g", 0, 4, 1), Acked::Stale);
-    assert_eq!(orders.ack("T", "g", 0, 6, NOW.0), Acked::Unknown);
-    assert_eq!(orders.ack("T", "g", 0, 5, NOW.0), Acked::Commit(4));
-    assert_eq!(orders.ack("T", "g", 0, 4, NOW.0), Acked::Commit(7));
-    assert_eq!(orders.ack("T", "g", 0, 7, NOW.0), Acked::Commit(8));
-    assert!(!orders.blocks("T", "g", 0, None, 0, NOW));
+    assert_eq!(
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, 1),
+        Acked::Commit(5),
+        "nothing is known of the queue"
+    );
+    orders.popped(GroupQueue { topic: "T", group: "g", queue: 0 }, &pop(&[4, 5, 7], None), NOW);
+    assert_eq!(orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, 1), Acked::Stale);
+    assert_eq!(
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 6, NOW.0),
+        Acked::Unknown
+    );
+    assert_eq!(
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 5, NOW.0),
+        Acked::Commit(4)
+    );
+    assert_eq!(
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, NOW.0),
+        Acked::Commit(7)
+    );
+    assert_eq!(
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 7, NOW.0),
+        Acked::Commit(8)
+    );
+    assert!(!orders.blocks(GroupQueue { topic: "T", group: "g", queue: 0 }, None, 0, NOW));
 }
 
 #[test]
 fn queues_are_announced_when_they_may_be_free() {
     let orders =
         Orders::open(ConfigFile::new(Arc::new(MemoryFiles::default()), FILE)).expect("nothing");
-    orders.popped("T", "g", 0, &pop(&[4], None), NOW);
+    orders.popped(GroupQueue { topic: "T", group: "g", queue: 0 }, &pop(&[4], None), NOW);
     assert_eq!(orders.run_due(NOW), (vec![], Some(NOW.plus(1000))));
-    orders.change("T", "g", 0, 4, NOW.0, NOW.plus(5000));
+    orders.change(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, NOW.0, NOW.plus(5000));
     let (free, next) = orders.run_due(NOW.plus(1000));
     assert_eq!((free.len(), next), (0, Some(NOW.plus(5000))));
-    assert!(orders.blocks("T", "g", 0, None, 0, NOW.plus(4999)));
+    assert!(orders.blocks(
+        GroupQueue { topic: "T", group: "g", queue: 0 },
+        None,
+        0,
+        NOW.plus(4999)
+    ));
     assert_eq!(orders.run_due(NOW.plus(5000)).0.len(), 1);
 }

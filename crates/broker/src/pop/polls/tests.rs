@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::group_queue::GroupQueue;
 
 /// Notes who was woken. With a tag hash, it wants only messages with that hash.
 struct Sleeper {
@@ -98,7 +99,7 @@ fn deadlines_are_kept_and_limits_too() {
     let first = scene.park("first", ("T", "g", 0), 20).expect("room");
     scene.park("second", ("T", "g", 0), 10);
     assert_eq!(scene.park("third", ("T", "g", 0), 10), None, "two wait for the queue");
-    assert_eq!(scene.polls.parked_at("T", "g", 0), 2);
+    assert_eq!(scene.polls.parked_at(GroupQueue { topic: "T", group: "g", queue: 0 }), 2);
     scene.park("third", ("T", "g", 1), 30);
     scene.park("fourth", ("T", "h", 1), 30);
     let fifth = scene.park("fifth", ("U", "h", 1), 30).expect("the oldest poll leaves");

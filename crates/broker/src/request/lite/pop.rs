@@ -261,10 +261,11 @@ fn attempt(broker: &Broker, pop: &Pop, now: Millis) -> Attempt {
 /// Returns false if another pop is using the queue.
 fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, now: Millis) -> bool {
     let group = &*pop.group.group_name;
-    let Some(_guard) = broker.pop.try_lock_queue(queue, group, QUEUE) else { return false };
+    let key = GroupQueue { topic: queue, group, queue: QUEUE };
+    let Some(_guard) = broker.pop.try_lock_queue(key) else { return false };
     let orders = &broker.lite.orders;
     let id = pop.attempt_id.as_deref();
-    if orders.blocks(queue, group, QUEUE, id, pop.invisible_time, now) {
+    if orders.blocks(key, id, pop.invisible_time, now) {
         return true;
     }
     let room =
@@ -273,13 +274,13 @@ fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, no
         tracing::warn!(%error, group, queue, "a lite topic is passed over");
         return true;
     }
-    let offset = match broker.tables.offsets.take_reset(group, queue, QUEUE) {
+    let offset = match broker.tables.offsets.take_reset(key) {
         Some(offset) => {
-            orders.clear(queue, group, QUEUE);
-            broker.tables.offsets.commit(group, queue, QUEUE, offset, now);
+            orders.clear(key);
+            broker.tables.offsets.commit(key, offset, now);
             offset
         }
-        None => first_offset(broker, queue, group, QUEUE, INIT_MAX, now),
+        None => first_offset(broker, key, INIT_MAX, now),
     };
     broker.scheduler().wake_to_save_offsets(now);
     let most = pop.max_messages - attempt.messages;
@@ -296,7 +297,7 @@ fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, no
         invisible_time: pop.invisible_time,
         offsets: &offsets,
     };
-    let counts = orders.popped(queue, group, QUEUE, &popped, now);
+    let counts = orders.popped(key, &popped, now);
     add_counts(&mut attempt.counts, &counts, offsets.len());
     if let Some(at) = now.0.checked_add(pop.invisible_time) {
         broker.clock.wake_at(Millis(at));
@@ -337,7 +338,11 @@ fn read(
                 to = read.next_offset,
                 "a group goes on at another offset of a lite topic"
             );
-            broker.tables.offsets.commit(group, queue, QUEUE, read.next_offset, now);
+            broker.tables.offsets.commit(
+                GroupQueue { topic: queue, group, queue: QUEUE },
+                read.next_offset,
+                now,
+            );
             at(read.next_offset)
         }
         _ => read,
@@ -391,20 +396,21 @@ pub fn ack(
     if is_past() {
         return Ok(Command::success());
     }
-    let _guard = broker.pop.lock_queue(&queue, group, QUEUE);
+    let key = GroupQueue { topic: &*queue, group, queue: QUEUE };
+    let _guard = broker.pop.lock_queue(key);
     // The lite topic may have been deleted during the wait for the lock.
     if is_past() || broker.lite_topics().max_offset(&queue) < max {
         return Ok(Command::success());
     }
     let orders = &broker.lite.orders;
-    match orders.ack(&queue, group, QUEUE, header.offset, receipt.pop_time) {
+    match orders.ack(key, header.offset, receipt.pop_time) {
         Acked::Commit(next) => {
             broker.tables.offsets.make_room(group, &queue, QUEUE..=QUEUE, || holder)?;
-            if !broker.tables.offsets.is_reset(group, &queue, QUEUE) {
-                broker.tables.offsets.commit(group, &queue, QUEUE, next, now);
+            if !broker.tables.offsets.is_reset(key) {
+                broker.tables.offsets.commit(key, next, now);
             }
             broker.scheduler().wake_to_save_offsets(now);
-            if !orders.blocks(&queue, group, QUEUE, None, receipt.invisible_time, now) {
+            if !orders.blocks(key, None, receipt.invisible_time, now) {
                 broker.lite_topics().lite_is_free(&queue, group, now);
             }
             Ok(Command::success())
@@ -432,16 +438,17 @@ pub fn change_invisible_time(
     if is_past() {
         return Ok(nothing());
     }
-    let _guard = broker.pop.lock_queue(&queue, group, QUEUE);
+    let key = GroupQueue { topic: &*queue, group, queue: QUEUE };
+    let _guard = broker.pop.lock_queue(key);
     if is_past() {
         return Ok(nothing());
     }
     let visible_at = now.plus(header.invisible_time);
     let orders = &broker.lite.orders;
     if header.suspend == Some(true) {
-        orders.suspend(&queue, group, QUEUE, receipt.pop_time, visible_at);
+        orders.suspend(key, receipt.pop_time, visible_at);
     } else {
-        orders.change(&queue, group, QUEUE, header.offset, receipt.pop_time, visible_at);
+        orders.change(key, header.offset, receipt.pop_time, visible_at);
     }
     broker.clock.wake_at(visible_at);
     Ok(Command::success().with_header(&ChangeMessageInvisibleTimeResponse {

@@ -1,6 +1,7 @@
 use skua_protocol::ResponseCode;
 use skua_protocol::request::{CloneGroupOffset, InvokeBrokerToResetOffset, UpdateConsumerOffset};
 
+use crate::group_queue::GroupQueue;
 use crate::test_broker::TestBroker;
 
 /// A broker with topic `T`, and an offset of group `from` there.
@@ -37,11 +38,17 @@ fn offsets_are_copied_to_groups_that_exist_or_that_their_first_use_creates() {
     let test = with_offset("");
     assert_eq!(clone_to(&test, "new"), ResponseCode::Success as i32);
     assert!(test.broker.tables.groups.contains("new"));
-    assert_eq!(test.broker.tables.offsets.committed("new", "T", 0), Some(1));
+    assert_eq!(
+        test.broker.tables.offsets.committed(GroupQueue { topic: "T", group: "new", queue: 0 }),
+        Some(1)
+    );
 
     let test = with_offset("autoCreateSubscriptionGroup=false");
     assert_eq!(clone_to(&test, "new"), ResponseCode::SubscriptionGroupNotExist as i32);
-    assert_eq!(test.broker.tables.offsets.committed("new", "T", 0), None);
+    assert_eq!(
+        test.broker.tables.offsets.committed(GroupQueue { topic: "T", group: "new", queue: 0 }),
+        None
+    );
 }
 
 #[test]

@@ -7,7 +7,9 @@ use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::properties::{self, PropertiesEditor};
 use skua_protocol::record::{NewRecord, Record, stamp};
 use skua_protocol::request::PopMessageResponse;
-use skua_protocol::{Command, Millis, PhysicalOffset, QueueId, QueueOffset, ResponseCode};
+use skua_protocol::{
+    Command, Millis, PhysicalOffset, QueueId, QueueOffset, ResponseCode, TopicQueue,
+};
 use skua_store::{AppendError, Entry, MoreFilters, Read, ReadLimits, ReadStatus, RecordFilter};
 
 use super::{Pop, retry_topics};
@@ -137,8 +139,7 @@ pub fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Atte
         from_topic(broker, pop, retry, order, &mut attempt, now);
     }
     if attempt.messages > 0 && attempt.rest > 0 {
-        let GroupQueue { topic, group, queue } = pop.group_queue();
-        broker.waiting.pops.more(topic, group, queue);
+        broker.waiting.pops.more(pop.group_queue());
     }
     attempt
 }
@@ -188,7 +189,8 @@ fn from_queue(
     let (name, group) = (&*topic.config.topic_name, pop.group_name());
     let Some(queue_id) = broker.queues().find(name, queue) else { return };
     let rest = |offset: i64| max_of(broker, name, queue).saturating_sub(offset).max(0);
-    let Some(_guard) = broker.pop.try_lock_queue(name, group, queue) else {
+    let key = GroupQueue { topic: name, group, queue };
+    let Some(_guard) = broker.pop.try_lock_queue(key) else {
         attempt.busy = true;
         return;
     };
@@ -196,23 +198,23 @@ fn from_queue(
     if !broker.tables.topics.contains(name) {
         return;
     }
-    if is_full(broker, name, group, queue) {
-        attempt.rest += rest(offset_of(broker, name, group, queue, pop.init_mode));
+    if is_full(broker, key) {
+        attempt.rest += rest(offset_of(broker, key, pop.init_mode));
         return;
     }
-    let mut offset = match broker.tables.offsets.take_reset(group, name, queue) {
+    let mut offset = match broker.tables.offsets.take_reset(key) {
         Some(offset) => {
-            broker.tables.orders.clear(name, group, queue);
-            broker.tables.offsets.commit(group, name, queue, offset, now);
+            broker.tables.orders.clear(key);
+            broker.tables.offsets.commit(key, offset, now);
             offset
         }
-        None => first_offset(broker, name, group, queue, pop.init_mode, now),
+        None => first_offset(broker, key, pop.init_mode, now),
     };
     broker.scheduler().wake_to_save_offsets(now);
     if pop.ordered {
         let attempt_id = pop.attempt_id.as_deref();
         let invisible_time = pop.invisible_time;
-        if broker.tables.orders.blocks(name, group, queue, attempt_id, invisible_time, now) {
+        if broker.tables.orders.blocks(key, attempt_id, invisible_time, now) {
             return;
         }
     }
@@ -262,7 +264,7 @@ fn from_queue(
             "a pop goes on at another offset"
         );
         offset = read.next_offset;
-        broker.tables.offsets.commit(group, name, queue, offset, now);
+        broker.tables.offsets.commit(key, offset, now);
         let Some(again) = read_at(offset) else {
             attempt.needs_disk = true;
             attempt.rest += rest(offset);
@@ -272,7 +274,7 @@ fn from_queue(
     }
     match read.status {
         ReadStatus::Found => {
-            let source = (name, queue);
+            let source = TopicQueue { topic: name, queue };
             if let Err(error) = take(broker, pop, source, (offset, &read), attempt, now) {
                 tracing::warn!(%error, topic = name, group, queue, "a pop gets no messages, because its check point cannot be stored");
                 attempt.failed = Some(error);
@@ -285,7 +287,7 @@ fn from_queue(
         | ReadStatus::MessageWasRemoving
         | ReadStatus::NoMatchedLogicQueue => {
             if read.next_offset != offset {
-                broker.tables.offsets.commit(group, name, queue, read.next_offset, now);
+                broker.tables.offsets.commit(key, read.next_offset, now);
             }
         }
         ReadStatus::OffsetOverflowBadly
@@ -302,12 +304,13 @@ fn from_queue(
 fn take(
     broker: &Broker,
     pop: &Pop,
-    (topic, queue): (&str, i32),
+    TopicQueue { topic, queue }: TopicQueue<&str, i32>,
     (start, read): (i64, &Read),
     attempt: &mut Attempt,
     now: Millis,
 ) -> Result<(), AppendError> {
     let group = pop.group_name();
+    let key = GroupQueue { topic, group, queue };
     let mut offsets = Vec::with_capacity(read.count as usize);
     let mut rest = &read.body[..];
     while let Ok(record) = Record::parse(rest) {
@@ -321,14 +324,13 @@ fn take(
             invisible_time: pop.invisible_time,
             offsets: &offsets,
         };
-        let counts = broker.tables.orders.popped(topic, group, queue, &popped, now);
+        let counts = broker.tables.orders.popped(key, &popped, now);
         attempt.texts.add_counts(topic, queue, &counts.each, counts.least);
-        broker.tables.offsets.commit(group, topic, queue, start, now);
+        broker.tables.offsets.commit(key, start, now);
         if let Some(at) = now.0.checked_add(pop.invisible_time) {
             broker.clock.wake_at(Millis(at));
         }
     } else {
-        let key = GroupQueue { topic, group, queue };
         let check_point =
             CheckPoint::of(&broker.identity.name, key, start, &offsets, now.0, pop.invisible_time);
         let revive_queue = attempt.header.revive_qid;
@@ -340,7 +342,7 @@ fn take(
         )?;
         let (end, confirmed) = (broker.store.appended(), broker.store.confirmed());
         broker.tables.offsets.note_pop(key, start, end, confirmed);
-        broker.tables.offsets.commit(group, topic, queue, read.next_offset, now);
+        broker.tables.offsets.commit(key, read.next_offset, now);
     }
     attempt.texts.add(topic, queue, start, &offsets);
     attempt.messages += offsets.len();
@@ -407,37 +409,26 @@ fn under_its_topic(record: &Record<'_>, topic: &str, receipt: &str) -> Vec<u8> {
 }
 
 /// Whether the group has so many unacknowledged messages of the queue that it gets no more.
-fn is_full(broker: &Broker, topic: &str, group: &str, queue: i32) -> bool {
+fn is_full(broker: &Broker, key: GroupQueue<&str>) -> bool {
     let settings = broker.settings();
     settings.broker.enable_pop_message_threshold
-        && broker.pop.in_flight(topic, group, queue) as i64
-            > settings.broker.pop_inflight_message_threshold
+        && broker.pop.in_flight(key) as i64 > settings.broker.pop_inflight_message_threshold
 }
 
 /// Where the group goes on. Commits the start of a new group.
-pub fn first_offset(
-    broker: &Broker,
-    topic: &str,
-    group: &str,
-    queue: i32,
-    init_mode: i32,
-    now: Millis,
-) -> i64 {
-    if let Some(committed) =
-        broker.tables.offsets.committed(group, topic, queue).filter(|&o| o >= 0)
-    {
+pub fn first_offset(broker: &Broker, key: GroupQueue<&str>, init_mode: i32, now: Millis) -> i64 {
+    if let Some(committed) = broker.tables.offsets.committed(key).filter(|&o| o >= 0) {
         return committed;
     }
-    let start = offset_of(broker, topic, group, queue, init_mode);
-    broker.tables.offsets.commit(group, topic, queue, start, now);
+    let start = offset_of(broker, key, init_mode);
+    broker.tables.offsets.commit(key, start, now);
     start
 }
 
 /// Where the group goes on or, if it is new, where it would start.
-fn offset_of(broker: &Broker, topic: &str, group: &str, queue: i32, init_mode: i32) -> i64 {
-    if let Some(committed) =
-        broker.tables.offsets.committed(group, topic, queue).filter(|&o| o >= 0)
-    {
+fn offset_of(broker: &Broker, key: GroupQueue<&str>, init_mode: i32) -> i64 {
+    let GroupQueue { topic, queue, .. } = key;
+    if let Some(committed) = broker.tables.offsets.committed(key).filter(|&o| o >= 0) {
         return committed;
     }
     let min = min_of(broker, topic, queue);
@@ -452,7 +443,7 @@ fn offset_of(broker: &Broker, topic: &str, group: &str, queue: i32, init_mode: i
     // Java: the group gets the last message, so that it has an offset from now on.
     let last = (max_of(broker, topic, queue) - 1).max(0);
     // The group also gets messages that were stored after it subscribed.
-    starts::noted(broker, group, topic, queue).map_or(last, |end| end.clamp(min.min(last), last))
+    starts::noted(broker, key).map_or(last, |end| end.clamp(min.min(last), last))
 }
 
 /// Whether a pop of the group may find a message in a queue, in all queues, or in the retry topics.
@@ -463,13 +454,14 @@ pub fn has_messages(
 ) -> bool {
     let now = broker.clock.now();
     let in_queue = |topic: &str, queue: i32| {
+        let key = GroupQueue { topic, group, queue };
         if let Some(attempt_id) = ordered
-            && broker.tables.orders.blocks(topic, group, queue, attempt_id.as_deref(), 0, now)
+            && broker.tables.orders.blocks(key, attempt_id.as_deref(), 0, now)
         {
             return false;
         }
-        let offset = offset_of(broker, topic, group, queue, INIT_MIN);
-        max_of(broker, topic, queue) > offset && !is_full(broker, topic, group, queue)
+        let offset = offset_of(broker, key, INIT_MIN);
+        max_of(broker, topic, queue) > offset && !is_full(broker, key)
     };
     let in_topic = |topic: &Topic| {
         let queues = topic.config.read_queue_nums.get();

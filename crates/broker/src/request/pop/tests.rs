@@ -5,6 +5,7 @@ use skua_protocol::request::{AckMessage, ChangeMessageInvisibleTime, DeleteTopic
 use skua_protocol::service::Service;
 
 use super::*;
+use crate::group_queue::GroupQueue;
 use crate::pop::receipt::{ORDERED, Receipt};
 use crate::test_broker::{TestBroker, Waiting, poll, ready};
 use crate::test_peer::TestPeer;
@@ -335,7 +336,10 @@ fn an_ordered_ack_that_waits_for_a_thread_leaves_no_offset_in_a_deleted_topic() 
     };
     ok(&test.request(&DeleteTopicInBroker { topic: "T".into() }));
     work();
-    assert_eq!(test.broker.tables.offsets.committed("g", "T", 0), None);
+    assert_eq!(
+        test.broker.tables.offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }),
+        None
+    );
 }
 
 #[test]

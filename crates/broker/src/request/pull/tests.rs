@@ -8,6 +8,7 @@ use skua_protocol::request::UpdateConsumerOffset;
 use skua_protocol::service::Service;
 
 use super::*;
+use crate::group_queue::GroupQueue;
 use crate::test_broker::{TestBroker, Waiting, poll, ready};
 use crate::test_peer::TestPeer;
 
@@ -302,11 +303,17 @@ fn a_pull_commits_its_offset_the_first_time_only() {
         ..waiting_pull("*", 0)
     };
     let waiting = parked(&test, &pull);
-    assert_eq!(test.broker.tables.offsets.committed("g", "T", 0), Some(3));
-    test.broker.tables.offsets.commit("g", "T", 0, 5, test.now);
+    assert_eq!(
+        test.broker.tables.offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }),
+        Some(3)
+    );
+    test.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 5, test.now);
     test.send("T", 0, "", "x");
     ready(waiting);
-    assert_eq!(test.broker.tables.offsets.committed("g", "T", 0), Some(5));
+    assert_eq!(
+        test.broker.tables.offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }),
+        Some(5)
+    );
 }
 
 #[test]
@@ -320,8 +327,8 @@ fn an_offset_reset_is_returned_once_and_commits_before_that_are_ignored() {
         .groups
         .update(vec![SubscriptionGroupConfig::new("g")], test.now)
         .expect("saved");
-    test.broker.tables.offsets.commit("g", "T", 0, 2, test.now);
-    test.broker.tables.offsets.reset("g", "T", 0, 1);
+    test.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 2, test.now);
+    test.broker.tables.offsets.reset(GroupQueue { topic: "T", group: "g", queue: 0 }, 1);
     let commit = UpdateConsumerOffset {
         consumer_group: "g".into(),
         topic: "T".into(),
@@ -336,7 +343,10 @@ fn an_offset_reset_is_returned_once_and_commits_before_that_are_ignored() {
     assert_eq!(header(&answer).next_begin_offset, 1);
     assert_eq!(bodies(&test.request(&pull_with("*", 1))), ["two"]);
     test.request(&commit);
-    assert_eq!(test.broker.tables.offsets.committed("g", "T", 0), Some(2));
+    assert_eq!(
+        test.broker.tables.offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }),
+        Some(2)
+    );
 }
 
 #[test]

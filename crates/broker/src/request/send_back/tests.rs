@@ -115,7 +115,7 @@ fn metrics_count_dead_letters_but_not_retries() {
     for level in [0, -1] {
         give_back(&test, &message, level);
     }
-    let counted = test.broker.figures(test.now).handed_out;
+    let counted = test.broker.metrics(test.now).handed_out;
     assert_eq!(
         counted.iter().map(|of| (&*of.topic, of.dead_letters)).collect::<Vec<_>>(),
         [("T", 1)]

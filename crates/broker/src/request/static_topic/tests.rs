@@ -9,6 +9,7 @@ use skua_protocol::service::Peer;
 use skua_protocol::sync::lock;
 
 use super::*;
+use crate::group_queue::GroupQueue;
 use crate::test_broker::TestBroker;
 
 fn item(generation: i32, bname: &str, queue_id: i32, logic_offset: i64) -> Item {
@@ -181,9 +182,15 @@ fn committed_offsets_are_kept_where_the_messages_are() {
         commit_offset,
     };
     assert_eq!(new.request(&commit(3)).code, 0);
-    assert_eq!(old.broker.tables.offsets.committed("g", "S", 1), Some(3));
+    assert_eq!(
+        old.broker.tables.offsets.committed(GroupQueue { topic: "S", group: "g", queue: 1 }),
+        Some(3)
+    );
     assert_eq!(new.request(&commit(12)).code, 0);
-    assert_eq!(new.broker.tables.offsets.committed("g", "S", 0), Some(2));
+    assert_eq!(
+        new.broker.tables.offsets.committed(GroupQueue { topic: "S", group: "g", queue: 0 }),
+        Some(2)
+    );
     assert_eq!(committed(), 12);
     lock(&new.asked.others).clear();
     let lost = new.request(&commit(1));

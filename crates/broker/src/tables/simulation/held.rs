@@ -15,6 +15,7 @@ use skua_protocol::{Command, Millis, RequestCode, json};
 
 use super::world::{Expected, Key, World};
 use super::{GROUP, TOPIC, is_success, make_group, make_topic};
+use crate::group_queue::GroupQueue;
 
 const POPPED: &str = "popped";
 const POPPERS: &str = "poppers";
@@ -145,7 +146,7 @@ impl World {
         let broker = &broker;
         broker
             .settings
-            .update(&changes, Editor::Operator, &broker.store, &*broker.outside, self.group.now)
+            .update(&changes, Editor::Operator, &broker.store, &*broker.runtime, self.group.now)
             .expect("a key that may be changed");
     }
 
@@ -389,7 +390,11 @@ impl World {
                 self.settle_all(leader);
             }
         }
-        let committed = self.group.at(leader).broker.tables.offsets.committed(POPPERS, POPPED, 0);
+        let committed = self.group.at(leader).broker.tables.offsets.committed(GroupQueue {
+            topic: POPPED,
+            group: POPPERS,
+            queue: 0,
+        });
         assert_eq!(committed, Some(MESSAGES), "all is popped and acknowledged");
         let passed = (0..MESSAGES).find(|offset| !self.held.asked.contains(offset));
         assert_eq!(passed, None, "all was popped");

@@ -19,6 +19,7 @@ use super::{FREE_GROUP, GROUP, TOPIC, is_success, make_group, make_topic};
 use crate::broker::agreement::QUEUE;
 use crate::broker::replication::copied_at;
 use crate::consumer_offsets::LocalCommit;
+use crate::group_queue::GroupQueue;
 use crate::role::Role;
 use crate::table_change::Change;
 use crate::test_broker::poll;
@@ -391,8 +392,9 @@ impl World {
         self.records_known();
         let broker = &self.group.at(nth).broker;
         let next = self.next_of(nth);
-        let behind =
-            |records: u64| next < records || (broker.is_master() && !broker.leads_tables());
+        let behind = |records: u64| {
+            next < records || (broker.is_master() && !broker.agreement().leads_tables())
+        };
         for (key, (value, records)) in self.known.iter().filter(|(_, (_, at))| !behind(*at)) {
             let there = match *key {
                 Key::Topic(name) => {
@@ -406,9 +408,11 @@ impl World {
                 }
                 // A follower may have a larger offset from clients until the leader has it.
                 Key::Offset(_) if !broker.is_master() => *value,
-                Key::Offset(group) => {
-                    broker.tables.offsets.committed(group, TOPIC, 0).map(|at| at as i32)
-                }
+                Key::Offset(group) => broker
+                    .tables
+                    .offsets
+                    .committed(GroupQueue { topic: TOPIC, group, queue: 0 })
+                    .map(|at| at as i32),
                 Key::Lock if self.is_lock_as_known(nth, *value) => *value,
                 Key::Lock => Some(-1),
             };

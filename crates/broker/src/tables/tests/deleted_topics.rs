@@ -73,8 +73,7 @@ fn a_follower_that_has_forwarded_an_offset_of_the_new_topic_hides_the_old_messag
     hides_old_messages_after(|leader, follower| {
         follower.broker.follow(1, follower.now);
         follower.reach("leader", leader);
-        follower.broker.outside.master_is_at("", Some("leader"));
-        follower.broker.master_has_moved();
+        follower.broker.set_master(None, |master| master.address = Some("leader".to_owned()));
         let mut asked = follower.start(&follower.peer, query()).expect_err("the group must agree");
         assert!(poll(&mut asked).is_pending());
         agree(&leader.store);

@@ -3,6 +3,7 @@
 use skua_protocol::request::DeleteSubscriptionGroup;
 
 use super::*;
+use crate::group_queue::GroupQueue;
 use crate::request::pop_tests;
 
 const CONTROLLED: &str = "enableControllerMode=true\ncontrollerAddr=127.0.0.1:1\n";
@@ -55,14 +56,17 @@ fn pair(conf: &str) -> (TestBroker, TestBroker) {
             .take_topics(a.broker.tables.topics.snapshot(), None)
             .expect("the disk works");
         b.broker.controlled.note_topics_known(b.store.dispatched().0);
-        b.broker.tables.offsets.commit(GROUP, "T", 0, 2, b.now);
+        b.broker.tables.offsets.commit(GroupQueue { topic: "T", group: GROUP, queue: 0 }, 2, b.now);
     }
     (a, b)
 }
 
 /// The number of messages in `T`, and the group's offset.
 fn state(at: &TestBroker) -> (usize, Option<i64>) {
-    (at.stored("T", 0).len(), at.broker.tables.offsets.committed(GROUP, "T", 0))
+    (
+        at.stored("T", 0).len(),
+        at.broker.tables.offsets.committed(GroupQueue { topic: "T", group: GROUP, queue: 0 }),
+    )
 }
 
 #[test]

@@ -8,12 +8,15 @@ use anyhow::Context;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use skua_config::{Settings, addresses};
-use skua_protocol::ResponseCode;
+use skua_config::addresses;
 use skua_protocol::request::{BrokerHeartbeat, ControllerGetMetadataInfo, Request};
 use skua_protocol::sync::lock;
-use skua_remoting::CallError;
+use skua_protocol::{Command, ReplicaSetId, ResponseCode};
+use skua_remoting::{CallError, read_answer};
+use skua_store::Store;
 
+use super::Parts;
+use crate::replica_set::ReplicaSet;
 use crate::runtime::{Client, Runtime, Task};
 
 /// The time limit for the answer of a controller or of another replica.
@@ -26,12 +29,22 @@ pub(super) struct Controllers {
     client: Client,
     addrs: Mutex<BTreeSet<String>>,
     leader: Mutex<Option<String>>,
+    replica_set: Arc<ReplicaSet>,
+    store: Arc<Store>,
 }
 
 impl Controllers {
-    pub fn new(runtime: Runtime, settings: &Settings, client: Client) -> Arc<Self> {
+    pub fn new(parts: &Parts, client: Client) -> Arc<Self> {
+        let Parts { runtime, settings, replica_set, store, .. } = parts;
         let addrs = addresses::split(&settings.broker.controller_addr).map(str::to_owned).collect();
-        Arc::new(Self { runtime, client, addrs: Mutex::new(addrs), leader: Mutex::default() })
+        Arc::new(Self {
+            runtime: runtime.clone(),
+            client,
+            addrs: Mutex::new(addrs),
+            leader: Mutex::default(),
+            replica_set: replica_set.clone(),
+            store: store.clone(),
+        })
     }
 
     fn addrs(&self) -> BTreeSet<String> {
@@ -95,8 +108,24 @@ impl Controllers {
         header: &H,
         body: Vec<u8>,
     ) -> anyhow::Result<(H::Response, Bytes)> {
+        Ok(self.call_with_id(header, body).await?.0)
+    }
+
+    /// Like [`call`](Self::call). Also returns the replica set id in the answer.
+    pub async fn call_with_id<H: Request>(
+        &self,
+        header: &H,
+        body: Vec<u8>,
+    ) -> anyhow::Result<((H::Response, Bytes), Option<ReplicaSetId>)> {
         let leader = self.leader().await?;
-        let answer = self.client.request_with_body(&leader, header, body, CALL_MS).await;
+        let mut request = Command::request(header).with_body(body);
+        if let Some(id) = self.replica_set.settled_id(&self.store) {
+            request.fields.push(ReplicaSetId::FIELD, id.to_string());
+        }
+        let answer = self.client.call(&leader, request, CALL_MS).await.and_then(|answer| {
+            let id = answer.fields.get(ReplicaSetId::FIELD).and_then(|id| id.parse().ok());
+            Ok((read_answer::<H>(&leader, answer)?, id))
+        });
         answer.map_err(anyhow::Error::from).inspect_err(|error| {
             if refusal(error).is_none_or(|code| code == ResponseCode::ControllerNotLeader) {
                 *lock(&self.leader) = None;

@@ -10,11 +10,12 @@ use skua_broker::{IS_LEARNER, LACKS_SPACE, Succession};
 use skua_ha::{EpochStart, Epochs, SyncRules, SyncSet};
 use skua_protocol::body::{EpochCache, ReplicaIdentity};
 use skua_protocol::request::{ExchangeBrokerHaInfo, GetBrokerEpochCache};
-use skua_protocol::{Command, json};
+use skua_protocol::{Command, ReplicaSetId, json};
 
 use super::controllers::CALL_MS;
 use super::requests::View;
 use super::{Parts, Shared};
+use crate::replica_set::id_at;
 use crate::role::Promotion;
 use crate::runtime::{Instant, Task};
 
@@ -108,7 +109,14 @@ async fn log_of(shared: &Shared, other: &ReplicaIdentity) -> anyhow::Result<Othe
     let epochs: Epochs = entries
         .map(|entry| EpochStart { epoch: entry.epoch, start: entry.start_offset as u64 })
         .collect();
-    let rank = epochs.rank(cache.max_offset.max(0) as u64);
+    let mut rank = epochs.rank(cache.max_offset.max(0) as u64);
+    // Java's controllers also list brokers of another replica set. These have none of our records.
+    let own = shared.parts.replica_set.settled_id(&shared.parts.store);
+    if own.is_some()
+        && ReplicaSetId::conflict(own, id_at(&shared.client, addr, CALL_MS).await?).is_some()
+    {
+        rank = (None, 0);
+    }
     let [is_learner, lacks_space] =
         [IS_LEARNER, LACKS_SPACE].map(|field| answer.fields.get(field).is_some());
     Ok(OtherLog { id: other.broker_id, rank, is_learner, lacks_space })
@@ -119,6 +127,10 @@ pub(super) async fn begin(shared: &Arc<Shared>, id: i64, view: View) -> anyhow::
     let runtime = &shared.parts.runtime;
     let _changing =
         shared.parts.log.changing.try_lock().ok().context("the log is being changed")?;
+    // The master of a new store, or of a store of RocketMQ, continues the replica set.
+    if let Some(id) = view.replica_set_id.filter(|id| shared.parts.replica_set.id() != Some(*id)) {
+        shared.parts.replica_set.adopt(id).await?;
+    }
     let (leading, epoch) = (shared.clone(), view.epoch);
     let is_first = epoch == 1 && !shared.parts.store.recovered().was_killed;
     let promotion = Promotion {

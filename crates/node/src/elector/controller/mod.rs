@@ -14,15 +14,17 @@ mod roles;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skua_broker::Broker;
+use skua_broker::{Broker, SlaveView};
 use skua_config::Settings;
+use skua_protocol::ResponseCode;
 use skua_store::{Store, StoreOptions};
 use tokio::sync::{Mutex, watch};
 
+use crate::replica_set::ReplicaSet;
 use crate::replication::EpochLog;
 use crate::role::RoleChanger;
 use crate::runtime::{Client, Runtime, Task};
-use controllers::Controllers;
+use controllers::{Controllers, refusal};
 use identity::Identity;
 use power_loss::PowerLoss;
 use roles::Roles;
@@ -37,6 +39,7 @@ pub struct Parts {
     pub broker: Arc<Broker>,
     pub store: Arc<Store>,
     pub log: Arc<EpochLog>,
+    pub replica_set: Arc<ReplicaSet>,
     pub role: Arc<RoleChanger>,
     pub settings: Arc<Settings>,
     pub runtime: Runtime,
@@ -75,7 +78,7 @@ impl Member {
         let power_loss =
             PowerLoss::at_start(&runtime, &parts.settings, parts.store.recovered().was_killed)?;
         let client = runtime.client();
-        let controllers = Controllers::new(runtime.clone(), &parts.settings, client.clone());
+        let controllers = Controllers::new(&parts, client.clone());
         let mut tasks = Vec::new();
         if parts.settings.broker.fetch_controller_addr_by_dns_lookup {
             tasks.push(runtime.spawn(controllers.clone().follow_dns()));
@@ -104,8 +107,21 @@ async fn run(shared: Arc<Shared>, roles: Arc<Mutex<Roles>>) {
     let runtime = &shared.parts.runtime;
     let mut said = String::new();
     let mut unsettled_pause = PAUSE_MIN;
+    let mut was_refused = false;
     loop {
         let stepped = roles.lock().await.step().await;
+        // Only an operator can end this refusal, so `/ready` shows it.
+        let is_lasting =
+            |error: &&_| refusal(error) == Some(ResponseCode::ControllerInvalidRequest);
+        let error = stepped.as_ref().err().filter(is_lasting).map(crate::text::with_causes);
+        let diverged = error.is_some();
+        if std::mem::replace(&mut was_refused, diverged) || diverged {
+            shared.parts.broker.set_slave_view(SlaveView {
+                error,
+                diverged,
+                ..SlaveView::default()
+            });
+        }
         let pause = match stepped {
             Ok(true) => {
                 said.clear();

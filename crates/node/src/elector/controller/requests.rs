@@ -6,7 +6,7 @@ use skua_protocol::request::{
     BrokerHeartbeat, ControllerAlterSyncStateSet, ControllerElectMaster, ControllerGetReplicaInfo,
     ControllerGetSyncStateData,
 };
-use skua_protocol::{Millis, ResponseCode, json};
+use skua_protocol::{Millis, ReplicaSetId, ResponseCode, json};
 
 use super::Shared;
 use super::controllers::refusal;
@@ -18,6 +18,8 @@ pub(super) struct View {
     pub master: Option<(i64, String)>,
     pub set: SyncStateSet,
     pub asked_at: Millis,
+    /// Only the controllers of Skua record this id.
+    pub replica_set_id: Option<ReplicaSetId>,
 }
 
 /// The kinds of request 1002.
@@ -44,6 +46,11 @@ impl Shared {
             confirm_offset: Some(store.confirmed().0 as i64),
             heartbeat_timeout_millis: Some(keys.controller_timeout_ms),
             election_priority: Some(keys.broker_election_priority),
+            replica_set_id: self
+                .parts
+                .replica_set
+                .settled_id(store)
+                .map(|id| id.to_string().into()),
         }
     }
 
@@ -51,12 +58,14 @@ impl Shared {
         let asked_at = self.parts.log.now();
         let ask =
             ControllerGetReplicaInfo { broker_name: Some(self.identity.name.as_str().into()) };
-        let (answer, body) = self.controllers.call(&ask, Vec::new()).await?;
+        let ((answer, body), replica_set_id) =
+            self.controllers.call_with_id(&ask, Vec::new()).await?;
         Ok(View {
             epoch: answer.master_epoch.context("the controller names no master epoch")?,
             master: answer.master_broker_id.zip(answer.master_address.map(String::from)),
             set: json::from_slice(&body)?,
             asked_at,
+            replica_set_id,
         })
     }
 

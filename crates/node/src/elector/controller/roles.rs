@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
-use skua_broker::{IS_SKUA, Role};
+use skua_broker::{IS_SKUA, MasterAddresses, Role};
 use skua_protocol::body::ReplicaIdentity;
 use skua_protocol::request::{ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, TakeOver};
 use skua_protocol::{Command, ResponseCode};
@@ -17,7 +17,6 @@ use super::controllers::{CALL_MS, Heartbeats, has_no_effect, refusal};
 use super::power_loss::PowerLoss;
 use super::requests::{Election, View};
 use super::{PAUSE_MIN, Parts, Shared, master};
-use crate::known_master::MasterAddresses;
 use crate::role::{ClosedLog, HandoverError};
 use crate::runtime::{Instant, Task};
 
@@ -74,6 +73,7 @@ impl Roles {
         };
         if is_forgotten {
             self.resign(id).await;
+            shared.parts.role.restart_epochs();
             *self = Self::new(shared, self.power_loss.clone());
             bail!("the controller has lost its data, so this broker registers again");
         }
@@ -211,10 +211,13 @@ impl Roles {
         // The address is missing until the other broker has become master.
         if let Some(ha) = answer.header::<ExchangeBrokerHaInfoResponse>()?.master_ha_address {
             let is_java = answer.fields.get(IS_SKUA).is_none();
-            log.follow(view.epoch, is_java);
+            log.follow(is_java);
             // A Java master waits for ever for a slave that stops while it joins the set.
             let ha = (!(is_java && self.is_leaving)).then(|| ha.into());
-            role.set_master(MasterAddresses { ha, address: Some(address) });
+            role.set_master(
+                Some(view.epoch.into()),
+                MasterAddresses { ha, address: Some(address) },
+            );
         }
         Ok(false)
     }

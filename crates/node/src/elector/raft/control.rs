@@ -284,11 +284,11 @@ fn show(status: &Status) -> RaftStatus {
         lag_bytes: peer.lag,
         is_copied_to: peer.copies,
         lacks_space: peer.lacks_space,
-        trouble: status
-            .troubles
+        error: status
+            .peer_errors
             .iter()
             .find(|(id, _)| *id == peer.id)
-            .map(|(_, trouble)| trouble.clone()),
+            .map(|(_, error)| error.clone()),
     });
     RaftStatus {
         group: status.group.clone(),

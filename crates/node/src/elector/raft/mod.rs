@@ -162,10 +162,9 @@ impl Raft {
     /// The check for connections to the leader's port for clients. `None` with access control but
     /// without an account for brokers, because the leader would refuse the question.
     pub fn leader_check(&self, auth: &PeerAuth) -> Option<Arc<dyn ServerCheck>> {
-        let may_ask = !auth.guarded || auth.account.is_some();
         let (member, runtime) = (self.handle.clone(), self.runtime.clone());
         let check = SameGroup { member, account: auth.account.clone(), runtime };
-        may_ask.then(|| Arc::new(check) as _)
+        auth.may_ask().then(|| Arc::new(check) as _)
     }
 
     pub fn control(&self) -> Arc<Control> {

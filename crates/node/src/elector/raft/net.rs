@@ -116,7 +116,7 @@ pub struct PeerNetwork {
     /// Changes when a leader has named its address for clients, or sends the versions of its tables.
     pub news: watch::Sender<Option<(PeerId, Versions)>>,
     held: Arc<AtomicUsize>,
-    places: Arc<PeerConnections>,
+    permits: Arc<PeerConnections>,
     /// The hash of the group's name.
     group: u64,
 }
@@ -142,7 +142,7 @@ impl PeerNetwork {
             clients: Mutex::default(),
             news: watch::Sender::new(None),
             held: Arc::default(),
-            places: Arc::default(),
+            permits: Arc::default(),
             group,
         })
     }
@@ -254,11 +254,11 @@ impl PeerNetwork {
 
     fn enter(&self, addr: SocketAddr) -> Option<PeerPermit> {
         let addr = canonical(addr);
-        let place = self.places.enter(addr.ip(), self.is_member_at(addr.ip()));
-        if place.is_none() {
+        let permit = self.permits.enter(addr.ip(), self.is_member_at(addr.ip()));
+        if permit.is_none() {
             tracing::warn!(%addr, "a connection was refused, because members have all places");
         }
-        place
+        permit
     }
 
     /// The task of a new connection; `None` if the connection is refused.
@@ -267,14 +267,14 @@ impl PeerNetwork {
         Accepted { remote, stream, .. }: Accepted,
         member: I,
     ) -> Option<impl Future<Output = ()> + use<I>> {
-        let (place, addr) = (self.enter(remote)?, canonical(remote));
+        let (permit, addr) = (self.enter(remote)?, canonical(remote));
         Some(async move {
             let received = async {
                 let stream = self.runtime.timeout(GREETING, stream).await??;
-                self.receive_all(stream, &member, &place).await
+                self.receive_all(stream, &member, &permit).await
             };
             let received = async { received.await.unwrap_or_else(|error| log_end(addr, &error)) };
-            place.serve(received).await;
+            permit.serve(received).await;
         })
     }
 
@@ -312,7 +312,7 @@ impl PeerNetwork {
         self: &Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin,
         member: &impl Inbox,
-        place: &PeerPermit,
+        permit: &PeerPermit,
     ) -> io::Result<()> {
         let runtime = &self.runtime;
         let mut stream = BufReader::with_capacity(256 << 10, stream);
@@ -329,13 +329,13 @@ impl PeerNetwork {
             .await??;
         if self.auth.guarded && self.auth.account.is_some() {
             // It has proved the brokers' account.
-            place.prove();
+            permit.prove();
         }
         if magic != *MAGIC {
             return Err(io::Error::other("the other side is not a member of a Skua group"));
         }
         let connection = Arc::new(runtime.timeout(GREETING, self.greeted(&mut stream)).await??);
-        place.prove();
+        permit.prove();
         let received = self.receive(stream, &connection, member).await;
         connection.has_ended.store(true, Ordering::SeqCst);
         let has_left = {

@@ -80,9 +80,10 @@ pub fn warn_of_members(settings: &Settings, status: &Status) {
     if let Some(warning) = too_few(voters).filter(|_| !is_controller) {
         tracing::warn!(members = voters, "{warning}; use three or five");
     }
-    let (key, listed) = match is_controller {
-        true => ("controllerDLegerPeers", &settings.controller.peers),
-        false => ("dLegerPeers", &settings.store.dleger_peers),
+    let (key, listed) = if is_controller {
+        ("controllerDLegerPeers", &settings.controller.peers)
+    } else {
+        ("dLegerPeers", &settings.store.dleger_peers)
     };
     let Some(Ok(listed)) = listed.as_deref().map(members::parse) else {
         return;

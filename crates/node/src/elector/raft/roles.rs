@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skua_broker::{Broker, SlaveView, Succession};
+use skua_broker::{Broker, MasterAddresses, SlaveView, Succession};
 use skua_raft::{PeerId, Role};
 use tokio::sync::watch;
 
 use super::net::PeerNetwork;
-use crate::known_master::MasterAddresses;
+use crate::known_master::KnownMaster;
 use crate::replication::{MasterNews, tables};
 use crate::role::{Promotion, RoleChanger};
 use crate::runtime::{Runtime, Task};
@@ -34,7 +34,7 @@ pub fn follow_group(
         net: net.clone(),
         news: news.clone(),
     };
-    let (copying, addresses) = (role.broker.clone(), role.master.addresses.subscribe());
+    let (copying, addresses) = (role.broker.clone(), KnownMaster::of(role.broker.clone()));
     let copy = tables::copy_while_slave(runtime.clone(), copying, addresses, news.subscribe());
     vec![
         runtime.spawn(applier.run(changes.clone())),
@@ -100,7 +100,7 @@ impl Applier {
         let is_known = leader.is_none() || address.is_some();
         let (connected, heard) = (address.is_some(), self.runtime.now());
         role.broker.set_slave_view(SlaveView { connected, heard, ..SlaveView::default() });
-        role.set_master(MasterAddresses { ha: None, address });
+        role.set_master(None, MasterAddresses { ha: None, address });
         if let Role::Follower { .. } = elected {
             role.follow(id).await;
         }

@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 
 use skua_acl::Credentials;
 use skua_broker::GROUP_ORIGIN;
-use skua_protocol::request::GetBrokerHaStatus;
 use skua_protocol::{Command, ResponseCode};
 use skua_remoting::ServerCheck;
 
 use super::control::origin_text;
 use super::member::Handle;
+use crate::replica_set::signed_question;
 use crate::runtime::Runtime;
 
 pub(super) struct SameGroup {
@@ -29,12 +29,7 @@ impl std::fmt::Debug for SameGroup {
 
 impl ServerCheck for SameGroup {
     fn request(&self, to: SocketAddr) -> Command {
-        let mut request = Command::request(&GetBrokerHaStatus {});
-        request.fields.push(GROUP_ORIGIN, "true");
-        if let Some(account) = &self.account {
-            account.sign_for(&mut request, to, self.runtime.now());
-        }
-        request
+        signed_question(&self.runtime, self.account.as_ref(), to)
     }
 
     fn judge(&self, answer: &Command) -> Result<(), String> {

@@ -99,8 +99,8 @@ fn decoded(command: &Command) {
 
 /// Checks that reading a send without copies gives the same result.
 fn read_in_place(command: &Command) {
-    let short = SendHeader::read(RequestCode::SendMessageV2, command);
-    let long = SendHeader::read(RequestCode::SendMessage, command);
+    let short = SendHeader::read(RequestCode::SendMessageV2, &command.fields);
+    let long = SendHeader::read(RequestCode::SendMessage, &command.fields);
     let owned = command.header::<SendMessageV2>();
     let broker_name = owned.as_ref().ok().and_then(|send| send.broker_name.clone());
     let whole = command.header_in_place::<SendMessageV2<&str>>();

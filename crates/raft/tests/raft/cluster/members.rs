@@ -42,7 +42,7 @@ impl Cluster {
     /// The members as the leader knows them.
     pub fn members(&self) -> Vec<u64> {
         let leader = self.leader().expect("somebody leads");
-        let life = self.nodes[&leader].life.as_ref().expect("it lives");
-        life.group.status().peers.iter().map(|peer| peer.id.0).collect()
+        let incarnation = self.nodes[&leader].incarnation.as_ref().expect("it lives");
+        incarnation.group.status().peers.iter().map(|peer| peer.id.0).collect()
     }
 }

@@ -147,9 +147,9 @@ impl Cluster {
         let (now, expires) = (self.now, self.expires);
         let Some(node) = self.nodes.get_mut(&id) else { return };
         node.start(options, now, expires, &self.copies);
-        if let Some(life) = &node.life {
+        if let Some(incarnation) = &node.incarnation {
             let mut copies = self.copies.lock().expect("nobody panics with it");
-            copies.insert(id, Arc::downgrade(&life.store));
+            copies.insert(id, Arc::downgrade(&incarnation.store));
         }
         self.after(id);
     }
@@ -224,9 +224,9 @@ impl Cluster {
             self.crash(id, how);
             return;
         }
-        let Some(life) = &mut node.life else { return };
-        let effects = life.group.effects();
-        let status = life.group.status();
+        let Some(incarnation) = &mut node.incarnation else { return };
+        let effects = incarnation.group.effects();
+        let status = incarnation.group.status();
         if status.diverged {
             assert!(self.may_diverge, "n{id} has diverged, but no majority has lost entries");
             self.new_stores += 1;
@@ -240,23 +240,29 @@ impl Cluster {
                 Effect::Sync { number } => {
                     let slow = self.random.one_in(200);
                     let takes = 1 + self.random.below(if slow { 400 } else { 6 }) as i64;
-                    if let Some(life) = self.nodes.get_mut(&id).and_then(|n| n.life.as_mut()) {
-                        let after = life.syncs.back().map_or(self.now, |(_, at)| *at);
-                        life.syncs.push_back((number, after.max(self.now + takes)));
+                    if let Some(incarnation) =
+                        self.nodes.get_mut(&id).and_then(|n| n.incarnation.as_mut())
+                    {
+                        let after = incarnation.syncs.back().map_or(self.now, |(_, at)| *at);
+                        incarnation.syncs.push_back((number, after.max(self.now + takes)));
                     }
                 }
                 Effect::Read { number, read } => {
                     let takes = 1 + self.random.below(40) as i64;
-                    if let Some(life) = self.nodes.get_mut(&id).and_then(|n| n.life.as_mut()) {
-                        let after = life.reads.back().map_or(self.now, |(.., at)| *at);
-                        life.reads.push_back((number, read, after.max(self.now + takes)));
+                    if let Some(incarnation) =
+                        self.nodes.get_mut(&id).and_then(|n| n.incarnation.as_mut())
+                    {
+                        let after = incarnation.reads.back().map_or(self.now, |(.., at)| *at);
+                        incarnation.reads.push_back((number, read, after.max(self.now + takes)));
                     }
                 }
                 Effect::Role(role) => self.role(id, role),
                 Effect::Committed(end) => {
                     self.note(format!("{} {id} {}", self.now, end.0).as_bytes());
-                    if let Some(life) = self.nodes.get(&id).and_then(|n| n.life.as_ref()) {
-                        self.truth.committed(id, &life.store, end.0);
+                    if let Some(incarnation) =
+                        self.nodes.get(&id).and_then(|n| n.incarnation.as_ref())
+                    {
+                        self.truth.committed(id, &incarnation.store, end.0);
                     }
                 }
             }
@@ -265,12 +271,14 @@ impl Cluster {
 
     fn role(&mut self, id: u64, role: Role) {
         self.note(format!("{} {id} {role:?}", self.now).as_bytes());
-        let Some(life) = self.nodes.get_mut(&id).and_then(|n| n.life.as_mut()) else { return };
-        life.role = role;
+        let Some(incarnation) = self.nodes.get_mut(&id).and_then(|n| n.incarnation.as_mut()) else {
+            return;
+        };
+        incarnation.role = role;
         if let Role::Leader { term } = role {
             self.elections += 1;
             self.truth.leads(id, term);
-            self.truth.check_acknowledged(id, term, &life.store);
+            self.truth.check_acknowledged(id, term, &incarnation.store);
         }
     }
 
@@ -324,7 +332,7 @@ impl Cluster {
     fn step_node(&mut self, id: u64) {
         let now = self.now;
         let Some(node) = self.nodes.get_mut(&id) else { return };
-        if node.life.is_none() {
+        if node.incarnation.is_none() {
             if node.up_at <= now && node.is_wanted {
                 self.start(id);
             }
@@ -339,28 +347,35 @@ impl Cluster {
             self.after(id);
         }
         loop {
-            let Some(life) = self.nodes.get_mut(&id).and_then(|n| n.life.as_mut()) else { return };
-            let Some((number, _)) = life.syncs.front().filter(|(_, at)| *at <= now).copied() else {
+            let Some(incarnation) = self.nodes.get_mut(&id).and_then(|n| n.incarnation.as_mut())
+            else {
+                return;
+            };
+            let Some((number, _)) = incarnation.syncs.front().filter(|(_, at)| *at <= now).copied()
+            else {
                 break;
             };
-            life.syncs.pop_front();
+            incarnation.syncs.pop_front();
             let Some(node) = self.nodes.get_mut(&id) else { return };
-            node.run(|life| {
-                life.store.flush_now()?;
-                life.group.synced(number)
+            node.run(|incarnation| {
+                incarnation.store.flush_now()?;
+                incarnation.group.synced(number)
             });
             self.after(id);
         }
         loop {
-            let Some(life) = self.nodes.get_mut(&id).and_then(|n| n.life.as_mut()) else { return };
-            let due = life.reads.front().filter(|(.., at)| *at <= now).copied();
+            let Some(incarnation) = self.nodes.get_mut(&id).and_then(|n| n.incarnation.as_mut())
+            else {
+                return;
+            };
+            let due = incarnation.reads.front().filter(|(.., at)| *at <= now).copied();
             let Some((number, read, _)) = due else { break };
-            life.reads.pop_front();
+            incarnation.reads.pop_front();
             self.cold_reads += 1;
             let Some(node) = self.nodes.get_mut(&id) else { return };
-            node.run(|life| {
-                life.group.reader().read(read);
-                life.group.read_done(number)
+            node.run(|incarnation| {
+                incarnation.group.reader().read(read);
+                incarnation.group.read_done(number)
             });
             self.after(id);
         }
@@ -372,10 +387,10 @@ impl Cluster {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         node.work(now, dice);
         if ticks {
-            node.run(|life| life.group.tick());
-            node.run(|life| {
-                if let Some(to) = life.group.status().successor {
-                    let _ = life.group.transfer(to);
+            node.run(|incarnation| incarnation.group.tick());
+            node.run(|incarnation| {
+                if let Some(to) = incarnation.group.status().successor {
+                    let _ = incarnation.group.transfer(to);
                 }
                 Ok(())
             });
@@ -401,7 +416,7 @@ impl Cluster {
 
     /// The member that takes appends in the newest term.
     pub fn leader(&self) -> Option<u64> {
-        let leads = |(id, node): (&u64, &Node)| match node.life.as_ref()?.role {
+        let leads = |(id, node): (&u64, &Node)| match node.incarnation.as_ref()?.role {
             Role::Leader { term } => Some((term, *id)),
             _ => None,
         };
@@ -430,7 +445,7 @@ impl Cluster {
             }
         }
         if let Some(node) = self.nodes.get_mut(&id) {
-            node.run(|life| life.group.log_grew());
+            node.run(|incarnation| incarnation.group.log_grew());
         }
         self.after(id);
         true
@@ -444,7 +459,7 @@ impl Cluster {
         };
         let Some(question) = node.ask(floor) else { return false };
         self.questions.push(question);
-        node.run(|life| life.group.log_grew());
+        node.run(|incarnation| incarnation.group.log_grew());
         self.after(id);
         true
     }
@@ -455,9 +470,11 @@ impl Cluster {
         let mut questions = std::mem::take(&mut self.questions);
         questions.retain_mut(|question| {
             let node = self.nodes.get(&question.node).filter(|node| node.paused_until <= self.now);
-            let Some(life) = node.and_then(|node| node.life.as_ref()) else { return true };
+            let Some(incarnation) = node.and_then(|node| node.incarnation.as_ref()) else {
+                return true;
+            };
             let Some(led) = question.poll() else { return true };
-            let (has, floor) = (life.store.confirmed().0, question.floor);
+            let (has, floor) = (incarnation.store.confirmed().0, question.floor);
             assert!(!led || has >= floor, "n{} led, and has {has} of {floor}", question.node);
             self.led += u64::from(led);
             false
@@ -533,13 +550,13 @@ impl Cluster {
             let ends: BTreeSet<_> = wanted
                 .iter()
                 .map(|id| {
-                    cluster.nodes[id].life.as_ref().map(|life| {
-                        let status = life.group.status();
+                    cluster.nodes[id].incarnation.as_ref().map(|incarnation| {
+                        let status = incarnation.group.status();
                         let idle = !status.suspect && status.copying.is_none();
                         (
                             idle,
-                            life.store.confirmed(),
-                            life.store.appended(),
+                            incarnation.store.confirmed(),
+                            incarnation.store.appended(),
                             status.last,
                             status.committed,
                         )
@@ -556,7 +573,7 @@ impl Cluster {
         });
         let stores: Vec<_> = wanted
             .iter()
-            .map(|id| self.nodes[id].life.as_ref().expect("it lives").store.clone())
+            .map(|id| self.nodes[id].incarnation.as_ref().expect("it lives").store.clone())
             .collect();
         for (id, store) in wanted.iter().zip(&stores) {
             while store.dispatch() > 0 {}
@@ -566,10 +583,10 @@ impl Cluster {
     }
 
     pub fn describe(&self) -> String {
-        let each = self.nodes.values().map(|node| match &node.life {
-            Some(life) => {
-                let status = life.group.status();
-                format!("{status:?} log {:?}", life.store.appended())
+        let each = self.nodes.values().map(|node| match &node.incarnation {
+            Some(incarnation) => {
+                let status = incarnation.group.status();
+                format!("{status:?} log {:?}", incarnation.store.appended())
             }
             None => format!("n{} is down until {}: {:?}", node.id, node.up_at - NOW, node.refusal),
         });

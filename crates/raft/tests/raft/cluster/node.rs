@@ -21,7 +21,7 @@ use skua_store::{
 
 pub const TOPICS: [&str; 2] = ["TopicA", "TopicB"];
 
-pub struct Life {
+pub struct Incarnation {
     pub store: Arc<Store>,
     pub group: Group,
     pub role: Role,
@@ -34,7 +34,7 @@ pub struct Life {
 pub struct Node {
     pub id: u64,
     pub disk: SimDisk,
-    pub life: Option<Life>,
+    pub incarnation: Option<Incarnation>,
     /// The number of times that the machine was started.
     pub boots: u8,
     pub up_at: i64,
@@ -142,7 +142,7 @@ impl Node {
         Self {
             id,
             disk,
-            life: None,
+            incarnation: None,
             boots: 0,
             up_at: 0,
             is_wanted: true,
@@ -180,7 +180,7 @@ impl Node {
         match opened {
             Ok(Ok((store, group))) => {
                 let role = Role::Follower { leader: None };
-                self.life = Some(Life {
+                self.incarnation = Some(Incarnation {
                     store,
                     group,
                     role,
@@ -217,7 +217,7 @@ impl Node {
     }
 
     pub fn crash(&mut self, how: Crash) {
-        self.life = None;
+        self.incarnation = None;
         self.waiting.clear();
         self.paused_until = 0;
         self.disk.reboot(how);
@@ -256,12 +256,12 @@ impl Node {
         }
     }
 
-    pub fn run(&mut self, call: impl FnOnce(&mut Life) -> Result<(), GroupError>) {
-        let Some(life) = &mut self.life else { return };
+    pub fn run(&mut self, call: impl FnOnce(&mut Incarnation) -> Result<(), GroupError>) {
+        let Some(incarnation) = &mut self.incarnation else { return };
         if self.failed.is_some() || self.disk.is_down() {
             return;
         }
-        match catch_unwind(AssertUnwindSafe(|| call(life))) {
+        match catch_unwind(AssertUnwindSafe(|| call(incarnation))) {
             Ok(Ok(())) => {}
             Ok(Err(cause)) => {
                 let is_full = ["no storage space", "medium error"]
@@ -282,12 +282,13 @@ impl Node {
 
     /// Gives the group a frame. An empty frame means that the connection has ended.
     pub fn hear(&mut self, from: u64, frame: &[u8]) {
-        self.run(|life| match frame.is_empty() {
-            true => {
-                life.group.peer_disconnected(PeerId(from));
+        self.run(|incarnation| {
+            if frame.is_empty() {
+                incarnation.group.peer_disconnected(PeerId(from));
                 Ok(())
+            } else {
+                incarnation.group.receive(PeerId(from), frame).map(drop)
             }
-            false => life.group.receive(PeerId(from), frame).map(drop),
         });
     }
 
@@ -299,8 +300,8 @@ impl Node {
     /// Does the work of the store's threads.
     pub fn work(&mut self, now: i64, dice: u64) {
         self.disk.set_time(Millis(now));
-        self.run(|life| {
-            let store = &life.store;
+        self.run(|incarnation| {
+            let store = &incarnation.store;
             match dice {
                 0..16 => {
                     store.dispatch();
@@ -344,7 +345,7 @@ impl Node {
 
     /// Asks whether the member still leads. `None` if it does not take appends.
     pub fn ask(&mut self, floor: u64) -> Option<LeadershipQuestion> {
-        let store = &self.life.as_ref()?.store;
+        let store = &self.incarnation.as_ref()?.store;
         let answer = Box::pin(store.confirm_leadership(store.epoch()?));
         Some(LeadershipQuestion { node: self.id, floor, answer })
     }
@@ -357,9 +358,9 @@ impl Node {
         len: usize,
         now: i64,
     ) -> Option<Sent> {
-        let life = self.life.as_mut()?;
-        let term = life.group.status().term;
-        let sent = put(&life.store, self.id, number, topic, queue, len, term, now);
+        let incarnation = self.incarnation.as_mut()?;
+        let term = incarnation.group.status().term;
+        let sent = put(&incarnation.store, self.id, number, topic, queue, len, term, now);
         sent.filter(|_| !self.disk.is_down())
     }
 }

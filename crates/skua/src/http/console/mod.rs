@@ -10,7 +10,7 @@
 //! then let that site read the answers. So the console answers only under addresses, `localhost`
 //! and the configured names.
 
-mod places;
+mod permits;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ use skua_remoting::ClientOptions;
 use tokio::net::TcpListener;
 
 use crate::security::signing;
-use places::CallPermits;
+use permits::CallPermits;
 
 const BODY_MAX: usize = 64 * 1024;
 /// Pause before a refusal, so that nobody can try many passwords.
@@ -53,7 +53,7 @@ const ICON: &str = include_str!("built/icon.svg");
 struct Served {
     watches: Arc<Watches>,
     options: ClientOptions,
-    places: CallPermits,
+    permits: CallPermits,
 }
 
 /// Serves the console until the process ends. Returns its address. `options` are the options of the
@@ -84,8 +84,8 @@ pub fn routes(names: Vec<String>, name_servers: Vec<String>, options: ClientOpti
 fn watched_routes(names: Vec<String>, watches: Watches, options: ClientOptions) -> Router {
     let names = Arc::<[String]>::from(names);
     let options = ClientOptions { hook: None, ..options };
-    let places = CallPermits::default();
-    let served = Arc::new(Served { watches: Arc::new(watches), options, places });
+    let permits = CallPermits::default();
+    let served = Arc::new(Served { watches: Arc::new(watches), options, permits });
     Router::new()
         .route("/", get(|| file("text/html; charset=utf-8", PAGE)))
         .route("/console.js", get(|| file("text/javascript; charset=utf-8", SCRIPT)))
@@ -166,7 +166,7 @@ async fn answer(
     };
     let (account, credentials) = credentials.unzip();
     let ip = from.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |from| from.0);
-    let place = served.places.take(account.as_ref(), ip).await;
+    let place = served.permits.take(account.as_ref(), ip).await;
     let options = ClientOptions { hook: signing(credentials), ..served.options.clone() };
     let console = Console { watches: served.watches.clone(), options, account };
     // The work keeps its place even if the visitor hangs up.
@@ -174,7 +174,7 @@ async fn answer(
         let _place = place;
         let accepted = console.may_look();
         if let Some(account) = &console.account {
-            served.places.note(account, accepted.is_ok());
+            served.permits.note(account, accepted.is_ok());
         }
         accepted.map(|()| work(&console))
     });

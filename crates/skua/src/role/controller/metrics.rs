@@ -43,7 +43,7 @@ impl Watched for WatchedController {
         self.service.failure().into_iter().chain(diverged).collect()
     }
 
-    fn figures(&self) -> Vec<Family> {
+    fn metrics(&self) -> Vec<Family> {
         let (status, store) = (self.service.group.status(), &self.service.store);
         let own = status.peers.iter().find(|peer| peer.id == status.id);
         let (address, id) = (own.map_or("", |own| &own.address), status.id.to_string());

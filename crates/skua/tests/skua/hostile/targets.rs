@@ -25,7 +25,7 @@ impl Watched for Role {
         vec!["it is a test".to_owned()]
     }
 
-    fn figures(&self) -> Vec<Family> {
+    fn metrics(&self) -> Vec<Family> {
         vec![Family::of(metric::BUILD_INFO).with([("version", "\"\n\\")], 1_u32)]
     }
 }

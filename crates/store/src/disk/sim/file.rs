@@ -128,6 +128,6 @@ impl DiskFile for SimFile {
     }
 
     fn sync(&self) -> DiskResult<()> {
-        self.run("sync", |state| state.sync(self.inode))
+        self.disk.stalling(&self.path, || self.run("sync", |state| state.sync(self.inode)))
     }
 }

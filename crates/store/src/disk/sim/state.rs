@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use skua_protocol::Millis;
 
-use super::{Crash, Faults};
+use super::{Crash, Faults, Stall};
 
 /// A disk writes a sector as a whole or not at all.
 const SECTOR: u64 = 512;
@@ -17,6 +17,7 @@ const SECTOR: u64 = 512;
 pub(super) struct State {
     random: u64,
     pub faults: Faults,
+    pub stall: Option<Stall>,
     /// The machine has crashed: every call fails until the next boot.
     pub down: bool,
     /// Counts boots. Files that were opened before the last one cannot be used.
@@ -126,6 +127,7 @@ impl State {
         Self {
             random: seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1,
             faults: Faults::default(),
+            stall: None,
             down: false,
             boot: 0,
             names: BTreeMap::new(),
@@ -269,9 +271,10 @@ impl State {
             None => false,
         };
         let is_whole = !crashes && !fails;
-        let kept = match is_whole {
-            true => self.journal.len(),
-            false => self.below(self.journal.len() as u64 + 1) as usize,
+        let kept = if is_whole {
+            self.journal.len()
+        } else {
+            self.below(self.journal.len() as u64 + 1) as usize
         };
         for change in self.journal.drain(..kept) {
             change.apply(&mut self.durable_names);
@@ -316,6 +319,7 @@ impl State {
         self.boot += 1;
         self.down = false;
         self.faults = Faults::default();
+        self.stall = None;
         self.locks.clear();
         if crash == Crash::Process {
             return;

@@ -16,9 +16,9 @@ pub use entry::HEAD_LEN;
 pub use positions::Positions;
 
 use super::{Directory, Pieces};
-use crate::commit_log::{base_of, dirty_bytes};
-use crate::consume_queue::is_storable_topic;
+use crate::commit_log::dirty_bytes;
 use crate::disk::{Disk, DiskError, DiskFile, DiskResult};
+use crate::file_names::{base_of, is_storable_topic};
 use entry::{DecodedEntry, Head, decode};
 
 const PREFIX: &str = "dledger-";
@@ -55,7 +55,7 @@ pub struct DLedger {
     files: Vec<DataFile>,
     file_size: u64,
     committed: Option<u64>,
-    held: Option<(u64, Pieces)>,
+    open_file: Option<(u64, Pieces)>,
 }
 
 /// An entry and its record.
@@ -107,7 +107,14 @@ impl Directory {
             None => committed(&*self.disk, &noted[1])?,
             noted => noted,
         };
-        Ok(DLedger { disk: Arc::clone(&self.disk), id, files, file_size, committed, held: None })
+        Ok(DLedger {
+            disk: Arc::clone(&self.disk),
+            id,
+            files,
+            file_size,
+            committed,
+            open_file: None,
+        })
     }
 }
 
@@ -246,10 +253,10 @@ impl DLedger {
             return Ok(None);
         };
         let at = position - file.base;
-        if self.held.as_ref().is_none_or(|(base, _)| *base != file.base) {
-            self.held = Some((file.base, Pieces::new(self.disk.open_read(&file.path)?)));
+        if self.open_file.as_ref().is_none_or(|(base, _)| *base != file.base) {
+            self.open_file = Some((file.base, Pieces::new(self.disk.open_read(&file.path)?)));
         }
-        let Some((_, pieces)) = &mut self.held else { return Ok(None) };
+        let Some((_, pieces)) = &mut self.open_file else { return Ok(None) };
         let bytes = pieces.bytes(at, HEAD_LEN)?;
         Ok(match decode(bytes, position, self.file_size - at) {
             DecodedEntry::Entry(head) => Some(head.index),
@@ -281,7 +288,7 @@ impl DLedger {
         for stretch in file.data(0)? {
             let mut from = stretch.start;
             while from < stretch.end.min(self.file_size) {
-                let to = stretch.end.min(self.file_size).min(from + super::STEP as u64);
+                let to = stretch.end.min(self.file_size).min(from + crate::file_walk::STEP as u64);
                 buffer.resize((to - from) as usize, 0);
                 file.read_at(&mut buffer, from)?;
                 if let Some(place) = buffer.iter().position(|byte| *byte != 0) {

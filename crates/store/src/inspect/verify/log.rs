@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 use skua_protocol::properties::INNER_BASE;
 use skua_protocol::record::Record;
+use skua_protocol::{QueueId, TopicQueue};
 
 use super::Verify;
-use crate::consume_queue::{BATCH_ENTRY_LEN, ENTRY_LEN, has_place};
+use crate::consume_queue::tags_code;
+use crate::consume_queue::{BATCH_ENTRY_LEN, ENTRY_LEN, gets_queue_entry};
 use crate::disk::DiskResult;
-use crate::dispatch::tags_code;
 use crate::inspect::{Piece, QueueEntry};
 
 /// Maximum number of cached blocks of queue files while the log is read: 16 MiB.
@@ -89,7 +90,7 @@ impl Verify<'_> {
 
     /// Checks that the record has a correct entry in its queue.
     fn record(&mut self, offset: u64, record: &Record<'_>) -> DiskResult<()> {
-        if !has_place(record.sys_flag()) {
+        if !gets_queue_entry(record.sys_flag()) {
             return Ok(());
         }
         let (Ok(id), Ok(index)) =
@@ -97,7 +98,7 @@ impl Verify<'_> {
         else {
             return Ok(());
         };
-        let key = (record.topic().to_owned(), id);
+        let key = TopicQueue { topic: record.topic().to_owned(), queue: QueueId(id) };
         if self.queues.get(&key).is_some_and(|seen| seen.files.is_batch) {
             return self.batch_record(offset, record, key, index);
         }
@@ -116,7 +117,7 @@ impl Verify<'_> {
         let Some(seen) = self.queues.get(&key) else { return Ok(()) };
         let byte = index * ENTRY_LEN as u64;
         let is_covered = seen.files.files.first().is_some_and(|(base, _)| *base <= byte);
-        let (path, position) = seen.files.place(index);
+        let (path, position) = seen.files.location(index);
         let slot = self.entry(index, false, &path, position)?;
         let levels = &self.directory.options.delay_levels;
         let Some(slot) = slot else {
@@ -152,14 +153,14 @@ impl Verify<'_> {
         &mut self,
         offset: u64,
         record: &Record<'_>,
-        key: (String, u32),
+        key: TopicQueue<String>,
         index: u64,
     ) -> DiskResult<()> {
         let known = self.checkpoint.own.map_or(0, |own| own.dispatched);
         loop {
             let Some(seen) = self.queues.get(&key) else { return Ok(()) };
             let (next, is_first) = (seen.next, seen.next == seen.files.first());
-            let (path, position) = seen.files.place(next);
+            let (path, position) = seen.files.location(next);
             let entry = self.entry(next, true, &path, position)?;
             // Java writes no entries for records without this property.
             let is_due = offset < known && record.properties().get(INNER_BASE).is_some();

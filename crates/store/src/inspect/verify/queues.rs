@@ -5,10 +5,10 @@ use std::ops::ControlFlow;
 use skua_protocol::properties::INNER_NUM;
 
 use super::{Seen, Verify};
-use crate::commit_log::base_of;
 use crate::consume_queue::inner_messages;
+use crate::consume_queue::tags_code;
 use crate::disk::DiskResult;
-use crate::dispatch::tags_code;
+use crate::file_names::base_of;
 use crate::inspect::{QueueEntry, QueueFiles};
 use crate::multi_dispatch::is_lmq;
 
@@ -16,10 +16,10 @@ impl Verify<'_> {
     /// Reports queues that begin after the first of their records, because files or whole folders
     /// are missing.
     pub(super) fn lacking(&mut self) {
-        for ((topic, id), (index, offset)) in std::mem::take(&mut self.lacking) {
+        for (key, (index, offset)) in std::mem::take(&mut self.lacking) {
             let root = self.directory.options.root.join("consumequeue");
-            let dir = root.join(&topic).join(id.to_string());
-            let first = self.queues.get(&(topic, id)).filter(|seen| !seen.files.files.is_empty());
+            let dir = root.join(&key.topic).join(key.queue.to_string());
+            let first = self.queues.get(&key).filter(|seen| !seen.files.files.is_empty());
             let first =
                 first.map(|seen| (seen.files.dir.clone(), seen.files.first(), seen.files.is_batch));
             let Some((dir, first, is_batch)) = first else {
@@ -94,7 +94,7 @@ impl Verify<'_> {
             ControlFlow::Continue(())
         })?;
         for entry in disorder {
-            let (path, position) = seen.files.place(entry.index);
+            let (path, position) = seen.files.location(entry.index);
             self.damage(path, position, "does not follow the entry before");
         }
         if counted == seen.matched && !seen.files.is_batch {
@@ -109,7 +109,7 @@ impl Verify<'_> {
         })?;
         for entry in all {
             if let Some(what) = self.wrong_entry(&seen.files, entry)? {
-                let (path, position) = seen.files.place(entry.index);
+                let (path, position) = seen.files.location(entry.index);
                 if entry.physical_offset >= end && !self.was_closed {
                     self.note(path, position, what);
                 } else {

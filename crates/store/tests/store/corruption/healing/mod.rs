@@ -127,9 +127,12 @@ fn consume(store: &Store, queue: u32, filters: bool) -> Vec<u8> {
 fn files_in(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
     let listed = disk.list(dir).expect("listed").into_iter();
     listed
-        .flat_map(|entry| match entry.is_dir {
-            true => files_in(disk, &dir.join(entry.name)),
-            false => vec![dir.join(entry.name)],
+        .flat_map(|entry| {
+            if entry.is_dir {
+                files_in(disk, &dir.join(entry.name))
+            } else {
+                vec![dir.join(entry.name)]
+            }
         })
         .collect()
 }

@@ -1,0 +1,207 @@
+//! The measured figures and their file.
+
+use std::path::Path;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use skua_interop::Kind;
+
+use crate::machine::Machine;
+
+/// Names of figures that are measured once, at the start of a server.
+pub const IDLE_MEMORY: &str = "memory without files, idle";
+pub const FIRST: &str = "start to first acknowledgement, empty";
+
+/// The server that is measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Competitor {
+    /// A server that answers at once and stores nothing, or a bare loop.
+    Floor,
+    /// A server that also reads the header and writes the message to a file.
+    SecondFloor,
+    Java,
+    Skua,
+}
+
+impl Competitor {
+    pub const ALL: [Self; 4] = [Self::Floor, Self::SecondFloor, Self::Java, Self::Skua];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Floor => "floor",
+            Self::SecondFloor => "second floor",
+            Self::Java => "Java",
+            Self::Skua => "Skua",
+        }
+    }
+
+    pub fn is_floor(self) -> bool {
+        matches!(self, Self::Floor | Self::SecondFloor)
+    }
+
+    pub fn of(kind: Kind) -> Self {
+        match kind {
+            Kind::Java => Self::Java,
+            Kind::Skua => Self::Skua,
+        }
+    }
+}
+
+/// One run of one work by one server.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Run {
+    pub per_second: f64,
+    pub p50_ms: f64,
+    pub p99_ms: f64,
+    pub p999_ms: f64,
+    pub longest_ms: f64,
+    /// Messages that the server refused.
+    pub refused: u64,
+    /// CPU seconds of the servers for a million messages.
+    pub cpu_per_million: Option<f64>,
+    /// CPU seconds of the servers, for works that do not count messages.
+    pub cpu_seconds: Option<f64>,
+    /// Memory of the servers at the end of the run: all of it, and without pages of files.
+    pub resident_mib: Option<f64>,
+    pub anonymous_mib: Option<f64>,
+    /// The share of a core that the load generator used; with several processes that of the
+    /// busiest. Near 1 the generator limits the rate as much as the server does.
+    pub generator_busy: Option<f64>,
+    /// The share of the sent messages that consumers got in the same time.
+    pub kept_up: Option<f64>,
+    /// The figure of works that do not measure a rate, in the unit of the work.
+    pub value: Option<f64>,
+    /// Seconds of the run with its preparations.
+    pub took_seconds: f64,
+}
+
+/// A figure that is measured once for each server.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Once {
+    pub name: String,
+    pub competitor: Competitor,
+    pub value: f64,
+    pub unit: String,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Row {
+    pub work: String,
+    pub competitor: Competitor,
+    /// The unit of the runs' `value`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    pub runs: Vec<Run>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Metrics {
+    pub machine: Machine,
+    pub rows: Vec<Row>,
+    pub once: Vec<Once>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed: Vec<Failed>,
+}
+
+/// A work of a server, or the start of a setup, that failed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Failed {
+    pub what: String,
+    pub competitor: Option<Competitor>,
+}
+
+impl Metrics {
+    pub fn read(file: &Path) -> io::Result<Self> {
+        let named = |cause: String| io::Error::other(format!("{}: {cause}", file.display()));
+        let text = fs::read(file).map_err(|cause| named(cause.to_string()))?;
+        serde_json::from_slice(&text).map_err(|cause| named(cause.to_string()))
+    }
+
+    pub fn add(&mut self, (work, unit): (&str, Option<&str>), competitor: Competitor, run: Run) {
+        let same = |row: &&mut Row| row.work == work && row.competitor == competitor;
+        match self.rows.iter_mut().find(same) {
+            Some(row) => row.runs.push(run),
+            None => self.rows.push(Row {
+                work: work.to_owned(),
+                competitor,
+                unit: unit.map(str::to_owned),
+                runs: vec![run],
+            }),
+        }
+    }
+
+    /// Replaces the figure of an earlier start.
+    pub fn set_once(&mut self, name: &str, competitor: Competitor, value: f64, unit: &str) {
+        self.once.retain(|once| once.name != name || once.competitor != competitor);
+        let (name, unit) = (name.to_owned(), unit.to_owned());
+        self.once.push(Once { name, competitor, value, unit });
+    }
+
+    pub fn fail(&mut self, what: &str, competitor: Option<Competitor>) {
+        self.failed.push(Failed { what: what.to_owned(), competitor });
+    }
+
+    pub fn has_failed(&self, what: &str, competitor: Competitor) -> bool {
+        self.failed
+            .iter()
+            .any(|failed| failed.what == what && failed.competitor == Some(competitor))
+    }
+
+    pub fn of(&self, work: &str, competitor: Competitor) -> Option<&Row> {
+        self.rows.iter().find(|row| row.work == work && row.competitor == competitor)
+    }
+
+    pub fn once_of(&self, name: &str, competitor: Competitor) -> Option<&Once> {
+        self.once.iter().find(|once| once.name == name && once.competitor == competitor)
+    }
+
+    /// The number of finished runs.
+    pub fn runs(&self, work: &str, competitor: Competitor) -> usize {
+        self.of(work, competitor).map_or(0, |row| row.runs.len())
+    }
+
+    /// The works in the order of their first runs.
+    pub fn works(&self) -> Vec<&str> {
+        let mut works: Vec<&str> = Vec::new();
+        for row in &self.rows {
+            if !works.contains(&row.work.as_str()) {
+                works.push(&row.work);
+            }
+        }
+        works
+    }
+}
+
+impl Row {
+    pub fn median(&self, of: impl Fn(&Run) -> f64) -> f64 {
+        let sorted = self.sorted(of);
+        let upper = sorted.len() / 2;
+        let lower = (sorted.len() - 1) / 2;
+        f64::midpoint(sorted[lower], sorted[upper])
+    }
+
+    /// The smallest and the largest value.
+    pub fn range(&self, of: impl Fn(&Run) -> f64) -> (f64, f64) {
+        let sorted = self.sorted(of);
+        (sorted[0], sorted[sorted.len() - 1])
+    }
+
+    /// The median, or `None` if a run lacks the value.
+    pub fn median_of(&self, of: impl Fn(&Run) -> Option<f64>) -> Option<f64> {
+        let has = self.runs.iter().all(|run| of(run).is_some());
+        has.then(|| self.median(|run| of(run).unwrap_or(0.0)))
+    }
+
+    /// The median of the runs' `value`.
+    pub fn value(&self) -> Option<f64> {
+        self.median_of(|run| run.value)
+    }
+
+    fn sorted(&self, of: impl Fn(&Run) -> f64) -> Vec<f64> {
+        let mut values: Vec<f64> = self.runs.iter().map(of).collect();
+        values.sort_by(f64::total_cmp);
+        values
+    }
+}

@@ -1,0 +1,92 @@
+//! The functions that a broker needs from the process that runs it.
+
+use std::io;
+
+use skua_config::Settings;
+use skua_ha::Epochs;
+use skua_protocol::body::RouteData;
+use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
+use skua_protocol::service::BoxFuture;
+use skua_protocol::{Command, Millis};
+
+/// Functions of the process that runs the broker.
+pub trait BrokerRuntime: Send + Sync + 'static {
+    /// The time, for events that come without one.
+    fn now(&self) -> Millis;
+    /// Registers the [`changes`](crate::Broker::changes) at the name servers soon, whether or not
+    /// the future is polled. The future ends when a registration that began after this call is
+    /// done, or after a time limit.
+    fn register(&self) -> BoxFuture<()>;
+    /// The topic's route at the name servers; `None` if no name server knows the topic or answers.
+    /// May be some seconds old.
+    fn route(&self, topic: &str) -> BoxFuture<Option<RouteData>>;
+    /// [`run_due`](crate::Broker::run_due) must be called at `at`, which is earlier than it
+    /// returned.
+    fn wake(&self, at: Millis);
+    /// Another broker of the group says where the master is: its address for replication, and for
+    /// requests.
+    fn master_is_at(&self, ha: &str, address: Option<&str>);
+    /// Sends a request to the master of another broker name in the cluster.
+    fn call_broker(
+        &self,
+        name: &str,
+        request: Command,
+        timeout_ms: u64,
+    ) -> BoxFuture<Result<Command, String>>;
+    /// Sends a request to `addr`, which must be a broker of this replica set.
+    fn call(
+        &self,
+        addr: &str,
+        request: Command,
+        timeout_ms: u64,
+    ) -> BoxFuture<Result<Command, CallFailed>>;
+    /// Sends a request to `addr`, which is a broker of another broker name.
+    fn call_other(
+        &self,
+        addr: &str,
+        request: Command,
+        timeout_ms: u64,
+    ) -> BoxFuture<Result<Command, CallFailed>> {
+        self.call(addr, request, timeout_ms)
+    }
+    /// The id of this broker's replica set; `None` before it has one, and in a Raft group.
+    fn replica_set_id(&self) -> Option<skua_protocol::ReplicaSetId> {
+        None
+    }
+    /// Does what `asked` says to the Raft group. Then returns the state of the group as JSON.
+    fn raft_control(&self, asked: RaftControl) -> BoxFuture<Result<Vec<u8>, String>>;
+    /// The state of the group that elects the master, as JSON; `None` if there is no such group.
+    fn group_status(&self) -> Option<BoxFuture<Result<Vec<u8>, String>>> {
+        None
+    }
+    /// Hands this master's role to a slave, or returns why not.
+    fn hand_over(&self, asked: HandOver) -> BoxFuture<Result<HandOverResponse, String>>;
+    /// Takes over the master's role, or returns why not.
+    fn take_over(&self, asked: TakeOver) -> BoxFuture<Result<TakeOverResponse, String>>;
+    /// False if this broker has not heard from its elector for so long that another master may exist.
+    fn has_lease(&self) -> bool {
+        true
+    }
+    /// The epochs of the log; `None` outside of controller mode.
+    fn epochs(&self) -> Option<Epochs> {
+        None
+    }
+    /// Asks the controller for this broker's role soon, if there is a controller.
+    fn ask_controller(&self) {}
+    /// `at` as `yyyy-MM-dd#HH:mm:ss:SSS` in the machine's time zone.
+    fn local_text(&self, at: Millis) -> String;
+    /// Writes the changed keys of `settings` to the configuration file, for the next start. Does
+    /// nothing if the broker was started without a file.
+    fn save_settings(&self, settings: &Settings) -> io::Result<()>;
+}
+
+/// Why a call has no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CallFailed {
+    /// The request was not sent.
+    #[error("{0}")]
+    NotSent(String),
+    /// The request was sent. Nobody knows whether it was served.
+    #[error("{0}")]
+    NoAnswer(String),
+}

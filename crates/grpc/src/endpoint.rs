@@ -1,0 +1,495 @@
+//! State that all calls share, and the way of a call to the broker.
+
+mod clients;
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, RwLock};
+
+use futures_util::future::join_all;
+use skua_protocol::names::{self, SystemTopics};
+use skua_protocol::pushes::Pushes;
+use skua_protocol::request::{
+    ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, GetSubscriptionGroupConfig,
+    GetTopicConfig, PopMessage,
+};
+use skua_protocol::service::{BoxFuture, Outcome, Peer};
+use skua_protocol::{Command, json};
+use tokio::sync::Semaphore;
+
+use crate::brokers::{Brokers, To};
+use crate::calls::Calls;
+use crate::client::{Caller, Client, InFlight, Signed};
+use crate::facts::{Facts, Group, Topic};
+use crate::handle::Handle;
+use crate::message::{MessageLimits, full_name};
+use crate::proto::{Code, Endpoints, MessageQueue, Resource};
+use crate::refusal::Refusal;
+use crate::runtime::{GrpcRuntime, finish};
+
+/// Long bodies that are opened at a time. The threads for this also read the disk.
+const OPENED_MAX: usize = 4;
+
+/// Access control: who calls, and what they may do.
+pub trait Gate: Send + Sync + 'static {
+    /// Checks the signature of a caller at the address `from`. Refuses callers without one, if they need it.
+    fn authenticate(
+        &self,
+        signed: Option<&Arc<Signed>>,
+        from: SocketAddr,
+    ) -> BoxFuture<Result<(), Refusal>>;
+
+    /// Checks a signature that was right earlier, because its user may be gone. A proxy leaves this to the
+    /// brokers.
+    fn check_signature(&self, _signed: Option<&Signed>, _from: IpAddr) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    /// Whether the user may send this request to a broker.
+    fn authorize(
+        &self,
+        signed: Option<&Signed>,
+        request: &Command,
+        from: IpAddr,
+    ) -> Result<(), Refusal>;
+
+    /// Writes the client into a request, so that the broker knows whose rights count.
+    fn identify(&self, signed: Option<&Signed>, client: SocketAddr, request: Command) -> Command;
+}
+
+/// Settings from the configuration.
+#[derive(Clone, Debug)]
+pub struct Options {
+    pub cluster: String,
+    /// Endpoints that every route names. Without them a route names those that the client dialled.
+    pub endpoints: Option<Endpoints>,
+    pub message: MessageLimits,
+    /// Bounds what clients are sent by themselves. Ports of the same server share it.
+    pub pushes: Arc<Pushes>,
+}
+
+pub struct Endpoint {
+    pub(crate) brokers: Arc<dyn Brokers>,
+    pub(crate) runtime: Arc<dyn GrpcRuntime>,
+    pub(crate) gate: Option<Arc<dyn Gate>>,
+    pub(crate) options: Options,
+    system_topics: SystemTopics,
+    facts: Facts,
+    clients: RwLock<HashMap<Key, Arc<Client>>>,
+    /// Clients that made room for others, and have to be ended.
+    forgotten: Mutex<Vec<Arc<Client>>>,
+    /// Places for long bodies that are opened.
+    pub(crate) opening: Arc<Semaphore>,
+    /// Calls that were answered.
+    pub calls: Calls,
+}
+
+/// A client id counts within its user only: nobody takes another's client over by its id.
+type Key = (Option<Arc<str>>, Arc<str>);
+
+impl Endpoint {
+    /// `gate` decides about every call.
+    pub fn new(
+        brokers: Arc<dyn Brokers>,
+        runtime: Arc<dyn GrpcRuntime>,
+        gate: Option<Arc<dyn Gate>>,
+        options: Options,
+    ) -> Arc<Self> {
+        let broker_name = brokers.only().map_or("", |name| &**name);
+        Arc::new(Self {
+            system_topics: SystemTopics::new(&options.cluster, broker_name, None),
+            brokers,
+            runtime,
+            gate,
+            options,
+            facts: Facts::default(),
+            clients: RwLock::default(),
+            forgotten: Mutex::default(),
+            opening: Arc::new(Semaphore::new(OPENED_MAX)),
+            calls: Calls::default(),
+        })
+    }
+
+    /// The listener has served the calls that arrived together.
+    pub fn round_ended(&self) {
+        self.brokers.round_ended();
+    }
+
+    /// Whether the caller may send this request to the broker.
+    pub(crate) fn check_right(&self, caller: &Caller, request: &Command) -> Result<(), Refusal> {
+        let Some(gate) = &self.gate else { return Ok(()) };
+        gate.authorize(caller.signed.as_deref(), request, caller.addr.ip())
+    }
+
+    /// Whether the caller may consume the topic with this group.
+    pub(crate) fn check_consumer(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        group: &str,
+    ) -> Result<(), Refusal> {
+        if self.gate.is_none() {
+            return Ok(());
+        }
+        let pop = PopMessage {
+            topic: topic.into(),
+            consumer_group: group.into(),
+            ..PopMessage::default()
+        };
+        self.check_right(caller, &Command::request(&pop))
+    }
+
+    /// Whether the caller may still have the messages that it has waited for.
+    pub(crate) fn check_after_wait(
+        &self,
+        caller: &Caller,
+        topic: &str,
+        group: &str,
+    ) -> Result<(), Refusal> {
+        let Some(gate) = &self.gate else { return Ok(()) };
+        gate.check_signature(caller.signed.as_deref(), caller.addr.ip())?;
+        self.check_consumer(caller, topic, group)
+    }
+
+    /// Whether the client has the right to a request that the endpoint makes for it.
+    fn check_client(&self, client: &Client, request: &Command) -> Result<(), Refusal> {
+        let Some(gate) = &self.gate else { return Ok(()) };
+        gate.authorize(client.signed().as_deref(), request, client.remote_addr().ip())
+    }
+
+    fn identify(&self, client: &Client, request: Command) -> Command {
+        match &self.gate {
+            Some(gate) => gate.identify(client.signed().as_deref(), client.remote_addr(), request),
+            None => request,
+        }
+    }
+
+    /// Starts a request of a client; its answer is to be awaited by [`finish`](Self::finish).
+    pub(crate) fn start(
+        &self,
+        caller: &Caller,
+        client: &Arc<Client>,
+        to: To<'_>,
+        request: Command,
+    ) -> Result<Outcome, Refusal> {
+        self.check_right(caller, &request)?;
+        let request = Command { language: client.language, ..request };
+        Ok(self.serve(to, client, request))
+    }
+
+    fn serve(&self, to: To<'_>, client: &Arc<Client>, request: Command) -> Outcome {
+        let request = self.identify(client, request);
+        let peer: Arc<dyn Peer> = client.clone();
+        self.brokers.serve(to, &peer, request, self.runtime.now())
+    }
+
+    pub(crate) async fn finish(&self, outcome: Outcome) -> Command {
+        finish(&*self.runtime, outcome).await
+    }
+
+    pub(crate) async fn call(
+        &self,
+        caller: &Caller,
+        client: &Arc<Client>,
+        to: To<'_>,
+        request: Command,
+    ) -> Result<Command, Refusal> {
+        let outcome = self.start(caller, client, to, request)?;
+        Ok(self.finish(outcome).await)
+    }
+
+    /// Sends a request to each of these brokers at the same time.
+    pub(crate) async fn call_each(
+        &self,
+        caller: &Caller,
+        client: &Arc<Client>,
+        brokers: &[Arc<str>],
+        request: &Command,
+    ) -> Result<Vec<Command>, Refusal> {
+        let start = |name: &Arc<str>| self.start(caller, client, To::Named(name), request.clone());
+        let started: Vec<_> = brokers.iter().map(start).collect::<Result<_, _>>()?;
+        Ok(join_all(started.into_iter().map(|outcome| self.finish(outcome))).await)
+    }
+
+    /// A request that the client has not sent, but that the endpoint needs to serve it. It may come after
+    /// the client's end. There are no requests for which the rights of the endpoint count.
+    pub(crate) async fn ask_for(&self, client: &Client, to: To<'_>, request: Command) -> Command {
+        let request = self.identify(client, request);
+        self.finish(self.brokers.ask(to, request, self.runtime.now())).await
+    }
+
+    /// The name of the broker that a client has chosen a queue of.
+    pub(crate) fn broker_of<'a>(
+        &'a self,
+        queue: Option<&'a MessageQueue>,
+    ) -> Result<&'a str, Refusal> {
+        if let Some(only) = self.brokers.only() {
+            return Ok(only);
+        }
+        let named = queue.and_then(|queue| queue.broker.as_ref()).map(|broker| &*broker.name);
+        named.filter(|name| !name.is_empty()).ok_or_else(|| {
+            let text = "the message queue does not name its broker; accepted: a queue of \
+                        QueryRoute or QueryAssignment";
+            Refusal::new(Code::BadRequest, text)
+        })
+    }
+
+    /// The names of the brokers that have queues of these topics.
+    pub(crate) async fn brokers_with(
+        &self,
+        client: &Client,
+        topics: &[String],
+    ) -> Result<Vec<Arc<str>>, Refusal> {
+        if let Some(only) = self.brokers.only() {
+            return Ok(vec![only.clone()]);
+        }
+        let mut names = BTreeSet::new();
+        for topic in topics {
+            match self.topic(client, topic).await {
+                Ok(topic) => names.extend(topic.queues.iter().map(|queues| queues.broker.clone())),
+                Err(refusal) if refusal.code == Code::Unauthorized => return Err(refusal),
+                // A client may subscribe to a topic before the topic exists.
+                Err(_) => {}
+            }
+        }
+        Ok(names.into_iter().collect())
+    }
+
+    /// Leaves out the brokers that have stopped answering, unless no other broker is left.
+    pub(crate) fn without_silent(&self, mut brokers: Vec<Arc<str>>) -> Vec<Arc<str>> {
+        if brokers.iter().any(|broker| !self.brokers.is_silent(broker)) {
+            brokers.retain(|broker| !self.brokers.is_silent(broker));
+        }
+        brokers
+    }
+
+    /// The name of a topic that clients may use.
+    pub(crate) fn topic_name(&self, resource: Option<&Resource>) -> Result<String, Refusal> {
+        let name = full_name(resource);
+        names::check_topic(&name)
+            .map_err(|error| Refusal::new(Code::IllegalTopic, error.to_string()))?;
+        if self.system_topics.contains(&name) {
+            let message = format!("cannot access system topic {name}");
+            return Err(Refusal::new(Code::IllegalTopic, message));
+        }
+        Ok(name)
+    }
+
+    pub(crate) fn group_name(&self, resource: Option<&Resource>) -> Result<String, Refusal> {
+        let name = full_name(resource);
+        let refuse = |message| Refusal::new(Code::IllegalConsumerGroup, message);
+        names::check_group(&name).map_err(|error| refuse(error.to_string()))?;
+        if names::is_system_group(&name) {
+            Err(refuse(format!("cannot use system consumer group {name}")))
+        } else {
+            Ok(name)
+        }
+    }
+
+    /// The topic, or one that its first message will make.
+    pub(crate) async fn topic(&self, client: &Client, name: &str) -> Result<Arc<Topic>, Refusal> {
+        let (now, user) = (self.runtime.now(), client.user());
+        let known = match self.facts.topic(&user, name, now) {
+            Some((topic, false)) => return Ok(topic),
+            old => old,
+        };
+        let question = Command::request(&GetTopicConfig { topic: name.into() });
+        match self.brokers.topic(name, self.identify(client, question)).await {
+            Ok(Some(found)) if found.attributes.is_none() => Ok(Arc::new(Topic::of(found))),
+            Ok(Some(found)) => Ok(self.facts.keep_topic(user, name, Topic::of(found), now)),
+            Ok(None) => Err(self.no_topic(name)),
+            Err(answer) => {
+                let refusal = Refusal::check(&answer).err().unwrap_or_else(|| self.no_topic(name));
+                match known {
+                    // The server that knows more is away.
+                    Some((topic, _)) if refusal.code != Code::Unauthorized => Ok(topic),
+                    _ => Err(refusal),
+                }
+            }
+        }
+    }
+
+    pub(crate) fn no_topic(&self, name: &str) -> Refusal {
+        let who = match self.brokers.only() {
+            Some(broker) => format!("Broker {broker} does not have it"),
+            None => format!("No broker of cluster {} has it", self.options.cluster),
+        };
+        // People search for the beginning of this text.
+        let message = format!(
+            "CODE: 17  DESC: No topic route info in name server for the topic: {name}\n{who}: make it \
+             with `mqadmin updateTopic -n ADDRESS -c CLUSTER -t {name}`"
+        );
+        Refusal::new(Code::TopicNotFound, message)
+    }
+
+    pub(crate) fn facts(&self) -> &Facts {
+        &self.facts
+    }
+
+    /// The group. This can create it, so the client's right is checked first.
+    pub(crate) async fn group(&self, client: &Client, name: &str) -> Result<Arc<Group>, Refusal> {
+        let (now, user) = (self.runtime.now(), client.user());
+        let known = match self.facts.group(&user, name, now) {
+            Some((group, false)) => return Ok(group),
+            old => old,
+        };
+        let request = Command::request(&GetSubscriptionGroupConfig { group: name.into() });
+        self.check_client(client, &request)?;
+        let answer = self.ask_for(client, To::Any, request).await;
+        if let Err(refusal) = Refusal::check(&answer) {
+            return match known {
+                Some((group, _)) if refusal.code == Code::InternalServerError => Ok(group),
+                _ => Err(refusal),
+            };
+        }
+        let config = json::from_slice(&answer.body)
+            .map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?;
+        Ok(self.facts.keep_group(user, name, Group::of(&config), now))
+    }
+}
+
+/// The request that changes when a message is visible again.
+pub(crate) fn change(
+    in_flight: &InFlight,
+    invisible_time: i64,
+    is_uncounted: bool,
+) -> ChangeMessageInvisibleTime {
+    let InFlight { group, topic, handle, lite_topic, .. } = in_flight;
+    ChangeMessageInvisibleTime {
+        consumer_group: group.as_str().into(),
+        topic: handle.stored_topic(topic, group).into(),
+        queue_id: handle.queue,
+        extra_info: handle.receipt().into(),
+        offset: handle.offset,
+        invisible_time,
+        lite_topic: lite_topic.as_deref().map(Into::into),
+        suspend: is_uncounted.then_some(true),
+    }
+}
+
+/// The receipt after such a change.
+pub(crate) fn changed_handle(before: &Handle, answer: &Command) -> Result<Handle, Refusal> {
+    Refusal::check(answer)?;
+    let header: ChangeMessageInvisibleTimeResponse = answer
+        .header()
+        .map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?;
+    Ok(Handle {
+        start: before.offset,
+        pop_time: header.pop_time,
+        invisible_ms: header.invisible_time,
+        revive_queue: header.revive_qid,
+        ..before.clone()
+    })
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+    use futures_util::FutureExt;
+    use skua_protocol::Millis;
+    use skua_protocol::command::Language;
+    use skua_protocol::service::{ConnectionId, Service};
+
+    use super::*;
+    use crate::brokers::OneBroker;
+
+    /// A runtime whose clock stands still.
+    pub struct Still;
+
+    impl GrpcRuntime for Still {
+        fn now(&self) -> Millis {
+            Millis(1_800_000_000_000)
+        }
+
+        fn spawn(&self, _: BoxFuture<()>) {}
+
+        fn blocking(
+            &self,
+            work: Box<dyn FnOnce() -> Outcome + Send>,
+        ) -> BoxFuture<Option<Outcome>> {
+            Box::pin(std::future::ready(Some(work())))
+        }
+    }
+
+    pub fn options() -> Options {
+        let (message, pushes) = <_>::default();
+        Options { cluster: "C".into(), endpoints: None, message, pushes }
+    }
+
+    pub fn caller(user: Option<&str>) -> Caller {
+        let anywhere = SocketAddr::from(([127, 0, 0, 1], 0));
+        let signed = |user: &str| {
+            Arc::new(Signed { user: user.into(), text: "now".into(), signature: "s".into() })
+        };
+        Caller {
+            client_id: "client".into(),
+            language: Language::JAVA,
+            version: 0,
+            addr: anywhere,
+            local_addr: anywhere,
+            deadline: Some(Still.now().plus(20_000)),
+            signed: user.map(signed),
+        }
+    }
+
+    /// Brokers that know the sender of each request, and count requests without one.
+    #[derive(Default)]
+    struct Asked {
+        of_ann: AtomicUsize,
+        others: AtomicUsize,
+    }
+
+    impl Service for Asked {
+        fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, request: Command, _: Millis) -> Outcome {
+            let is_ann = request.fields.get("user") == Some("ann");
+            if is_ann { &self.of_ann } else { &self.others }.fetch_add(1, Relaxed);
+            Outcome::Reply(Command::success().with_body("{}"))
+        }
+
+        fn closed(&self, _: ConnectionId, _: Millis) {}
+    }
+
+    /// The gate of a proxy, which leaves all decisions to the brokers.
+    struct AtBrokers;
+
+    impl Gate for AtBrokers {
+        fn authenticate(
+            &self,
+            _: Option<&Arc<Signed>>,
+            _: SocketAddr,
+        ) -> BoxFuture<Result<(), Refusal>> {
+            Box::pin(std::future::ready(Ok(())))
+        }
+
+        fn authorize(&self, _: Option<&Signed>, _: &Command, _: IpAddr) -> Result<(), Refusal> {
+            Ok(())
+        }
+
+        fn identify(&self, signed: Option<&Signed>, _: SocketAddr, request: Command) -> Command {
+            let mut request = request;
+            request.fields.set("user", signed.map_or("", |signed| &signed.user));
+            request
+        }
+    }
+
+    #[test]
+    fn the_endpoint_asks_about_topics_and_groups_as_the_client() {
+        let brokers = Arc::new(Asked::default());
+        let one = OneBroker::new("broker-a", brokers.clone(), Arc::new(Still), None);
+        let gate = Some(Arc::new(AtBrokers) as Arc<dyn Gate>);
+        let endpoint = Endpoint::new(Arc::new(one), Arc::new(Still), gate, options());
+        let client = |user| endpoint.client(&caller(Some(user))).expect("there is room");
+        let look = |client: &Arc<Client>| {
+            let topic = endpoint.topic(client, "T").now_or_never().expect("at once");
+            let group = endpoint.group(client, "G").now_or_never().expect("at once");
+            assert!(topic.is_ok() && group.is_ok());
+        };
+        let counts = || (brokers.of_ann.load(Relaxed), brokers.others.load(Relaxed));
+        look(&client("ann"));
+        look(&client("ann"));
+        assert_eq!(counts(), (2, 0), "kept for ann");
+        look(&client("eve"));
+        assert_eq!(counts(), (2, 2), "eve's own rights count");
+    }
+}

@@ -1,0 +1,30 @@
+//! The clock and the threads that the process lends to this crate.
+
+use skua_protocol::service::{BoxFuture, Outcome};
+use skua_protocol::{Command, Millis, ResponseCode};
+
+/// The runtime around the endpoint, which has no clock and starts nothing itself.
+pub trait GrpcRuntime: Send + Sync + 'static {
+    fn now(&self) -> Millis;
+    fn spawn(&self, task: BoxFuture<()>);
+    /// Runs work that may wait for the disk. `None` if too much of it waits already.
+    fn blocking(&self, work: Box<dyn FnOnce() -> Outcome + Send>) -> BoxFuture<Option<Outcome>>;
+}
+
+/// Waits for the answer to a request.
+pub(crate) async fn finish(runtime: &dyn GrpcRuntime, mut outcome: Outcome) -> Command {
+    loop {
+        outcome = match outcome {
+            Outcome::Reply(answer) => return answer,
+            Outcome::Later(answer) => return answer.await,
+            Outcome::Blocking(work) => match runtime.blocking(work).await {
+                Some(outcome) => outcome,
+                None => return too_busy(),
+            },
+        }
+    }
+}
+
+pub(crate) fn too_busy() -> Command {
+    Command::error(ResponseCode::SystemBusy, "too many requests wait for the disk")
+}

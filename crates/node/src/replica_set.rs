@@ -1,0 +1,212 @@
+//! The replica set id of a store, for masters with slaves and in controller mode. A Raft group keeps
+//! its id, the origin, in its own files.
+//!
+//! A broker draws the id when it becomes master without one. Its slaves save that id before they copy
+//! anything. The id belongs to the log, so it stays in every change of the role.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::{fmt, io};
+
+use anyhow::Context;
+use skua_acl::Credentials;
+use skua_broker::GROUP_ORIGIN;
+use skua_protocol::request::GetBrokerHaStatus;
+use skua_protocol::sync::lock;
+use skua_protocol::{Command, ReplicaSetId};
+use skua_remoting::{CallError, ServerCheck};
+use skua_store::Store;
+
+use crate::peer_auth::PeerAuth;
+use crate::refill::read_text;
+use crate::runtime::{Client, Runtime};
+
+/// The file in the store's root. It has the id, the word `drawn` or `adopted`, and a CRC of both.
+pub const FILE: &str = "replicaSetId";
+
+/// The replica set that a store belongs to.
+pub struct ReplicaSet {
+    runtime: Runtime,
+    path: PathBuf,
+    /// See [`ReplicaSetId::to_word`]. Readers must not wait for the disk.
+    id: AtomicU64,
+    /// This broker has drawn the id itself.
+    is_drawn: AtomicBool,
+    writing: Mutex<()>,
+}
+
+impl ReplicaSet {
+    /// Reads the id. A new store has none, and neither has a store of RocketMQ or Skua 0.2.0.
+    pub fn open(runtime: &Runtime, root: &Path) -> anyhow::Result<Arc<Self>> {
+        let path = root.join(FILE);
+        let damaged = || {
+            format!(
+                "{} is damaged. Delete this file and start again. The broker then agrees on the id \
+                 with the brokers that have the same log",
+                path.display()
+            )
+        };
+        let text = read_text(&**runtime.disk(), &path)?;
+        let saved = text.map(|text| decode(&text).with_context(damaged)).transpose()?;
+        Ok(Arc::new(Self {
+            runtime: runtime.clone(),
+            id: ReplicaSetId::to_word(saved.map(|(id, _)| id)).into(),
+            is_drawn: saved.is_some_and(|(_, is_drawn)| is_drawn).into(),
+            path,
+            writing: Mutex::default(),
+        }))
+    }
+
+    /// The id that this broker gives to its slaves.
+    pub fn id(&self) -> Option<ReplicaSetId> {
+        ReplicaSetId::from_word(self.id.load(Ordering::SeqCst))
+    }
+
+    /// The id that this broker demands of its master and its controller. A drawn id counts only from
+    /// the first record on, so that a broker which was started as a master by mistake can still join.
+    pub fn settled_id(&self, store: &Store) -> Option<ReplicaSetId> {
+        self.id().filter(|_| !self.is_drawn.load(Ordering::SeqCst) || store.appended().0 > 0)
+    }
+
+    /// Draws an id if the store has none. May wait for the disk. After a failure the broker goes on
+    /// without an id, because consumers must be served from a full disk, too.
+    pub fn draw_if_missing(&self) {
+        let _writing = lock(&self.writing);
+        if self.id().is_some() {
+            return;
+        }
+        let drawn = self.runtime.system().random().map(ReplicaSetId::from_random);
+        if let Err(error) = drawn.and_then(|id| self.save(id, true)) {
+            tracing::warn!(%error, "this master has no replica set id until its next start");
+        }
+    }
+
+    /// Saves the id of another broker or of the controller.
+    pub async fn adopt(self: &Arc<Self>, id: ReplicaSetId) -> io::Result<()> {
+        let (own, before) = (self.clone(), self.id());
+        let adopt = move |_: &Runtime| {
+            let _writing = lock(&own.writing);
+            // The caller may be gone by now, and this broker may be a master.
+            if own.id() != before {
+                return Err(io::Error::other("the replica set id has changed meanwhile"));
+            }
+            own.save(id, false)
+        };
+        self.runtime.spawn_blocking(adopt).await?
+    }
+
+    fn save(&self, id: ReplicaSetId, is_drawn: bool) -> io::Result<()> {
+        let saved = self.runtime.disk().replace(&self.path, encode(id, is_drawn).as_bytes());
+        saved.map_err(io::Error::other)?;
+        self.is_drawn.store(is_drawn, Ordering::SeqCst);
+        self.id.store(ReplicaSetId::to_word(Some(id)), Ordering::SeqCst);
+        tracing::info!(%id, is_drawn, "this store belongs to a replica set now");
+        Ok(())
+    }
+
+    /// The check for connections to the other brokers of this replica set. `None` if they would
+    /// refuse the question.
+    pub fn check(
+        self: &Arc<Self>,
+        store: &Arc<Store>,
+        auth: &PeerAuth,
+    ) -> Option<Arc<dyn ServerCheck>> {
+        let (set, store, account) = (self.clone(), store.clone(), auth.account.clone());
+        auth.may_ask().then(|| Arc::new(SameReplicaSet { set, store, account }) as _)
+    }
+}
+
+fn encode(id: ReplicaSetId, is_drawn: bool) -> String {
+    let content = format!("{id} {}", if is_drawn { "drawn" } else { "adopted" });
+    format!("{content} {:08x}\n", skua_ha::checksum(content.as_bytes()))
+}
+
+fn decode(text: &str) -> Option<(ReplicaSetId, bool)> {
+    let mut words = text.split(' ');
+    let (id, is_drawn) = (words.next()?.parse().ok()?, words.next()? == "drawn");
+    (encode(id, is_drawn).trim_end() == text.trim_end()).then_some((id, is_drawn))
+}
+
+/// Asks a broker for the id of its replica set or the origin of its Raft group.
+fn question() -> Command {
+    let mut request = Command::request(&GetBrokerHaStatus {});
+    request.fields.push(GROUP_ORIGIN, "true");
+    request
+}
+
+/// The question of a [`ServerCheck`], which must sign its request itself.
+pub fn signed_question(
+    runtime: &Runtime,
+    account: Option<&Credentials>,
+    to: SocketAddr,
+) -> Command {
+    let mut request = question();
+    if let Some(account) = account {
+        account.sign_for(&mut request, to, runtime.now());
+    }
+    request
+}
+
+fn id_in(answer: &Command) -> Option<ReplicaSetId> {
+    answer.fields.get(GROUP_ORIGIN)?.parse().ok()
+}
+
+/// The replica set id of the broker at `addr`; `None` if it names none, as a Java broker does.
+pub async fn id_at(
+    client: &Client,
+    addr: &str,
+    limit_ms: u64,
+) -> Result<Option<ReplicaSetId>, CallError> {
+    Ok(id_in(&client.call(addr, question(), limit_ms).await?))
+}
+
+/// Keeps forwarded requests and copies of tables away from a broker of another replica set.
+struct SameReplicaSet {
+    set: Arc<ReplicaSet>,
+    store: Arc<Store>,
+    account: Option<Credentials>,
+}
+
+impl fmt::Debug for SameReplicaSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SameReplicaSet")
+    }
+}
+
+impl ServerCheck for SameReplicaSet {
+    fn request(&self, to: SocketAddr) -> Command {
+        signed_question(&self.set.runtime, self.account.as_ref(), to)
+    }
+
+    fn judge(&self, answer: &Command) -> Result<(), String> {
+        match ReplicaSetId::conflict(self.set.settled_id(&self.store), id_in(answer)) {
+            Some((own, other)) => Err(format!(
+                "this broker belongs to replica set {other}, not to {own}; check namesrvAddr, \
+                 brokerIP1 and DNS"
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_flipped_bit_gives_another_id() {
+        let id = ReplicaSetId::from_random([0xa7; 32]);
+        for is_drawn in [true, false] {
+            let right = encode(id, is_drawn).into_bytes();
+            let read = |bytes: &[u8]| decode(&String::from_utf8_lossy(bytes));
+            assert_eq!(read(&right), Some((id, is_drawn)));
+            for bit in 0..right.len() * 8 {
+                let mut bytes = right.clone();
+                bytes[bit / 8] ^= 1 << (bit % 8);
+                assert!(read(&bytes).is_none_or(|read| read == (id, is_drawn)), "bit {bit}");
+            }
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! An administrator who creates and deletes topics, groups and users, and looks whether the master
+//! still knows each change that was acknowledged.
+
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use skua_protocol::body::SubscriptionGroupConfig;
+use skua_protocol::header::Fields;
+use skua_protocol::request::{
+    AuthCreateUser, AuthDeleteUser, AuthGetUser, DeleteSubscriptionGroup, DeleteTopicInBroker,
+    GetTopicConfig, UpdateAndCreateSubscriptionGroup,
+};
+use skua_protocol::{Command, RequestCode, ResponseCode, json};
+
+use super::admin::topic_creation;
+use super::{Client, TIMEOUT_MS};
+use crate::history::{Table, What};
+use crate::world::START;
+
+/// The number of acknowledged changes that are watched.
+const WATCHED: usize = 4;
+
+/// The last change of a name. Names are not used again, so a change without an answer does no harm.
+struct Change {
+    table: Table,
+    name: String,
+    exists: bool,
+    acknowledged: i64,
+}
+
+/// Changes `tables` until `stops` is true. `master` names a broker that thinks it is master.
+pub async fn change(
+    client: Rc<Client>,
+    tables: Vec<Table>,
+    master: impl Fn() -> Option<SocketAddr>,
+    stops: Rc<Cell<bool>>,
+) {
+    let (world, mut watched) = (&client.world, Vec::<Change>::new());
+    for number in (0..).take_while(|_| !stops.get()) {
+        world.pause(world.between(100, 4000)).await;
+        let Some(at) = master() else { continue };
+        let old = watched.iter().position(|change| change.exists).filter(|_| world.one_in(2));
+        let (table, name) = match old.map(|old| watched.remove(old)) {
+            Some(Change { table, name, .. }) => (table, name),
+            None => (world.pick(&tables), format!("watched{number}")),
+        };
+        let request = if old.is_some() { deletion(table, &name) } else { creation(table, &name) };
+        if !client.link.call_at(at, request, TIMEOUT_MS).await.is_ok_and(|answer| answer.code == 0)
+        {
+            continue;
+        }
+        let acknowledged = world.now().since(START);
+        // A master that has acknowledged a change must know all earlier ones.
+        for earlier in std::mem::take(&mut watched) {
+            let found =
+                if master() == Some(at) { exists(&client, at, &earlier).await } else { None };
+            if found != Some(!earlier.exists) || master() != Some(at) {
+                watched.push(earlier);
+                continue;
+            }
+            let Change { table, name, exists, acknowledged } = earlier;
+            let change =
+                format!("{} of {name}", if exists { "the creation" } else { "the deletion" });
+            client.history.note(What::ChangeUndone { table, change, acknowledged });
+        }
+        watched.push(Change { table, name, exists: old.is_none(), acknowledged });
+        if watched.len() > WATCHED {
+            watched.remove(0);
+        }
+    }
+}
+
+fn creation(table: Table, name: &str) -> Command {
+    match table {
+        Table::Topics => topic_creation(name, 1),
+        Table::Groups => {
+            let group = SubscriptionGroupConfig { group_name: name.into(), ..<_>::default() };
+            Command::request(&UpdateAndCreateSubscriptionGroup {}).with_body(json::to_vec(&group))
+        }
+        Table::Users => Command::request(&AuthCreateUser { username: Some(name.into()) })
+            .with_body(r#"{"password":"secret","userType":"Normal"}"#),
+    }
+}
+
+fn deletion(table: Table, name: &str) -> Command {
+    match table {
+        Table::Topics => Command::request(&DeleteTopicInBroker { topic: name.into() }),
+        Table::Groups => Command::request(&DeleteSubscriptionGroup {
+            group_name: name.into(),
+            clean_offset: None,
+        }),
+        Table::Users => Command::request(&AuthDeleteUser { username: Some(name.into()) }),
+    }
+}
+
+/// `None` if the broker does not say it.
+async fn exists(
+    client: &Client,
+    at: SocketAddr,
+    Change { table, name, .. }: &Change,
+) -> Option<bool> {
+    let question = match table {
+        Table::Topics => Command::request(&GetTopicConfig { topic: name.as_str().into() }),
+        // The question for one group would create it.
+        Table::Groups => {
+            Command::raw_request(RequestCode::GetAllSubscriptionGroupConfig, Fields::new())
+        }
+        Table::Users => Command::request(&AuthGetUser { username: Some(name.as_str().into()) }),
+    };
+    let answer = client.link.call_at(at, question, TIMEOUT_MS).await.ok()?;
+    let is_known = answer.code == 0 || answer.code == ResponseCode::TopicNotExist as i32;
+    is_known.then(|| String::from_utf8_lossy(&answer.body).contains(&format!("\"{name}\"")))
+}

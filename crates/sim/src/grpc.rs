@@ -1,0 +1,86 @@
+//! Calls of the gRPC protocol on the simulated network. A call travels as a [`Command`], because
+//! HTTP/2 is the work of a library.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::{Buf, Bytes};
+use http_body::{Body, Frame};
+use prost::Message;
+use skua_grpc::proto::SERVICE_NAME;
+use skua_grpc::{Endpoint, Ends};
+use skua_protocol::header::Fields;
+use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
+
+/// The field with the name of the method. All other fields are headers.
+const METHOD: &str = "method";
+
+/// A client's call.
+pub fn call(method: &str, message: &impl Message, client_id: &str, timeout_ms: i64) -> Command {
+    let mut fields = Fields::new();
+    fields.push(METHOD, method);
+    fields.push("x-mq-client-id", client_id);
+    fields.push("grpc-timeout", format!("{timeout_ms}m"));
+    let message = message.encode_to_vec();
+    let body = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
+    Command::raw_request(RequestCode::HeartBeat, fields).with_body(body)
+}
+
+/// The messages in the answer to a [`call`].
+pub fn messages<M: Message + Default>(answer: &Command) -> Vec<M> {
+    let (mut body, mut messages) = (answer.body.clone(), Vec::new());
+    while body.has_remaining() {
+        let (_is_compressed, len) = (body.get_u8(), body.get_u32());
+        messages.push(M::decode(body.split_to(len as usize)).expect("the proxy sends protobuf"));
+    }
+    messages
+}
+
+/// Gives calls to the product's endpoint.
+pub struct GrpcPort(pub Arc<Endpoint>);
+
+impl Service for GrpcPort {
+    fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, call: Command, _: Millis) -> Outcome {
+        let field = |name| call.fields.get(name).unwrap_or_default();
+        let mut request = http::Request::post(format!("/{SERVICE_NAME}/{}", field(METHOD)));
+        for name in ["x-mq-client-id", "grpc-timeout"] {
+            request = request.header(name, field(name));
+        }
+        let request = request.body(Whole(Some(call.body.clone()))).expect("it is well-formed");
+        let ends = Ends { remote: peer.remote_addr(), local: peer.local_addr() };
+        Outcome::Later(Box::pin(async move {
+            let admitted = self.0.admit(&request, ends).await.expect("there is no access control");
+            let mut answer = match self.0.answer(request, admitted).await {
+                Ok(answer) => answer.into_body(),
+                Err(status) => {
+                    return Command::error(ResponseCode::SystemError, status.to_string());
+                }
+            };
+            let mut body = Vec::new();
+            while let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut answer).poll_frame(cx)).await {
+                body.extend(frame.into_data().unwrap_or_default());
+            }
+            Command::success().with_body(body)
+        }))
+    }
+
+    fn closed(&self, _: ConnectionId, _: Millis) {}
+}
+
+/// The body of a call that has arrived in one piece.
+struct Whole(Option<Bytes>);
+
+impl Body for Whole {
+    type Data = Bytes;
+    type Error = Box<dyn std::error::Error + Send + Sync>;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        Poll::Ready(self.0.take().map(|bytes| Ok(Frame::data(bytes))))
+    }
+}

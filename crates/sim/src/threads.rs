@@ -1,0 +1,114 @@
+//! Lets a task stop in the middle of a call, as a thread does that waits for the disk or for a lock.
+//!
+//! While a disk stalls, the tasks of its process are polled on stacks of their own. The product's
+//! locks and the simulated disk call [`switch`] instead of waiting, and the poll goes on later.
+
+use std::cell::{Cell, RefCell};
+use std::pin::Pin;
+use std::ptr;
+use std::task::{Context, Poll, Waker};
+
+use corosensei::stack::DefaultStack;
+use corosensei::{Coroutine, CoroutineResult, Yielder};
+use skua_broker::note_new_topics;
+use skua_store::note_appends;
+
+/// Only the pages that a poll touches cost memory.
+const STACK_LEN: usize = 4 << 20;
+
+pub type Task = Pin<Box<dyn Future<Output = ()>>>;
+
+thread_local! {
+    /// Belongs to the poll that runs now; null if that has no stack of its own.
+    static YIELDER: Cell<*const Yielder<(), ()>> = const { Cell::new(ptr::null()) };
+    static FREE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
+}
+
+/// A poll that waits inside a call.
+pub struct Blocked(Coroutine<(), (), (Task, Poll<()>)>);
+
+pub enum Polled {
+    Blocked(Blocked),
+    Returned(Task, Poll<()>),
+}
+
+/// Polls a task once, on a stack of its own.
+pub fn poll(mut task: Task, waker: Waker) -> Polled {
+    skua_protocol::sync::simulate_threads(switch);
+    let stack = FREE_STACKS.with_borrow_mut(Vec::pop);
+    let stack = stack.unwrap_or_else(|| DefaultStack::new(STACK_LEN).expect("there is memory"));
+    let poll = move |yielder: &Yielder<(), ()>, ()| {
+        YIELDER.set(yielder);
+        let polled = task.as_mut().poll(&mut Context::from_waker(&waker));
+        (task, polled)
+    };
+    Blocked(Coroutine::with_stack(stack, poll)).resume()
+}
+
+impl Blocked {
+    /// Lets the call look again whether it can go on.
+    pub fn resume(mut self) -> Polled {
+        /// Also clears the pointer when the task panics.
+        struct Clear;
+        impl Drop for Clear {
+            fn drop(&mut self) {
+                YIELDER.set(ptr::null());
+            }
+        }
+        let _clear = Clear;
+        match self.0.resume(()) {
+            CoroutineResult::Yield(()) => Polled::Blocked(self),
+            CoroutineResult::Return((task, polled)) => {
+                FREE_STACKS.with_borrow_mut(|free| free.push(self.0.into_stack()));
+                Polled::Returned(task, polled)
+            }
+        }
+    }
+}
+
+/// Goes back to the caller of [`Blocked::resume`], and returns after its next call.
+fn switch() {
+    let yielder = YIELDER.get();
+    assert!(!yielder.is_null(), "the simulation itself waits for a server whose disk stalls");
+    // Each real thread has its own notes. These two calls keep them while other tasks run.
+    note_appends(|| {
+        // SAFETY: The pointer is set only while the coroutine that owns the yielder runs, so this
+        // code runs in that coroutine. The yielder lives until the coroutine's function returns.
+        note_new_topics(|| unsafe { &*yielder }.suspend(()))
+    });
+    YIELDER.set(yielder);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+    use std::sync::Mutex;
+
+    use skua_protocol::sync::{lock, yield_thread};
+
+    use super::*;
+
+    #[test]
+    fn a_task_waits_for_the_lock_of_a_blocked_task() {
+        let order = Rc::new(Mutex::new(Vec::new()));
+        let start = |number: u8| {
+            let order = order.clone();
+            let task = async move {
+                let mut order = lock(&order);
+                if number == 1 {
+                    yield_thread();
+                }
+                order.push(number);
+            };
+            poll(Box::pin(task), Waker::noop().clone())
+        };
+        let (Polled::Blocked(first), Polled::Blocked(second)) = (start(1), start(2)) else {
+            panic!("both must wait")
+        };
+        let Polled::Blocked(second) = second.resume() else { panic!("the lock is not free") };
+        for blocked in [first, second] {
+            assert!(matches!(blocked.resume(), Polled::Returned(_, Poll::Ready(()))));
+        }
+        assert_eq!(*lock(&order), [1, 2]);
+    }
+}

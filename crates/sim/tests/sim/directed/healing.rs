@@ -1,0 +1,130 @@
+//! Masters and slaves whose logs are damaged. Nobody helps them.
+
+use skua_sim::scenario::{LOG_FILE, Scenario, Server, message, scenario};
+
+use super::{TOPIC, log_file};
+
+/// Fills three and a half files of the log. Returns what a consumer gets.
+fn fill(sim: &Scenario, master: &Server) -> Vec<String> {
+    master.send_many(TOPIC, 70, 6200);
+    sim.until("the last message", || master.max_offset(TOPIC) == Some(70));
+    records(master)
+}
+
+/// All fields of the messages that a consumer gets now.
+fn records(broker: &Server) -> Vec<String> {
+    broker.consume(TOPIC, 0).iter().map(|message| format!("{message:?}")).collect()
+}
+
+/// Changes the flag of the first record, which no checksum of RocketMQ covers.
+fn damage_header(broker: &Server) {
+    broker.damage(&log_file(0), 17, b"!");
+}
+
+/// Damages each of the first three log files in another way.
+fn damage_files(broker: &Server) {
+    damage_header(broker);
+    broker.damage(&log_file(0), 25_000, &[0; 70_000]);
+    broker.remove(&log_file(1));
+    broker.write(log_file(2), &broker.read(&log_file(2))[..12_345]);
+}
+
+/// Waits until the first three log files have their checksums, and another broker is known.
+#[track_caller]
+fn wait_summed(sim: &Scenario, broker: &Server) {
+    let fourth = format!("/store/checksums/{:020}-{:020}", 3 * LOG_FILE, 4 * LOG_FILE);
+    let files = [&fourth, "/store/checksums/queues", "/store/members"];
+    sim.until("the checksums", || files.iter().all(|file| broker.exists(file)));
+}
+
+#[test]
+fn master_and_slave_heal_each_other() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("SYNC_MASTER", "");
+        let (right, log) = (fill(sim, &master), master.log());
+        wait_summed(sim, &master);
+        wait_summed(sim, &slave);
+
+        // Consumers wait while the only intact copy is away.
+        slave.stop();
+        damage_header(&master);
+        assert!(records(&master).is_empty());
+        assert!(master.inside().store.log_health().damaged > 0);
+        slave.start();
+        sim.until("all messages", || records(&master) == right);
+        let health = master.inside().store.log_health();
+        assert!(health.healed_bytes > 0 && health.damaged == 0);
+
+        master.kill();
+        damage_files(&master);
+        master.remove(&format!("/store/consumequeue/{TOPIC}/0"));
+        master.start();
+        master.wait_followed();
+        assert!(records(&master) == right);
+        sim.wait_same_logs([&master, &slave]);
+
+        // Nobody reads at the slave.
+        slave.stop();
+        damage_files(&slave);
+        slave.start();
+        sim.wait_same_logs([&master, &slave]);
+        assert!(slave.log() == log);
+
+        // Without checksums the master cannot notice this. Its slave must keep the intact copy.
+        slave.stop();
+        master.stop();
+        master.remove("/store/checksums");
+        let last = log.last_key_value().expect("a file").1.len() as u64;
+        master.damage(&log_file(3), last - 2, b"!");
+        master.launch();
+        slave.launch();
+        slave.wait_logged("one copy is damaged");
+        assert!(slave.log() == log);
+    });
+}
+
+#[test]
+fn replicas_in_controller_mode_heal_each_other() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "");
+        let first = cluster.wait_in_sync(2);
+        let right = fill(sim, &first);
+        wait_summed(sim, &first);
+        damage_header(&first);
+        sim.until("all messages", || records(&first) == right);
+
+        first.kill();
+        damage_files(&first);
+        first.write("/store/epochFileCheckpoint", "damaged");
+        assert_ne!(cluster.wait_in_sync(1), first);
+        first.launch();
+        let master = cluster.wait_in_sync(2);
+        master.wait_send(TOPIC);
+        sim.wait_same_logs(&cluster.brokers);
+        assert!(first.inside().store.log_health().healed_bytes > LOG_FILE);
+        assert!(records(&master).starts_with(&right));
+    });
+}
+
+#[test]
+fn a_wrong_queue_entry_costs_no_delayed_message_and_no_transaction() {
+    scenario(|sim| {
+        let broker = sim.broker("scrubBytesPerSecond=0");
+        let transactor = sim.transactor();
+        broker.create_topic(TOPIC, 1);
+        // The start checks the last entries of a queue.
+        for _ in 0..5 {
+            broker.must(message(TOPIC, 0, "delayed", "DELAY=3"));
+            transactor.prepare(&broker, TOPIC, "half");
+        }
+        broker.stop();
+        for queue in ["SCHEDULE_TOPIC_XXXX/2", "RMQ_SYS_TRANS_HALF_TOPIC/0"] {
+            // This is the size in the second entry.
+            broker.damage(&format!("/store/consumequeue/{queue}/{:020}", 0), 31, &[1]);
+        }
+        broker.start();
+        let transactor = sim.transactor();
+        transactor.commit_all();
+        sim.within(120_000, "all messages", || broker.max_offset(TOPIC) == Some(10));
+    });
+}

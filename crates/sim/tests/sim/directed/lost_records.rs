@@ -1,0 +1,195 @@
+//! Masters that have lost the end of their log in a power cut, or their whole store, while a slave
+//! still has it. Also slaves that have more than their master, or fewer messages than the tables that
+//! they copy refer to.
+
+use skua_protocol::ResponseCode::{ServiceNotAvailable, SlaveNotAvailable, Success};
+use skua_sim::scenario::{Files, SLAVE, Scenario, Server, scenario};
+
+use super::{TOPIC, count_in, log_file};
+
+/// A pair that has written 20 messages twice.
+fn written_twice(sim: &Scenario) -> [Server; 2] {
+    let pair = sim.pair("SYNC_MASTER", "haHousekeepingInterval=3000 haSendHeartbeatInterval=500");
+    pair[0].send_many(TOPIC, 20, 10);
+    pair
+}
+
+/// Makes the master acknowledge five more messages. Returns its store from before them, which a power
+/// cut could leave.
+fn five_more(master: &Server) -> Files {
+    master.kill();
+    let copy = master.files("/store");
+    master.start();
+    master.wait_send(TOPIC);
+    master.send_many(TOPIC, 5, 10);
+    master.wait_followed();
+    copy
+}
+
+/// Checks that the pair works again, and that the master's log begins with this one.
+#[track_caller]
+fn goes_on_from(sim: &Scenario, [master, slave]: [&Server; 2], log: &Files) {
+    master.wait_send(TOPIC);
+    master.wait_followed();
+    sim.wait_same_logs([master, slave]);
+    for (path, bytes) in log {
+        assert!(master.log()[path].starts_with(bytes), "everything acknowledged is there");
+    }
+}
+
+#[test]
+fn a_master_gets_from_its_slave_what_a_power_cut_took() {
+    scenario(|sim| {
+        let [master, slave] = written_twice(sim);
+        let older = five_more(&master);
+        master.kill();
+        master.restore(&older);
+        let whole = slave.log();
+        master.start();
+        goes_on_from(sim, [&master, &slave], &whole);
+        assert_eq!(slave.logged("diverged"), 0);
+    });
+}
+
+#[test]
+fn a_slave_that_comes_when_the_master_has_gone_on_cuts_what_only_it_has() {
+    scenario(|sim| {
+        let [master, slave] = written_twice(sim);
+        let older = five_more(&master);
+        slave.stop();
+        master.kill();
+        master.restore(&older);
+        master.start();
+        (0..3).for_each(|_| assert_eq!(master.send(TOPIC), SlaveNotAvailable));
+        slave.launch();
+        master.wait_followed();
+        sim.wait_same_logs([&master, &slave]);
+        master.wait_send(TOPIC);
+        let mut names = slave.list("/store");
+        names.retain(|name| name.starts_with("aside-"));
+        let [kept] = &names[..] else { panic!("one folder: {names:?}") };
+        let kept = format!("/store/{kept}");
+        assert!(slave.logged(&kept) > 0, "its log names it");
+        assert!(count_in(&slave, &format!("{kept}/commitlog"), TOPIC) >= 5, "what was cut is kept");
+        assert!(!slave.exists("/store/cut"), "asked for once");
+        // Both brokers must have the next messages at the same queue offsets.
+        sim.until("the slave's queue", || slave.max_offset(TOPIC) == master.max_offset(TOPIC));
+    });
+}
+
+#[test]
+fn an_empty_master_beside_a_full_slave_serves_nobody_until_it_is_filled() {
+    scenario(|sim| {
+        let [master, slave] = written_twice(sim);
+        master.create_group("G");
+        master.commit("G", TOPIC, 7);
+        sim.until("the offset at the slave", || slave.committed("G", TOPIC) == Some(7));
+        let (whole, end) = (slave.log(), slave.max_offset(TOPIC));
+        master.kill();
+        master.remove("/store");
+        master.launch();
+        master.wait_logged("`touch /store/filling");
+        assert_eq!(master.send(TOPIC), ServiceNotAvailable);
+        // In this time the slave connects, and could copy the master's empty tables.
+        sim.sleep(6000);
+        assert!(slave.has_topic(TOPIC), "an empty master takes no topics away");
+        master.write("/store/filling", "");
+        master.start();
+        assert!(matches!(master.send(TOPIC), Success | SlaveNotAvailable));
+        sim.until("the new message", || master.max_offset(TOPIC) > end);
+        assert_eq!(master.committed("G", TOPIC), Some(7));
+        goes_on_from(sim, [&master, &slave], &whole);
+    });
+}
+
+/// The master must also get topics that were created after the copy.
+#[test]
+fn a_master_whose_store_is_an_older_copy_gets_the_rest_from_its_slave() {
+    scenario(|sim| {
+        let [master, slave] = written_twice(sim);
+        master.stop();
+        let older = master.files("/store");
+        master.start();
+        master.wait_send(TOPIC);
+        master.create_topic("Newer", 1);
+        assert_eq!(master.send("Newer"), Success);
+        sim.until("the topic at the slave", || slave.has_topic("Newer"));
+        master.wait_followed();
+        let whole = slave.log();
+        master.stop();
+        master.restore(&older);
+        master.start();
+        goes_on_from(sim, [&master, &slave], &whole);
+        assert_eq!(master.max_offset("Newer"), Some(1));
+        assert!(master.has_topic("Newer") && slave.has_topic("Newer"));
+    });
+}
+
+#[test]
+fn a_topic_made_just_before_the_master_was_lost_is_at_its_slave() {
+    scenario(|sim| {
+        let [master, slave] = written_twice(sim);
+        for round in 0..5 {
+            let topic = format!("New{round}");
+            master.wait_send(TOPIC);
+            master.create_topic(&topic, 1);
+            // The send is answered after the slave has the message, too.
+            assert_eq!(master.send(&topic), Success);
+            master.kill();
+            sim.until("the topic and its message at the slave", || {
+                slave.has_topic(&topic) && slave.max_offset(&topic) == Some(1)
+            });
+            master.start();
+        }
+    });
+}
+
+#[test]
+fn a_refilled_slave_knows_where_queues_go_on_whose_messages_have_expired() {
+    scenario(|sim| {
+        let [master, slave] = written_twice(sim);
+        master.send_many("Old", 8, 10);
+        master.send_many(TOPIC, 12, 30_000);
+        master.stop();
+        // Like its expiry.
+        master.remove(&log_file(0));
+        master.start();
+        assert_eq!(master.min_offset("Old"), Some(8), "all have expired");
+        slave.stop();
+        slave.remove("/store");
+        slave.launch();
+        sim.wait_same_logs([&master, &slave]);
+        sim.until("the queue's next offset", || slave.max_offset("Old") == Some(8));
+    });
+}
+
+#[test]
+fn a_slave_takes_no_offset_over_before_it_has_the_messages() {
+    scenario(|sim| {
+        let master = sim.broker("haHousekeepingInterval=600000");
+        let relay = sim.relay((master.addr().ip(), 10_912).into());
+        let through = format!("haMasterAddress={}", relay.addr);
+        let slave = sim.broker(&format!("{SLAVE} haHousekeepingInterval=600000 {through}"));
+        master.wait_followed();
+        master.create_group("G");
+        master.send_many(TOPIC, 1, 10);
+        master.commit("G", TOPIC, 1);
+        sim.until("the offset", || slave.committed("G", TOPIC) == Some(1));
+
+        // The transfer of the log stops, but requests continue.
+        relay.is_stalled.set(true);
+        master.send_many(TOPIC, 4, 10);
+        master.commit("G", TOPIC, 5);
+        // Tables are copied in order. When the slave has a later topic, it has also seen the earlier
+        // changes.
+        for topic in ["Later", "Latest"] {
+            master.create_topic(topic, 1);
+            sim.until("a topic at the slave", || slave.has_topic(topic));
+        }
+        assert_eq!(slave.max_offset(TOPIC), Some(1));
+        assert_eq!(slave.committed("G", TOPIC), Some(1), "no further than the messages");
+        relay.is_stalled.set(false);
+        sim.until("the offset with the messages", || slave.committed("G", TOPIC) == Some(5));
+        assert_eq!(slave.max_offset(TOPIC), Some(5));
+    });
+}

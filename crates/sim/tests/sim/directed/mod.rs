@@ -1,0 +1,34 @@
+//! Histories that are written by hand, on `skua_sim::scenario`.
+
+mod controller_mode;
+mod healing;
+mod lost_records;
+mod pair;
+mod proxy;
+mod raft;
+mod raft_state;
+mod switch;
+mod waiting;
+
+use skua_sim::scenario::{LOG_FILE, Server};
+
+/// The topic of tests that need only one.
+const TOPIC: &str = "orders";
+
+/// The path of a file of the commit log. 0 is the first.
+fn log_file(nth: u64) -> String {
+    format!("/store/commitlog/{:020}", nth * LOG_FILE)
+}
+
+/// How often the files below a folder contain the text.
+fn count_in(server: &Server, folder: &str, text: &str) -> usize {
+    let files = server.files(folder);
+    files.values().map(|file| String::from_utf8_lossy(file).matches(text).count()).sum()
+}
+
+/// What an operator does to make a slave the master.
+fn promote_by_hand(slave: &Server) {
+    slave.stop();
+    slave.set("brokerRole=ASYNC_MASTER brokerId=0");
+    slave.start();
+}

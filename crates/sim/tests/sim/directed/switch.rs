@@ -1,0 +1,68 @@
+//! Moves the role of a master to its slave, by hand and by one request.
+
+use skua_protocol::RequestCode::GetBrokerHaStatus;
+use skua_protocol::ResponseCode::Success;
+use skua_sim::scenario::{SLAVE, scenario};
+
+use super::TOPIC;
+
+/// No send may fail, although the producer keeps its old route.
+fn there_and_back(role: &str) {
+    scenario(|sim| {
+        let [a, b] = sim.pair(role, "");
+        let (name_server, producer) = (sim.first_name_server(), sim.producer(&a, TOPIC, 30_000));
+        for (from, to) in [(&a, &b), (&b, &a), (&a, &b)] {
+            let moved = from.switch_to(to);
+            assert_eq!(moved.fields.get("masterAddress"), Some(&*to.addr().to_string()));
+            assert_eq!(name_server.id_of(to), Some(0));
+            sim.until("the old master as a slave", || name_server.id_of(from) == Some(1));
+            producer.wait_sent(50);
+            sim.until("the slave in sync", || to.table(GetBrokerHaStatus)["inSyncSlaveNums"] == 1);
+        }
+        producer.check(&b);
+        assert_eq!(producer.failures(), [""; 0]);
+        sim.wait_same_logs([&a, &b]);
+    });
+}
+
+#[test]
+fn the_role_moves_there_and_back_and_no_send_fails() {
+    there_and_back("ASYNC_MASTER");
+}
+
+#[test]
+fn the_role_of_a_double_writing_master_moves_there_and_back_and_no_send_fails() {
+    there_and_back("SYNC_MASTER");
+}
+
+#[test]
+fn a_moved_role_stays_over_restarts() {
+    scenario(|sim| {
+        let [a, b] = sim.pair("SYNC_MASTER", "");
+        a.wait_send(TOPIC);
+        a.switch_to(&b);
+        a.crash();
+        b.crash();
+        b.wait_followed();
+        assert_eq!(b.send(TOPIC), Success);
+        assert_ne!(a.send(TOPIC), Success, "it does not remember having been master");
+        assert_eq!(sim.first_name_server().id_of(&b), Some(0));
+    });
+}
+
+#[test]
+fn a_slave_started_again_as_master_takes_its_place() {
+    scenario(|sim| {
+        let [a, b] = sim.pair("SYNC_MASTER", "");
+        a.wait_send(TOPIC);
+        a.stop();
+        b.stop();
+        b.set("brokerRole=SYNC_MASTER brokerId=0");
+        b.start();
+        a.set(SLAVE);
+        a.start();
+        b.wait_followed();
+        assert_eq!(b.send(TOPIC), Success);
+        sim.wait_same_logs([&a, &b]);
+    });
+}

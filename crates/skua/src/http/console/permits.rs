@@ -1,0 +1,66 @@
+//! Shares the console between its visitors, so that slow requests of one do not stop the others.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, Weak};
+
+use skua_admin::console::Account;
+use skua_protocol::share::Holder;
+use skua_protocol::sync::lock;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Most requests that call the cluster at the same time, in all and of one visitor. Others wait.
+const CALLS_MAX: usize = 12;
+const OWN_CALLS_MAX: usize = 4;
+const KNOWN_MAX: usize = 256;
+
+pub struct CallPermits {
+    all: Arc<Semaphore>,
+    own: Mutex<HashMap<Holder, Weak<Semaphore>>>,
+    /// The accounts that a broker accepted last. All other visitors count by their address,
+    /// because anybody can claim a name.
+    known: Mutex<Vec<Account>>,
+}
+
+impl Default for CallPermits {
+    fn default() -> Self {
+        let all = Arc::new(Semaphore::new(CALLS_MAX));
+        Self { all, own: Mutex::default(), known: Mutex::default() }
+    }
+}
+
+impl CallPermits {
+    /// Waits for a place. It is free again when the result is dropped.
+    pub async fn take(
+        &self,
+        account: Option<&Account>,
+        ip: IpAddr,
+    ) -> [Option<OwnedSemaphorePermit>; 2] {
+        let own = self.of(account, ip);
+        // The semaphores are never closed.
+        [own.acquire_owned().await.ok(), self.all.clone().acquire_owned().await.ok()]
+    }
+
+    fn of(&self, account: Option<&Account>, ip: IpAddr) -> Arc<Semaphore> {
+        let holder = match account {
+            Some(of) if lock(&self.known).contains(of) => Holder::User(of.user.as_str().into()),
+            _ => Holder::at(ip),
+        };
+        let mut own = lock(&self.own);
+        own.retain(|_, permits| permits.strong_count() > 0);
+        let permits = own.get(&holder).and_then(Weak::upgrade);
+        let permits = permits.unwrap_or_else(|| Arc::new(Semaphore::new(OWN_CALLS_MAX)));
+        own.insert(holder, Arc::downgrade(&permits));
+        permits
+    }
+
+    /// Notes whether a broker accepted an account.
+    pub fn note(&self, account: &Account, accepted: bool) {
+        let mut known = lock(&self.known);
+        known.retain(|other| other != account);
+        if accepted {
+            known.insert(0, account.clone());
+            known.truncate(KNOWN_MAX);
+        }
+    }
+}

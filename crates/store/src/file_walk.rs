@@ -1,0 +1,181 @@
+//! Reads one file of the commit log without an open store, and finds its records and its damage.
+
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+
+use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, Peek, Record, RecordError, next};
+
+use crate::commit_log::dirty_bytes;
+use crate::disk::{DiskFile, DiskResult};
+use crate::record_check::RECORD_LEN_MAX;
+
+/// Bytes read at a time.
+pub(crate) const STEP: usize = 1 << 20;
+/// Size and magic.
+const HEAD_LEN: usize = 8;
+
+/// One piece of the commit log.
+#[derive(Debug)]
+pub enum Piece<'a> {
+    /// A valid record at its own offset.
+    Message(Record<'a>),
+    /// The file has no more records.
+    EndOfFile,
+    /// Damaged bytes. The next whole record of this file begins at `next`, or the file ends there.
+    Damage { reason: String, next: u64 },
+    /// The end of the log. `bytes` is the number of bytes after it that are not zero; they contain
+    /// no whole record.
+    End { bytes: u64, reason: String },
+}
+
+/// Reads a file in large pieces, from its start to its end.
+#[derive(Debug)]
+pub(crate) struct Pieces {
+    pub file: Arc<dyn DiskFile>,
+    buffer: Vec<u8>,
+    buffered: Range<u64>,
+}
+
+impl Pieces {
+    pub fn new(file: Arc<dyn DiskFile>) -> Self {
+        Self { file, buffer: Vec::new(), buffered: 0..0 }
+    }
+
+    pub fn len(&self) -> u64 {
+        self.file.len()
+    }
+
+    /// Returns the bytes from `at` on: at least `least`, unless the file ends earlier.
+    pub fn bytes(&mut self, at: u64, least: usize) -> DiskResult<&[u8]> {
+        let end = self.len();
+        let wanted = end.min(at.saturating_add(least as u64));
+        if at < self.buffered.start || wanted > self.buffered.end || at > self.buffered.end {
+            let to = end.min(at.saturating_add(least.max(STEP) as u64)).max(at);
+            self.buffer.resize((to - at) as usize, 0);
+            self.buffered = 0..0;
+            if to > at {
+                self.file.read_at(&mut self.buffer, at)?;
+            }
+            self.buffered = at..to;
+        }
+        Ok(&self.buffer[(at - self.buffered.start) as usize..])
+    }
+}
+
+/// Passes everything in the file that begins at `base` to `visit`, as if it were the last file.
+pub(crate) fn walk_one_file(
+    file: Arc<dyn DiskFile>,
+    base: u64,
+    visit: &mut dyn FnMut(u64, Piece<'_>) -> ControlFlow<()>,
+) -> DiskResult<()> {
+    walk_file(&mut Pieces::new(file), base, 0, &|| Ok(false), visit).map(drop)
+}
+
+/// Passes the record at position `at` of a file to `with`. The file begins at offset `base`.
+pub(crate) fn record_in<T>(
+    pieces: &mut Pieces,
+    base: u64,
+    at: u64,
+    with: impl FnOnce(&Record<'_>) -> T,
+) -> DiskResult<Option<T>> {
+    let size = match next(pieces.bytes(at, HEAD_LEN)?) {
+        Ok(Peek::Message { size }) | Err(RecordError::Truncated { size, .. })
+            if size <= RECORD_LEN_MAX =>
+        {
+            size
+        }
+        _ => return Ok(None),
+    };
+    let bytes = pieces.bytes(at, size)?;
+    Ok(whole(bytes, base + at).ok().map(|record| with(&record)))
+}
+
+/// Returns the record at the beginning of `bytes`, if it belongs at `offset`.
+fn whole(bytes: &[u8], offset: u64) -> Result<Record<'_>, String> {
+    let record = Record::parse_with(bytes, true).map_err(|why| why.to_string())?;
+    if record.physical_offset() as u64 != offset {
+        return Err(format!("the record here has physical offset {}", record.physical_offset()));
+    }
+    Ok(record)
+}
+
+pub(crate) fn walk_file(
+    pieces: &mut Pieces,
+    base: u64,
+    start: u64,
+    more: &dyn Fn() -> DiskResult<bool>,
+    visit: &mut dyn FnMut(u64, Piece<'_>) -> ControlFlow<()>,
+) -> DiskResult<ControlFlow<()>> {
+    let len = pieces.len();
+    let mut at = start;
+    while at + HEAD_LEN as u64 <= len {
+        let bytes = pieces.bytes(at, HEAD_LEN)?;
+        let reason = match next(bytes) {
+            Ok(Peek::EndOfFile { .. }) => return Ok(visit(base + at, Piece::EndOfFile)),
+            Err(RecordError::Truncated { .. })
+                if bytes[4..8] == MAGIC_END_OF_FILE.to_be_bytes() =>
+            {
+                return Ok(visit(base + at, Piece::EndOfFile));
+            }
+            Ok(Peek::Empty) => "no record begins there".to_owned(),
+            Ok(Peek::Message { size }) | Err(RecordError::Truncated { size, .. })
+                if size <= RECORD_LEN_MAX && at + size as u64 <= len =>
+            {
+                let bytes = pieces.bytes(at, size)?;
+                match whole(bytes, base + at) {
+                    Ok(record) => {
+                        if visit(base + at, Piece::Message(record)).is_break() {
+                            return Ok(ControlFlow::Break(()));
+                        }
+                        at += size as u64;
+                        continue;
+                    }
+                    Err(reason) => reason,
+                }
+            }
+            Ok(Peek::Message { size }) => format!("a record of {size} bytes does not fit the file"),
+            Err(why) => why.to_string(),
+        };
+        let found = next_whole(pieces, base, at)?;
+        if found.is_none() && !more()? {
+            let bytes = dirty_bytes(&*pieces.file, at)?;
+            let _ = visit(base + at, Piece::End { bytes, reason });
+            return Ok(ControlFlow::Break(()));
+        }
+        let next = found.unwrap_or(len);
+        if visit(base + at, Piece::Damage { reason, next: base + next }).is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+        at = next;
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+/// Returns the position of the next whole record after `at` in the file.
+fn next_whole(pieces: &mut Pieces, base: u64, at: u64) -> DiskResult<Option<u64>> {
+    const MAGIC_AT: u64 = 4;
+    let magic = &MAGIC_V1.to_be_bytes()[..3];
+    for stretch in pieces.file.data(at)? {
+        let mut from = stretch.start.max(at);
+        while from < stretch.end {
+            let bytes = pieces.bytes(from, HEAD_LEN)?;
+            let positions: Vec<_> = bytes
+                .windows(magic.len())
+                .enumerate()
+                .filter(|(_, window)| *window == magic)
+                .map(|(position, _)| from + position as u64)
+                .collect();
+            let step = (bytes.len().saturating_sub(magic.len() - 1)).max(1) as u64;
+            for position in positions {
+                let Some(start) = position.checked_sub(MAGIC_AT).filter(|start| *start > at) else {
+                    continue;
+                };
+                if record_in(pieces, base, start, |_| ())?.is_some() {
+                    return Ok(Some(start));
+                }
+            }
+            from += step;
+        }
+    }
+    Ok(None)
+}

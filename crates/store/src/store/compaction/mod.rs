@@ -1,0 +1,172 @@
+//! Compacted topics: they keep the latest message of each key (attribute
+//! `cleanup.policy=COMPACTION`).
+//!
+//! Besides its entries, a queue of such a topic has one file in `compaction/`. It contains the
+//! latest record of each key up to a queue offset, and these records stay when log files expire.
+//! Later messages are read from the log. Regularly, and before a log file is deleted, a new file is
+//! written from the old one and the newer messages. A message without a body removes its key (Java:
+//! `CompactionStore`). The file format is Skua's own, because Java's differs. A lost file can be
+//! rebuilt only as far as the log goes back.
+
+mod file;
+mod run;
+
+use std::collections::{HashMap, HashSet};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, RwLock};
+
+use skua_protocol::record::Record;
+use skua_protocol::sync::{lock, read_lock, write_lock};
+use skua_protocol::{Millis, PhysicalOffset, QueueOffset};
+
+use crate::Store;
+use crate::consume_queue::tags_code;
+use crate::consume_queue::{Entry, Queue};
+use crate::disk::{DiskError, DiskResult, Wait};
+use crate::store::read::{Read, ReadFilters, ReadLimits, ReadStatus};
+
+pub(crate) use file::Compacted;
+
+/// State of compaction in the store.
+#[derive(Debug)]
+pub(crate) struct Compaction {
+    topics: RwLock<HashSet<Arc<str>>>,
+    /// False while there is no compacted topic, so that reads need no lock.
+    any: AtomicBool,
+    /// The file of each queue, by the queue's owner number. `None` if the queue has no file yet.
+    files: Mutex<HashMap<u64, Option<Arc<Compacted>>>>,
+    next_round: Mutex<Millis>,
+}
+
+impl Compaction {
+    pub(crate) fn new(now: Millis) -> Self {
+        Self {
+            topics: RwLock::default(),
+            any: AtomicBool::new(false),
+            files: Mutex::default(),
+            next_round: Mutex::new(now),
+        }
+    }
+
+    fn has(&self, topic: &str) -> bool {
+        self.any.load(Ordering::Relaxed) && read_lock(&self.topics).contains(topic)
+    }
+}
+
+impl Store {
+    /// Replaces the list of compacted topics.
+    pub fn set_compacted_topics(&self, topics: Vec<String>) {
+        self.compaction.any.store(!topics.is_empty(), Ordering::Relaxed);
+        let topics = topics.into_iter().map(Arc::from).collect();
+        *write_lock(&self.compaction.topics) = topics;
+    }
+
+    fn compaction_dir(&self, topic: &str) -> PathBuf {
+        crate::consume_queue::topic_folder(&self.options.root.join("compaction"), topic)
+    }
+
+    /// Deletes the compacted files of a deleted topic.
+    pub(crate) fn delete_compacted(&self, topic: &str) -> DiskResult<()> {
+        let dir = self.compaction_dir(topic);
+        lock(&self.compaction.files).clear();
+        for queue in self.disk.list(&dir)? {
+            self.disk.remove_dir(&dir.join(&queue.name))?;
+        }
+        self.disk.remove_dir(&dir)
+    }
+
+    /// Returns the compacted file of the queue; `None` if the queue is not compacted or has no file
+    /// yet.
+    pub(crate) fn compacted(
+        &self,
+        queue: &Queue,
+        wait: Wait,
+    ) -> DiskResult<Option<Arc<Compacted>>> {
+        if !self.compaction.has(queue.topic()) || queue.is_batch() {
+            return Ok(None);
+        }
+        // Hold the lock while the folder is read, because `newest` deletes incomplete files.
+        let mut files = lock(&self.compaction.files);
+        let found = match files.get(&queue.owner()) {
+            Some(known) => known.clone(),
+            None if wait == Wait::Never => {
+                let dir = self.compaction_dir(queue.topic());
+                return Err(DiskError::new("look into", &dir, std::io::ErrorKind::WouldBlock));
+            }
+            None => {
+                let dir = self.compaction_dir(queue.topic()).join(queue.id().to_string());
+                let found = Compacted::newest(&*self.disk, &dir)?.map(Arc::new);
+                files.insert(queue.owner(), found.clone());
+                found
+            }
+        };
+        // A file with a larger offset is a remain of a deleted topic of the same name.
+        Ok(found.filter(|file| file.until <= queue.max()))
+    }
+
+    /// Returns the first queue offset that can be read.
+    pub(crate) fn first_offset(&self, queue: &Queue) -> u64 {
+        let file = self.compacted(queue, Wait::ForDisk).ok().flatten();
+        file.map_or(queue.min(), |file| file.first.unwrap_or(file.until))
+    }
+
+    /// Reads messages from the compacted file, from queue offset `from` on.
+    pub(crate) fn read_compacted(
+        &self,
+        queue: &Queue,
+        file: &Compacted,
+        from: u64,
+        limits: ReadLimits,
+        wait: Wait,
+        keep: &mut ReadFilters<'_, '_>,
+    ) -> DiskResult<Read> {
+        let rules = &self.options.transfer;
+        let most = limits.max_messages.clamp(1, rules.count_in_memory.max(1));
+        let mut read = Read {
+            status: ReadStatus::NoMatchedMessage,
+            min_offset: file.first.unwrap_or(file.until) as i64,
+            max_offset: queue.max() as i64,
+            next_offset: file.until as i64,
+            ..Read::default()
+        };
+        let mut body = Vec::new();
+        let mut bytes = Vec::new();
+        let scan_max = (rules.scan_bytes / 20).max(u64::from(most));
+        let first = file.find(from, wait)?;
+        for nth in first..file.count {
+            if nth - first >= scan_max || read.count >= most {
+                read.next_offset = file.offset(nth, wait)? as i64;
+                break;
+            }
+            let offset = file.record(nth, wait, &mut bytes)?;
+            let Ok(record) = Record::parse_with(&bytes, true) else {
+                let (topic, id) = (queue.topic(), queue.id().0);
+                tracing::error!(topic, queue = id, offset, "damaged message is not served");
+                continue;
+            };
+            if read.count > 0 && (body.len() + bytes.len()) as u64 > rules.bytes_in_memory {
+                read.next_offset = offset as i64;
+                break;
+            }
+            let entry = Entry {
+                queue_offset: QueueOffset(offset),
+                physical_offset: PhysicalOffset(record.physical_offset() as u64),
+                size: record.size() as u32,
+                tags_code: tags_code(&record, &self.options.delay_levels),
+                messages: 1,
+            };
+            let takes = (keep.entry)(&entry)
+                && keep.more.record.as_mut().is_none_or(|takes| takes(&record));
+            if takes {
+                body.extend_from_slice(&bytes);
+                read.count += 1;
+            }
+        }
+        if read.count > 0 {
+            read.status = ReadStatus::Found;
+            read.body = body.into();
+        }
+        Ok(read)
+    }
+}

@@ -1,0 +1,179 @@
+//! Writes a new compacted file from the last one and the newer messages.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use skua_protocol::record::Record;
+use skua_protocol::sync::{lock, read_lock};
+use skua_protocol::{Millis, QueueId};
+
+use super::file::Writer;
+use crate::Store;
+use crate::consume_queue::{Entry, Queue};
+use crate::disk::{DiskError, DiskResult, Wait};
+
+/// Maximum number of new messages in one round. Limits the memory for their keys, about 48 bytes
+/// each.
+const ROUND_MESSAGES: u64 = 1 << 20;
+/// Entries read at a time.
+const CHUNK: usize = 512;
+
+/// A hash with 128 bits, so that different keys practically never have the same one.
+struct Keys(RandomState, RandomState);
+
+impl Keys {
+    fn of(&self, key: &str) -> u128 {
+        u128::from(self.0.hash_one(key)) << 64 | u128::from(self.1.hash_one(key))
+    }
+}
+
+impl Store {
+    /// Compacts all queues of compacted topics if it is time. Returns when the next round is due.
+    /// Runs on the files thread.
+    pub(crate) fn compaction_due(&self, now: Millis) -> Millis {
+        {
+            let mut next = lock(&self.compaction.next_round);
+            // The clock may have been set back.
+            *next = now.plus(self.options.compaction_interval_ms).min(*next);
+            if now < *next {
+                return *next;
+            }
+            *next = now.plus(self.options.compaction_interval_ms);
+        }
+        if let Err(cause) = self.compact_all(None) {
+            tracing::warn!(%cause, "topics cannot be compacted");
+        }
+        *lock(&self.compaction.next_round)
+    }
+
+    /// Compacts all messages before `log_end`, because the log files up to there are about to be
+    /// deleted.
+    pub(crate) fn compact_before(&self, log_end: u64) -> DiskResult<()> {
+        self.compact_all(Some(log_end))
+    }
+
+    fn compact_all(&self, log_end: Option<u64>) -> DiskResult<()> {
+        let topics: Vec<Arc<str>> = {
+            let topics = read_lock(&self.compaction.topics);
+            topics.iter().cloned().collect()
+        };
+        for topic in topics {
+            let dir = self.options.root.join("consumequeue").join(&*topic);
+            for listed in self.disk.list(&dir)?.into_iter().filter(|entry| entry.is_dir) {
+                let Ok(id) = listed.name.parse().map(QueueId) else { continue };
+                let queue = self.queues.find(&topic, id)?;
+                while self.compact(&queue, log_end)? {
+                    if self.is_closing() {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Compacts one queue. Returns true if there may be more to do.
+    fn compact(&self, queue: &Arc<Queue>, log_end: Option<u64>) -> DiskResult<bool> {
+        let old = self.compacted(queue, Wait::ForDisk)?;
+        let from = old.as_ref().map_or(0, |file| file.until).max(queue.min());
+        // Read only durable records, which no power cut can remove.
+        let durable = lock(&self.checkpoint).own.map_or(0, |marks| marks.dispatched);
+        let durable = durable.min(self.flushed_offset().0);
+        let keys = Keys(RandomState::new(), RandomState::new());
+        let mut latest: HashMap<u128, u64> = HashMap::new();
+        let mut bytes = 0;
+        let (mut until, mut end) = (from, old.as_ref().map_or(0, |file| file.log_end));
+        let round_end = from.saturating_add(ROUND_MESSAGES);
+        self.each_entry(queue, from..round_end.min(queue.max()), &mut |entry, record| {
+            let record_end = entry.physical_offset.0 + u64::from(entry.size);
+            if record_end > durable || log_end.is_some_and(|log_end| record_end > log_end) {
+                return Ok(false);
+            }
+            (until, end) = (entry.queue_offset.0 + 1, record_end);
+            if let Some(key) = record.as_ref().and_then(key_of) {
+                latest.insert(keys.of(key), entry.queue_offset.0);
+                bytes += u64::from(entry.size);
+            }
+            Ok(true)
+        })?;
+        let new = until - from;
+        let kept = old.as_ref().map_or(0, |file| file.count);
+        // A few new messages do not justify writing the whole file again.
+        if new == 0 || (log_end.is_none() && new <= kept / 10) {
+            return Ok(false);
+        }
+        let dir = self.compaction_dir(queue.topic()).join(queue.id().to_string());
+        let bytes = bytes + old.as_ref().map_or(0, |file| file.bytes());
+        let mut writer = Writer::new(&*self.disk, &dir, until, bytes, kept + new)?;
+        let mut buffer = Vec::new();
+        for nth in 0..kept {
+            let Some(old) = &old else { break };
+            let offset = old.record(nth, Wait::ForDisk, &mut buffer)?;
+            let record = Record::parse(&buffer).ok();
+            let is_latest = |key| !latest.contains_key(&keys.of(key));
+            if record.as_ref().and_then(key_of).is_some_and(is_latest) {
+                writer.push(offset, &buffer)?;
+            }
+        }
+        self.each_entry(queue, from..until, &mut |entry, record| {
+            let offset = entry.queue_offset.0;
+            if let Some(record) = record
+                && let Some(key) = key_of(&record)
+                && latest.get(&keys.of(key)) == Some(&offset)
+                && !record.body().is_empty()
+            {
+                writer.push(offset, record.bytes())?;
+            }
+            Ok(true)
+        })?;
+        let Some(file) = writer.finish(&*self.disk, until, end)? else {
+            let cause = std::io::Error::other("the file does not contain what was written");
+            return Err(DiskError::new("write", &dir, cause));
+        };
+        if queue.is_deleted() {
+            return Ok(false);
+        }
+        lock(&self.compaction.files).insert(queue.owner(), Some(Arc::new(file)));
+        if let Some(old) = old {
+            self.disk.remove(&dir.join(format!("{:020}", old.until)))?;
+        }
+        tracing::debug!(topic = queue.topic(), queue = queue.id().0, until, "compacted");
+        Ok(until == round_end)
+    }
+
+    /// Passes entries and their records to `visit`, until it returns false. The record is `None` if
+    /// it is damaged or deleted.
+    fn each_entry(
+        &self,
+        queue: &Arc<Queue>,
+        range: std::ops::Range<u64>,
+        visit: &mut dyn FnMut(&Entry, Option<Record<'_>>) -> DiskResult<bool>,
+    ) -> DiskResult<()> {
+        let mut next = range.start;
+        let mut entries = Vec::with_capacity(CHUNK);
+        let mut bytes = Vec::new();
+        while next < range.end {
+            entries.clear();
+            let count = CHUNK.min((range.end - next) as usize);
+            self.queues.entries(queue, next, count, Wait::ForDisk, &mut entries)?;
+            let Some(last) = entries.last() else { return Ok(()) };
+            next = last.queue_offset.0 + 1;
+            for entry in &mut entries {
+                let is_found = self.read_record_of(queue, entry, &mut bytes)?;
+                let record = Record::parse(&bytes).ok().filter(|_| is_found);
+                if !visit(entry, record)? {
+                    return Ok(());
+                }
+            }
+        }
+        Ok::<_, DiskError>(())
+    }
+}
+
+/// Returns the key of the message for compaction. Like Java, uses the whole property `KEYS` as one
+/// key.
+fn key_of<'a>(record: &Record<'a>) -> Option<&'a str> {
+    let key = record.properties().get(skua_protocol::properties::KEYS)?;
+    (!key.trim().is_empty()).then_some(key)
+}

@@ -1,0 +1,487 @@
+//! Reading messages of a queue for consumers: first select the entries, then read their records.
+//! The limits are RocketMQ's.
+
+mod check;
+mod heal;
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use skua_protocol::record::Record;
+use skua_protocol::{Millis, QueueId, QueueOffset};
+
+use super::Store;
+use crate::commit_log::{Block, GAP_MAX, LOOK_GAP_MAX, worth_blocks};
+use crate::consume_queue::tags_code;
+use crate::consume_queue::{Entry, Queue};
+use crate::disk::{DiskError, DiskResult, Wait};
+use crate::error::ReadError;
+use check::{are_records, keep_records};
+
+/// Queue entries read at a time.
+const CHUNK: usize = 64;
+/// Largest memory reserved for an answer before its records are read, because a damaged entry may
+/// claim any size.
+const BODY_LEN_USUAL: usize = 1 << 20;
+
+/// Result of a read (Java: `GetMessageStatus`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ReadStatus {
+    Found,
+    /// There are messages, but the filter accepted none.
+    NoMatchedMessage,
+    /// The log no longer has the records.
+    MessageWasRemoving,
+    /// The queue entries cannot be read.
+    OffsetFoundNull,
+    /// The requested offset is greater than that of the next message.
+    OffsetOverflowBadly,
+    /// The requested offset is that of the next message, which does not exist yet.
+    OffsetOverflowOne,
+    OffsetTooSmall,
+    NoMatchedLogicQueue,
+    #[default]
+    NoMessageInQueue,
+    /// The broker has reset the consumer's offset. The store never returns this.
+    OffsetReset,
+}
+
+impl ReadStatus {
+    /// Returns Java's name of the status, which clients get as the remark.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Found => "FOUND",
+            Self::NoMatchedMessage => "NO_MATCHED_MESSAGE",
+            Self::MessageWasRemoving => "MESSAGE_WAS_REMOVING",
+            Self::OffsetFoundNull => "OFFSET_FOUND_NULL",
+            Self::OffsetOverflowBadly => "OFFSET_OVERFLOW_BADLY",
+            Self::OffsetOverflowOne => "OFFSET_OVERFLOW_ONE",
+            Self::OffsetTooSmall => "OFFSET_TOO_SMALL",
+            Self::NoMatchedLogicQueue => "NO_MATCHED_LOGIC_QUEUE",
+            Self::NoMessageInQueue => "NO_MESSAGE_IN_QUEUE",
+            Self::OffsetReset => "OFFSET_RESET",
+        }
+    }
+}
+
+/// Limits set by the reader, in addition to those of the store. At least one message is returned if
+/// there is one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadLimits {
+    pub max_messages: u32,
+}
+
+/// The answer to a read. Offsets have the types of the client protocol.
+#[derive(Clone, Debug, Default)]
+pub struct Read {
+    pub status: ReadStatus,
+    /// The offset for the next read.
+    pub next_offset: i64,
+    pub min_offset: i64,
+    pub max_offset: i64,
+    /// The records, one after the other.
+    pub body: Bytes,
+    /// Number of messages. A record of a batch topic may contain several.
+    pub count: u32,
+    /// Bytes of log between the last entry that was checked and the end of the log; 0 if none was
+    /// checked.
+    pub behind: u64,
+    /// The reader is so far behind that its messages are probably not in the page cache, so a slave
+    /// should serve it.
+    pub suggest_slave: bool,
+}
+
+impl Store {
+    /// Reads messages of a queue from queue offset `from` on whose entries `keep` accepts. May wait
+    /// for the disk.
+    ///
+    /// `keep` always sees the tags code of the message, also if it is in an extension file.
+    pub fn read(
+        &self,
+        topic: &str,
+        queue_id: QueueId,
+        from: i64,
+        limits: ReadLimits,
+        keep: &mut dyn FnMut(&Entry) -> bool,
+    ) -> Read {
+        self.read_filtered(topic, queue_id, from, limits, keep, MoreFilters::default())
+    }
+
+    /// Like [`read`](Self::read), but messages must also pass the filters in `more`. Records that
+    /// no longer exist are not filtered.
+    pub fn read_filtered(
+        &self,
+        topic: &str,
+        queue_id: QueueId,
+        from: i64,
+        limits: ReadLimits,
+        keep: &mut dyn FnMut(&Entry) -> bool,
+        more: MoreFilters<'_>,
+    ) -> Read {
+        let keep = ReadFilters { entry: keep, more };
+        match self.queues.find(topic, queue_id) {
+            Ok(queue) => self.read_queue(&queue, from, limits, Wait::ForDisk, keep),
+            Err(_) => Err(DiskWait),
+        }
+        .unwrap_or_else(|DiskWait| empty(ReadStatus::OffsetFoundNull, from.max(0) as u64, 0, 0))
+    }
+
+    /// Like [`read_filtered`](Self::read_filtered), but returns `None` if it would have to wait for the
+    /// disk.
+    pub fn read_cached(
+        &self,
+        topic: &str,
+        queue_id: QueueId,
+        from: i64,
+        limits: ReadLimits,
+        keep: &mut dyn FnMut(&Entry) -> bool,
+        more: MoreFilters<'_>,
+    ) -> Option<Read> {
+        let queue = self.queues.get_loaded(topic, queue_id)?;
+        let keep = ReadFilters { entry: keep, more };
+        self.read_queue(&queue, from, limits, Wait::Never, keep).ok()
+    }
+
+    fn read_queue(
+        &self,
+        queue: &Arc<Queue>,
+        from: i64,
+        limits: ReadLimits,
+        wait: Wait,
+        mut keep: ReadFilters<'_, '_>,
+    ) -> Result<Read, DiskWait> {
+        let compacted = self.compacted(queue, wait).map_err(|_| DiskWait)?;
+        let kept_from = compacted.as_ref().map(|file| file.first.unwrap_or(file.until));
+        let (min, max) = (kept_from.unwrap_or(queue.min()), queue.max());
+        let bounds = |status, next| empty(status, next, min, max);
+        let from = match u64::try_from(from) {
+            _ if max == 0 => return Ok(bounds(ReadStatus::NoMessageInQueue, 0)),
+            Err(_) => return Ok(bounds(ReadStatus::OffsetTooSmall, min)),
+            Ok(from) if from < min => return Ok(bounds(ReadStatus::OffsetTooSmall, min)),
+            Ok(from) if from == max => return Ok(bounds(ReadStatus::OffsetOverflowOne, from)),
+            Ok(from) if from > max => return Ok(bounds(ReadStatus::OffsetOverflowBadly, max)),
+            Ok(from) => from,
+        };
+        if let Some(file) = compacted.filter(|file| from < file.until) {
+            let read = self.read_compacted(queue, &file, from, limits, wait, &mut keep);
+            return read.or_else(|cause| match wait {
+                Wait::Never if cause.would_block() => Err(DiskWait),
+                _ => {
+                    tracing::warn!(%cause, "the compacted file of a queue cannot be read");
+                    Ok(bounds(ReadStatus::OffsetFoundNull, file.until))
+                }
+            });
+        }
+        let mut selected = self.select(queue, from, max, limits, wait, &mut keep);
+        if queue.is_batch()
+            && let Ok(first) = &selected
+        {
+            let (read, wrong) = self.collect(queue, first, min, max, wait)?;
+            if wrong.is_empty() {
+                return Ok(read);
+            }
+            // Repair the records first; otherwise damaged records would lose their entries.
+            let waits = wait == Wait::ForDisk && !self.heal_records(&wrong).is_empty();
+            if !waits && self.heal_batches(queue, &wrong, wait)? {
+                // The repaired entries may have other queue offsets.
+                selected = self.select(queue, from, max, limits, wait, &mut keep);
+            }
+        }
+        match selected {
+            Ok(selected) => self.collect_whole(queue, selected, min, max, wait),
+            Err(cause) if wait == Wait::Never && cause.would_block() => Err(DiskWait),
+            Err(cause) if cause.is_temporary() => Ok(bounds(ReadStatus::OffsetFoundNull, from)),
+            Err(cause) => {
+                let (topic, id) = (queue.topic(), queue.id().0);
+                tracing::warn!(topic, queue = id, from, %cause, "queue entries cannot be read");
+                Ok(bounds(ReadStatus::OffsetFoundNull, self.queues.next_file(queue, from).min(max)))
+            }
+        }
+    }
+
+    /// Returns true if the message is probably in the page cache, judged by its distance from the
+    /// end of the log. Returns false if there is no such message (Java:
+    /// `checkInMemByConsumeOffset`).
+    pub fn in_memory(&self, topic: &str, queue_id: QueueId, offset: QueueOffset) -> bool {
+        let mut entries = Vec::with_capacity(1);
+        let found = self.queues.find(topic, queue_id).and_then(|queue| {
+            if offset.0 < queue.min() {
+                return Ok(());
+            }
+            self.queues.entries(&queue, offset.0, 1, Wait::ForDisk, &mut entries)
+        });
+        let end = self.log.appended();
+        found.is_ok()
+            && entries.first().is_some_and(|entry| {
+                end.saturating_sub(entry.physical_offset.0) <= self.memory_bytes()
+            })
+    }
+
+    /// Selects entries until a limit is reached.
+    fn select(
+        &self,
+        queue: &Arc<Queue>,
+        from: u64,
+        max: u64,
+        limits: ReadLimits,
+        wait: Wait,
+        keep: &mut ReadFilters<'_, '_>,
+    ) -> DiskResult<Selected> {
+        let rules = &self.options.transfer;
+        let log_end = self.log.appended();
+        let scan_max = (rules.scan_bytes / 20).max(u64::from(limits.max_messages)).max(1);
+        let end = max.min(from.saturating_add(scan_max));
+        let wanted = limits.max_messages.clamp(1, CHUNK as u32) as usize;
+        let mut selected = Selected {
+            entries: Vec::new(),
+            messages: 0,
+            bytes: 0,
+            next: from,
+            last_looked_at: None,
+        };
+        let mut chunk = Vec::with_capacity(wanted);
+        let mut look =
+            Look { how: Fetch { by_blocks: false, last: None, wait }, record: Vec::new() };
+        'chunks: while selected.next < end {
+            let count = wanted.min((end - selected.next) as usize);
+            self.whole_entries(queue, selected.next, count, wait, &mut chunk)?;
+            let (Some(first), Some(last)) = (chunk.first(), chunk.last()) else { break };
+            let (first, last) = (first.physical_offset.0, last.physical_offset.0);
+            look.how.by_blocks = worth_blocks(first, last, chunk.len(), LOOK_GAP_MAX);
+            for entry in &mut chunk {
+                let physical_offset = entry.physical_offset.0;
+                let in_memory = log_end.saturating_sub(physical_offset) <= self.memory_bytes();
+                let (count_max, bytes_here) = if in_memory {
+                    (rules.count_in_memory, rules.bytes_in_memory)
+                } else {
+                    (rules.count_on_disk, rules.bytes_on_disk)
+                };
+                let messages = selected.messages + u32::from(entry.messages);
+                let bytes = selected.bytes + u64::from(entry.size);
+                if !selected.entries.is_empty()
+                    && (messages > limits.max_messages
+                        || selected.messages >= count_max
+                        || bytes > bytes_here)
+                {
+                    break 'chunks;
+                }
+                // Always advance, even if the entry is damaged.
+                let after = entry.queue_offset.0.saturating_add(u64::from(entry.messages));
+                selected.next = after.min(max).max(selected.next + 1);
+                selected.last_looked_at = Some(physical_offset);
+                let (mut may_be_taken, mut is_damaged) = (true, false);
+                if entry.has_extension()
+                    && let Some(unit) = self.queues.unit(queue, entry.tags_code, wait)?
+                {
+                    entry.tags_code = unit.tags_code;
+                    if let Some(keep_bits) = &mut keep.more.bits {
+                        may_be_taken = keep_bits(Millis(unit.store_time), &unit.bits);
+                    }
+                } else if entry.has_extension() {
+                    if wait == Wait::Never {
+                        let path = self.log.path(physical_offset);
+                        return Err(DiskError::new("read", &path, io::ErrorKind::WouldBlock));
+                    }
+                    let tags_code = self.tags_code_of_record(entry);
+                    (entry.tags_code, is_damaged) = (tags_code.unwrap_or(0), tags_code.is_none());
+                }
+                if may_be_taken
+                    && ((keep.entry)(entry) || is_damaged)
+                    && self.keeps_record(keep, entry, &mut look)?
+                {
+                    selected.bytes = bytes;
+                    selected.messages += u32::from(entry.messages);
+                    selected.entries.push(*entry);
+                }
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Reads the records, adjacent ones in one read. Also returns the entries that do not match
+    /// their records.
+    fn collect(
+        &self,
+        queue: &Queue,
+        selected: &Selected,
+        min: u64,
+        max: u64,
+        wait: Wait,
+    ) -> Result<(Read, Vec<Entry>), DiskWait> {
+        let behind = selected.last_looked_at.map_or(0, |at| self.log.appended().saturating_sub(at));
+        let mut read = Read {
+            behind,
+            suggest_slave: behind > self.memory_bytes(),
+            ..empty(ReadStatus::NoMatchedMessage, selected.next, min, max)
+        };
+        let together =
+            |a: &Entry, b: &Entry| a.physical_offset.plus(u64::from(a.size)) == b.physical_offset;
+        let mut runs = selected.entries.chunk_by(together).peekable();
+        let mut wrong = Vec::new();
+        let Some(first) = runs.peek() else { return Ok((read, wrong)) };
+        let first = first[0].physical_offset.0;
+        read.status = ReadStatus::MessageWasRemoving;
+
+        // A consumer that keeps up with one busy queue is the common case. It needs no copy.
+        if let Some(run) = runs.next_if(|run| run.len() == selected.entries.len())
+            && let Some(body) = self.log.hot_bytes(run[0].physical_offset.0, len_of(run))
+            && are_records(queue, run, &body)
+        {
+            (read.status, read.count, read.body) = (ReadStatus::Found, selected.messages, body);
+            return Ok((read, wrong));
+        }
+        if wait == Wait::ForDisk {
+            self.log.will_need(first);
+        }
+        let mut body = Vec::with_capacity((selected.bytes as usize).min(BODY_LEN_USUAL));
+        let last = selected.entries.last().map_or(first, |entry| entry.physical_offset.0);
+        let count = selected.entries.chunk_by(together).count();
+        let mut fetch =
+            Fetch { by_blocks: worth_blocks(first, last, count, GAP_MAX), last: None, wait };
+        for run in selected.entries.chunk_by(together) {
+            if self.fetch(run, &mut fetch, &mut body)? {
+                read.count += keep_records(queue, run, &mut body, &mut wrong);
+                continue;
+            }
+            // Read them one by one, so that one wrong entry does not hide the others.
+            for entry in run.chunks(1) {
+                if run.len() > 1 && self.fetch(entry, &mut fetch, &mut body)? {
+                    read.count += keep_records(queue, entry, &mut body, &mut wrong);
+                } else if entry[0].physical_offset.0 >= self.log.min() {
+                    wrong.extend_from_slice(entry);
+                }
+            }
+        }
+        if read.count > 0 {
+            read.status = ReadStatus::Found;
+            read.body = body.into();
+        }
+        Ok((read, wrong))
+    }
+
+    /// Appends the records of adjacent entries to `body`. Returns false if they cannot be read.
+    fn fetch(&self, run: &[Entry], how: &mut Fetch, body: &mut Vec<u8>) -> Result<bool, DiskWait> {
+        let start = body.len();
+        let (at, len, wait) = (run[0].physical_offset.0, len_of(run), how.wait);
+        let read = if how.by_blocks {
+            self.log.read_by_blocks(at, len, wait, &mut how.last, body)
+        } else {
+            self.log.read_scattered(at, len, wait, body)
+        };
+        match read {
+            Ok(()) => return Ok(true),
+            Err(ReadError::NotThere { .. }) => {}
+            Err(ReadError::Disk(cause)) if wait == Wait::Never && cause.would_block() => {
+                return Err(DiskWait);
+            }
+            Err(ReadError::Disk(cause)) if cause.waits_for_copy() => {}
+            Err(cause) => tracing::warn!(%cause, "records cannot be read"),
+        }
+        body.truncate(start);
+        Ok(false)
+    }
+
+    fn keeps_record(
+        &self,
+        keep: &mut ReadFilters<'_, '_>,
+        entry: &Entry,
+        look: &mut Look,
+    ) -> DiskResult<bool> {
+        let Some(keep_record) = &mut keep.more.record else { return Ok(true) };
+        let (at, size) = (entry.physical_offset.0, entry.size as usize);
+        let hot = self.log.hot_bytes(at, size);
+        let bytes = match &hot {
+            Some(bytes) => bytes,
+            None => {
+                look.record.clear();
+                let Fetch { by_blocks, last, wait } = &mut look.how;
+                let read = if *by_blocks {
+                    self.log.read_by_blocks(at, size, *wait, last, &mut look.record)
+                } else {
+                    self.log.read_into(at, size, *wait, &mut look.record)
+                };
+                match read {
+                    Ok(()) => look.record.as_slice(),
+                    Err(ReadError::Disk(cause)) if cause.would_block() || cause.is_temporary() => {
+                        return Err(cause);
+                    }
+                    Err(_) => return Ok(true),
+                }
+            }
+        };
+        Ok(Record::parse(bytes).map_or(true, |record| keep_record(&record)))
+    }
+
+    fn tags_code_of_record(&self, entry: &Entry) -> Option<i64> {
+        let mut bytes = Vec::new();
+        let size = Some(entry.size as usize);
+        self.log.record_at(entry.physical_offset.0, size, &mut bytes).ok()?;
+        let record = Record::parse(&bytes).ok()?;
+        Some(tags_code(&record, &self.options.delay_levels))
+    }
+
+    /// Bytes before the end of the log that are assumed to be in the page cache.
+    fn memory_bytes(&self) -> u64 {
+        let rules = &self.options.transfer;
+        rules.physical_memory / 100 * u64::from(rules.memory_percent)
+    }
+}
+
+/// Error of a read that must not wait for the disk but would have to.
+struct DiskWait;
+
+/// How the records of one read are read from the log.
+struct Fetch {
+    by_blocks: bool,
+    last: Option<Block>,
+    wait: Wait,
+}
+
+/// State for filters that need the record: how to read it, and its bytes.
+struct Look {
+    how: Fetch,
+    record: Vec<u8>,
+}
+
+/// A filter on the whole record. Returns true to accept the message.
+pub type RecordFilter<'a> = &'a mut dyn FnMut(&Record<'_>) -> bool;
+
+/// A filter on the store time and the bit map that are stored beside the queue entry. Returns false
+/// if the message cannot match.
+pub type BitMapFilter<'a> = &'a mut dyn FnMut(Millis, &[u8]) -> bool;
+
+/// Filters beyond the one on queue entries.
+#[derive(Default)]
+pub struct MoreFilters<'a> {
+    pub bits: Option<BitMapFilter<'a>>,
+    pub record: Option<RecordFilter<'a>>,
+}
+
+/// All filters of one read.
+pub(crate) struct ReadFilters<'e, 'm> {
+    pub entry: &'e mut dyn FnMut(&Entry) -> bool,
+    pub more: MoreFilters<'m>,
+}
+
+struct Selected {
+    entries: Vec<Entry>,
+    messages: u32,
+    bytes: u64,
+    next: u64,
+    last_looked_at: Option<u64>,
+}
+
+fn empty(status: ReadStatus, next: u64, min: u64, max: u64) -> Read {
+    Read {
+        status,
+        next_offset: next as i64,
+        min_offset: min as i64,
+        max_offset: max as i64,
+        ..Read::default()
+    }
+}
+
+fn len_of(run: &[Entry]) -> usize {
+    run.iter().map(|entry| entry.size as usize).sum()
+}

@@ -1,0 +1,388 @@
+//! Deletes expired files on the files thread.
+
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use arc_swap::ArcSwap;
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset};
+
+use super::Store;
+use crate::consume_queue::Queue;
+use crate::disk::{DiskResult, Space};
+use crate::error::DiskFull;
+use crate::retention::decide::{OldestFile, RetentionRules, Situation, Verdict, deletes, judge};
+use crate::retention::forecast::Forecast;
+
+/// Milliseconds between two checks of the disk usage.
+const LOOK_MS: i64 = 1000;
+/// Number of rounds that delete after an operator asked for it (Java:
+/// `MAX_MANUAL_DELETE_FILE_TIMES`).
+const ASKED_ROUNDS: u32 = 20;
+/// Milliseconds between two warnings of one kind.
+const WARNING_MS: i64 = 600_000;
+/// Queues whose first offset is updated in one call. Then the thread returns, because appends may
+/// need a new log file.
+const QUEUES_AT_ONCE: usize = 256;
+/// Topics whose files are checked in one call.
+const TOPICS_AT_ONCE: usize = 32;
+
+/// Returns the smallest physical offset that a consumer group still needs; `None` if no group needs
+/// any.
+pub type NeededFrom = Box<dyn Fn() -> Option<PhysicalOffset> + Send + Sync>;
+
+/// Disk usage, and how long the space will last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskUse {
+    /// If log and queues are on different file systems, the higher usage. `None` if unknown.
+    pub used_percent: Option<u8>,
+    /// Set while appends are refused.
+    pub full: Option<DiskFull>,
+    /// Average growth of the log in the last minutes, in bytes per second.
+    pub bytes_per_second: u64,
+    /// Seconds until appends are refused if the log continues to grow at this rate and nothing is
+    /// deleted.
+    pub seconds_left: Option<u64>,
+}
+
+/// State of retention in the store.
+pub(crate) struct Retention {
+    rules: ArcSwap<RetentionRules>,
+    /// [`DiskFull`] encoded in two bytes; 0 while appends are accepted.
+    full: AtomicU32,
+    lacks_space: AtomicBool,
+    needed_from: OnceLock<NeededFrom>,
+    progress: Mutex<Progress>,
+}
+
+impl fmt::Debug for Retention {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Retention").field("rules", &self.rules).finish_non_exhaustive()
+    }
+}
+
+/// Progress of the files thread.
+#[derive(Debug)]
+struct Progress {
+    next_round: Millis,
+    /// Number of log files that this round may still delete.
+    left: u32,
+    next_log_file: Millis,
+    /// Remaining rounds that delete because an operator asked.
+    asked: u32,
+    /// The start of the log moved, so the queues must be checked.
+    queues_wanted: bool,
+    /// Queues whose first offset must still be updated.
+    queues: Vec<Arc<Queue>>,
+    topics: Vec<String>,
+    next_queue_file: Millis,
+    forecast: Forecast,
+    disk_use: DiskUse,
+    next_space_warning: Millis,
+    next_failure_warning: Millis,
+}
+
+impl Retention {
+    pub(crate) fn new(rules: RetentionRules, now: Millis) -> Self {
+        let progress = Progress {
+            next_round: now.plus(rules.round_ms as i64),
+            left: 0,
+            next_log_file: now,
+            asked: 0,
+            queues_wanted: false,
+            queues: Vec::new(),
+            topics: Vec::new(),
+            next_queue_file: now,
+            forecast: Forecast::default(),
+            disk_use: DiskUse::default(),
+            next_space_warning: now,
+            next_failure_warning: now,
+        };
+        Self {
+            rules: ArcSwap::from_pointee(rules),
+            full: AtomicU32::new(0),
+            lacks_space: AtomicBool::new(false),
+            needed_from: OnceLock::new(),
+            progress: Mutex::new(progress),
+        }
+    }
+
+    /// Returns why appends are refused; `None` if they are accepted.
+    pub(crate) fn full(&self) -> Option<DiskFull> {
+        let [.., used_percent, limit_percent] = self.full.load(Ordering::Relaxed).to_be_bytes();
+        (used_percent > 0).then_some(DiskFull { used_percent, limit_percent })
+    }
+
+    fn set_full(&self, full: Option<DiskFull>) {
+        let bytes = full.map_or([0, 0], |full| [full.used_percent, full.limit_percent]);
+        let before = self.full.swap(u32::from(u16::from_be_bytes(bytes)), Ordering::Relaxed);
+        match (before, full) {
+            (0, Some(full)) => tracing::error!("messages are refused: {full}"),
+            (1.., None) => tracing::info!("there is space again; messages are accepted"),
+            _ => {}
+        }
+    }
+}
+
+impl Store {
+    /// Replaces the retention rules.
+    pub fn set_retention(&self, rules: RetentionRules) {
+        self.retention.rules.store(Arc::new(rules));
+    }
+
+    /// Calls `needed` on the files thread before it deletes a file, if the rules protect messages
+    /// that were not consumed. Only the first call has an effect.
+    pub fn keep_needed(&self, needed: NeededFrom) {
+        let _ = self.retention.needed_from.set(needed);
+    }
+
+    /// Returns the disk usage at the last check, about a second ago.
+    pub fn disk_use(&self) -> DiskUse {
+        lock(&self.retention.progress).disk_use
+    }
+
+    /// Returns true if messages are refused because the disk is full, or will be when the last log
+    /// file is full. This is the result of the last check.
+    pub fn lacks_space(&self) -> bool {
+        self.retention.lacks_space.load(Ordering::Relaxed)
+    }
+
+    /// Starts to delete expired log files now, whatever the hour (Java:
+    /// `executeDeleteFilesManually`). Does not wait for the end.
+    pub fn delete_expired(&self) {
+        let mut progress = lock(&self.retention.progress);
+        progress.asked = ASKED_ROUNDS;
+        progress.next_round = Millis(0);
+        drop(progress);
+        self.log.files_wanted.wake();
+    }
+
+    /// Starts to delete consume queue files whose records no longer exist. This happens
+    /// automatically after a log file is deleted; this call checks all queues again. Does not wait
+    /// for the end.
+    pub fn delete_expired_queue_files(&self) {
+        lock(&self.retention.progress).queues_wanted = true;
+        self.log.files_wanted.wake();
+    }
+
+    /// Checks the disk usage and deletes what is due. Returns when to call this again.
+    pub(crate) fn retention_due(&self, now: Millis) -> Millis {
+        let mut progress = lock(&self.retention.progress);
+        let progress = &mut *progress;
+        let rules = self.retention.rules.load_full();
+        let space = self.fuller_space(rules.forcible_percent);
+        let used_percent = space.map(|space| space.used_percent());
+        let asked = progress.asked > 0;
+        let hour = (self.options.local_hour)(now);
+        let verdict = judge(&rules, Situation { hour, used_percent, asked });
+        self.retention.set_full(verdict.full);
+        let has_room = self.log.has_next_file()
+            || space.is_none_or(|space| space.available >= self.log.file_size());
+        let lacks_space = verdict.full.is_some() || !has_room;
+        self.retention.lacks_space.store(lacks_space, Ordering::Relaxed);
+        progress.forecast.note(now, self.log.appended());
+        let until_refused = space.map_or(0, |space| space.available_until(rules.refuse_percent));
+        progress.disk_use = DiskUse {
+            used_percent,
+            full: verdict.full,
+            bytes_per_second: progress.forecast.bytes_per_second(),
+            seconds_left: space.and(progress.forecast.seconds_for(until_refused)),
+        };
+        // The clock may have been set back.
+        for (at, pause_ms) in [
+            (&mut progress.next_log_file, rules.log_pause_ms as i64),
+            (&mut progress.next_queue_file, rules.queue_pause_ms as i64),
+            (&mut progress.next_space_warning, WARNING_MS),
+            (&mut progress.next_failure_warning, WARNING_MS),
+        ] {
+            *at = now.plus(pause_ms).min(*at);
+        }
+        let mut next = now.plus(LOOK_MS);
+        if self.failure().is_some() {
+            return next;
+        }
+        if let Err(cause) = self.delete_log_file(progress, &rules, verdict, now)
+            && now >= progress.next_failure_warning
+        {
+            tracing::warn!(%cause, "an expired file of the commit log cannot be deleted");
+            progress.next_failure_warning = now.plus(WARNING_MS);
+        }
+        if progress.left > 0 {
+            next = next.min(progress.next_log_file);
+        }
+        match self.update_queues(progress, &rules, now) {
+            Ok(Some(at)) => next = next.min(at),
+            Ok(None) => {}
+            Err(cause) => {
+                if now >= progress.next_failure_warning {
+                    tracing::warn!(%cause, "expired files of consume queues cannot be deleted");
+                    progress.next_failure_warning = now.plus(WARNING_MS);
+                }
+            }
+        }
+        next
+    }
+
+    /// Deletes the oldest log file if it is due.
+    fn delete_log_file(
+        &self,
+        progress: &mut Progress,
+        rules: &RetentionRules,
+        verdict: Verdict,
+        now: Millis,
+    ) -> DiskResult<()> {
+        // While appends are refused, do not wait for a long interval.
+        let most = if verdict.full.is_some() { LOOK_MS } else { i64::MAX };
+        let interval = i64::try_from(rules.round_ms).unwrap_or(i64::MAX).min(most);
+        progress.next_round = progress.next_round.min(now.plus(interval));
+        let begins = progress.left == 0 && now >= progress.next_round;
+        if begins {
+            progress.next_round = now.plus(interval);
+            progress.asked = progress.asked.saturating_sub(1);
+            progress.left = if verdict.reason.is_some() { rules.round_files } else { 0 };
+        }
+        if progress.left == 0 || (now < progress.next_log_file && !begins) {
+            return Ok(());
+        }
+        let left = std::mem::take(&mut progress.left);
+        let Some((base, file)) = self.oldest_file(verdict)? else { return Ok(()) };
+        if !deletes(rules, verdict, file, now) {
+            if begins {
+                self.warn_of_space(progress, rules, verdict, now);
+            }
+            return Ok(());
+        }
+        // Deleted records cannot be dispatched again after a crash, so their queue entries must be
+        // durable.
+        let durable = lock(&self.checkpoint).own.map_or(0, |marks| marks.dispatched);
+        if file.end > durable.min(self.flushed_offset().0) {
+            self.flush_all()?;
+        }
+        self.compact_before(file.end)?;
+        self.log.remove_first(base)?;
+        // The index thread then deletes the index files of these records.
+        self.index_wanted.wake();
+        let reason = verdict.reason.map(|reason| reason.to_string()).unwrap_or_default();
+        tracing::info!(file = %self.log.path(base).display(), reason,
+            unchanged_hours = now.since(file.modified) / 3_600_000, "commit log file deleted");
+        progress.left = left - 1;
+        progress.next_log_file = now.plus(rules.log_pause_ms as i64);
+        progress.queues_wanted = true;
+        Ok(())
+    }
+
+    /// Returns the oldest log file and its first offset; `None` if it is the only one.
+    fn oldest_file(&self, verdict: Verdict) -> DiskResult<Option<(u64, OldestFile)>> {
+        let files = self.log.files();
+        let [base, _, ..] = files[..] else { return Ok(None) };
+        let name = format!("{base:020}");
+        let path = self.log.path(base);
+        let listed = self.disk.list(path.parent().unwrap_or(self.log.dir()))?;
+        let Some(listed) = listed.into_iter().find(|listed| listed.name == name) else {
+            return Ok(None);
+        };
+        let needed_from = match self.retention.needed_from.get() {
+            Some(needed) if verdict.protects => needed().map(|offset| offset.0),
+            _ => None,
+        };
+        let file = OldestFile {
+            end: base + self.log.file_size(),
+            modified: listed.modified,
+            deletable_below: self.dispatched().0,
+            needed_from,
+        };
+        Ok(Some((base, file)))
+    }
+
+    /// Logs a warning: the disk is filling up, and no file may be deleted yet.
+    fn warn_of_space(
+        &self,
+        progress: &mut Progress,
+        rules: &RetentionRules,
+        verdict: Verdict,
+        now: Millis,
+    ) {
+        let used = progress.disk_use.used_percent.unwrap_or(0);
+        if used <= rules.max_used_percent || now < progress.next_space_warning {
+            return;
+        }
+        progress.next_space_warning = now.plus(WARNING_MS);
+        let forecast = match progress.disk_use.seconds_left {
+            _ if verdict.full.is_some() => "messages are refused".to_owned(),
+            Some(seconds) => format!(
+                "messages will be refused in about {} minutes, at {} KiB per second",
+                seconds / 60,
+                progress.disk_use.bytes_per_second / 1024
+            ),
+            None => "the log does not grow at the moment".to_owned(),
+        };
+        tracing::warn!(
+            used_percent = used,
+            refused_from = rules.refuse_percent,
+            forecast,
+            "the disk is filling up, and no commit log file may be deleted yet"
+        );
+    }
+
+    /// Updates the first offset of some queues after log files were deleted, and deletes at most
+    /// one queue file. Returns when to continue; `None` if all is done.
+    fn update_queues(
+        &self,
+        progress: &mut Progress,
+        rules: &RetentionRules,
+        now: Millis,
+    ) -> DiskResult<Option<Millis>> {
+        if progress.queues_wanted && progress.queues.is_empty() {
+            progress.queues_wanted = false;
+            progress.queues = self.queues.known_queues();
+            progress.topics = self.queues.topic_dirs()?;
+        }
+        for _ in 0..QUEUES_AT_ONCE {
+            let Some(queue) = progress.queues.pop() else { break };
+            self.queues.correct_min(&queue)?;
+        }
+        if !progress.queues.is_empty() {
+            return Ok(Some(now));
+        }
+        if progress.topics.is_empty() {
+            return Ok(None);
+        }
+        if now < progress.next_queue_file {
+            return Ok(Some(progress.next_queue_file));
+        }
+        for _ in 0..TOPICS_AT_ONCE {
+            let Some(topic) = progress.topics.pop() else { return Ok(None) };
+            let durable = lock(&self.checkpoint).own.map_or(0, |marks| marks.dispatched);
+            if self.queues.delete_expired_file(&topic, durable)? {
+                progress.topics.push(topic);
+                progress.next_queue_file = now.plus(rules.queue_pause_ms as i64);
+                return Ok(Some(progress.next_queue_file));
+            }
+        }
+        Ok(Some(now))
+    }
+
+    /// Returns the space of the log's or the queues' file system, whichever is fuller. With several
+    /// log folders, uses the emptiest. Folders above `full_percent` get no new files (Java:
+    /// `isSpaceToDelete`).
+    fn fuller_space(&self, full_percent: u8) -> Option<Space> {
+        let mut full = Vec::new();
+        let mut log: Option<Space> = None;
+        let folders = self.log.folders();
+        for (nth, dir) in folders.writable().iter().enumerate() {
+            let Ok(space) = self.disk.space(dir) else { continue };
+            if space.used_percent() > full_percent {
+                full.push(nth);
+            }
+            if log.is_none_or(|log| space.used_percent() < log.used_percent()) {
+                log = Some(space);
+            }
+        }
+        if folders.writable().len() > 1 {
+            folders.set_full(full);
+        }
+        let root = self.disk.space(&self.options.root).ok();
+        log.into_iter().chain(root).max_by_key(Space::used_percent)
+    }
+}

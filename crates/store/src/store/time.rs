@@ -1,0 +1,134 @@
+//! Store times, and finding queue offsets by them.
+
+use skua_protocol::record::Record;
+use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
+
+use super::Store;
+use crate::consume_queue::{Queue, bisect};
+use crate::disk::{DiskResult, Wait};
+use crate::error::ReadError;
+
+/// Which message near a time is searched for (Java: `BoundaryType`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Boundary {
+    /// The first message stored at that time or later; the end of the queue if there is none.
+    #[default]
+    Lower,
+    /// The last message stored at that time or earlier; the start of the queue if there is none.
+    Upper,
+}
+
+impl Store {
+    /// Lets store times follow a clock that was set back. Without a clock they never decrease. An
+    /// append calls `clock` under the append lock, and only if its `now` is well before the last
+    /// store time. Only the first call has an effect.
+    pub fn set_clock(&self, clock: Box<dyn Fn() -> Millis + Send + Sync>) {
+        self.log.set_clock(clock);
+    }
+
+    /// Returns the queue offset of the message at `time`; 0 if the queue has no messages, `None` if
+    /// it cannot be read (Java: `getOffsetInQueueByTime`). Reads the disk.
+    pub fn offset_by_time(
+        &self,
+        topic: &str,
+        queue_id: QueueId,
+        time: Millis,
+        boundary: Boundary,
+    ) -> Option<QueueOffset> {
+        told(self.search(topic, queue_id, time, boundary))
+    }
+
+    fn search(
+        &self,
+        topic: &str,
+        queue_id: QueueId,
+        time: Millis,
+        boundary: Boundary,
+    ) -> DiskResult<QueueOffset> {
+        let queue = self.queues.find(topic, queue_id)?;
+        let (min, max) = (queue.min(), queue.max());
+        let first_after = bisect(min..max, |index| {
+            let stored = self.stored(&queue, index)?;
+            // Deleted records are older than all that exist.
+            Ok(stored.is_none_or(|stored| match boundary {
+                Boundary::Lower => stored < time,
+                Boundary::Upper => stored <= time,
+            }))
+        })?;
+        Ok(QueueOffset(match boundary {
+            Boundary::Lower => first_after,
+            Boundary::Upper => first_after.saturating_sub(1).max(min),
+        }))
+    }
+
+    /// Returns the store time of the queue's first message. Reads the disk.
+    pub fn earliest_time(&self, topic: &str, queue_id: QueueId) -> Option<Millis> {
+        let min = self.min_offset(topic, queue_id)?;
+        self.store_time(topic, queue_id, min)
+    }
+
+    /// Returns the store time of the message at a queue offset; `None` if it does not exist. Reads
+    /// the disk.
+    pub fn store_time(
+        &self,
+        topic: &str,
+        queue_id: QueueId,
+        offset: QueueOffset,
+    ) -> Option<Millis> {
+        let queue = told(self.queues.find(topic, queue_id))?;
+        if offset.0 < queue.min() || offset.0 >= queue.max() {
+            return None;
+        }
+        told(self.stored(&queue, offset.0)).flatten()
+    }
+
+    /// Returns the queue offset of the first message whose record is at `at` or after it in the
+    /// log; the end of the queue if there is none. Reads the disk.
+    pub fn offset_by_position(
+        &self,
+        topic: &str,
+        queue_id: QueueId,
+        at: PhysicalOffset,
+    ) -> DiskResult<QueueOffset> {
+        let queue = self.queues.find(topic, queue_id)?;
+        let mut entries = Vec::with_capacity(1);
+        let first_after = bisect(queue.min()..queue.max(), |index| {
+            entries.clear();
+            self.queues.entries(&queue, index, 1, Wait::ForDisk, &mut entries)?;
+            Ok(entries.first().is_none_or(|entry| entry.physical_offset < at))
+        })?;
+        Ok(QueueOffset(first_after))
+    }
+
+    /// Returns the physical offset of the queue's first message from queue offset `from` on; `None`
+    /// if there is none. Reads the disk.
+    pub fn physical_offset(
+        &self,
+        topic: &str,
+        queue_id: QueueId,
+        from: QueueOffset,
+    ) -> Option<PhysicalOffset> {
+        let queue = told(self.queues.find(topic, queue_id))?;
+        let mut entries = Vec::with_capacity(1);
+        told(self.queues.entries(&queue, from.0.max(queue.min()), 1, Wait::ForDisk, &mut entries))?;
+        entries.first().map(|entry| entry.physical_offset)
+    }
+
+    fn stored(&self, queue: &Queue, index: u64) -> DiskResult<Option<Millis>> {
+        let mut entries = Vec::with_capacity(1);
+        self.queues.entries(queue, index, 1, Wait::ForDisk, &mut entries)?;
+        let Some(entry) = entries.first() else { return Ok(None) };
+        let mut bytes = Vec::new();
+        let size = Some(entry.size as usize);
+        match self.log.record_at(entry.physical_offset.0, size, &mut bytes) {
+            Ok(()) => Ok(Record::parse(&bytes).ok().map(|record| record.store_timestamp())),
+            Err(ReadError::Disk(cause)) => Err(cause),
+            Err(_) => Ok(None),
+        }
+    }
+}
+
+/// Logs a disk error and returns `None`, because the caller can do nothing about it.
+fn told<T>(result: DiskResult<T>) -> Option<T> {
+    result.inspect_err(|cause| tracing::warn!(%cause, "a store time cannot be read")).ok()
+}
