@@ -49,7 +49,7 @@ fn members_file(settings: &Settings) -> PathBuf {
 /// The saved addresses of the other brokers, one in each line. A damaged line still stands for a
 /// member, so that readers wait instead of skipping.
 pub(crate) fn saved_members(runtime: &Runtime, settings: &Settings) -> String {
-    let saved = crate::refill::read_text(&**runtime.disk(), &members_file(settings));
+    let saved = runtime.disk().read_text(&members_file(settings));
     saved.ok().flatten().unwrap_or_default()
 }
 

@@ -32,11 +32,6 @@ pub fn request_truncation(
     disk.replace(&root.join(CUT_MARK), content.as_bytes())
 }
 
-/// The text of a file; `None` if it does not exist.
-pub fn read_text(disk: &dyn Disk, path: &Path) -> DiskResult<Option<String>> {
-    Ok(disk.read_whole(path)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
-}
-
 /// The offset to which a slave's log must be truncated; `None` if that was not requested.
 pub fn truncation_at_start(
     disk: &dyn Disk,
@@ -44,7 +39,7 @@ pub fn truncation_at_start(
     is_slave: bool,
 ) -> anyhow::Result<Option<u64>> {
     let mark = root.join(CUT_MARK);
-    let Some(asked) = read_text(disk, &mark)? else { return Ok(None) };
+    let Some(asked) = disk.read_text(&mark)? else { return Ok(None) };
     if !is_slave {
         // The broker's role has changed since, and its log is the valid one now.
         tracing::warn!(file = %mark.display(), "this broker is no longer a slave, so its log is not truncated");
@@ -74,7 +69,7 @@ pub fn set_aside_at_start(
 ) -> anyhow::Result<()> {
     let root = &options.root;
     let mark = root.join(REFILL_MARK);
-    let Some(asked) = read_text(disk, &mark)? else { return Ok(()) };
+    let Some(asked) = disk.read_text(&mark)? else { return Ok(()) };
     let (name, why) = asked.trim_end().split_once('\n').unwrap_or((asked.trim_end(), ""));
     if !(is_slave || is_member && is_of_member(disk, root, name)) {
         // The broker's role has changed since, and its log is the valid one now.

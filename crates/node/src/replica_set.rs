@@ -20,7 +20,6 @@ use skua_remoting::{CallError, ServerCheck};
 use skua_store::Store;
 
 use crate::peer_auth::PeerAuth;
-use crate::refill::read_text;
 use crate::runtime::{Client, Runtime};
 
 /// The file in the store's root. It has the id, the word `drawn` or `adopted`, and a CRC of both.
@@ -48,7 +47,7 @@ impl ReplicaSet {
                 path.display()
             )
         };
-        let text = read_text(&**runtime.disk(), &path)?;
+        let text = runtime.disk().read_text(&path)?;
         let saved = text.map(|text| decode(&text).with_context(damaged)).transpose()?;
         Ok(Arc::new(Self {
             runtime: runtime.clone(),

@@ -189,7 +189,10 @@ impl Machine {
     }
 
     async fn main(&self, process: &Rc<Process>) -> Exit {
-        let runtime = Simulated::runtime(process, &self.site.ports, &self.file, self.site.planted);
+        let is_own =
+            |planted: &Planted| *planted != Planted::SilentBrokersStayInUse || self.role == Role::Proxy;
+        let planted = self.site.planted.filter(is_own);
+        let runtime = Simulated::runtime(process, &self.site.ports, &self.file, planted);
         let settings = load_settings(self.role, self.file.text.borrow().clone());
         let served = match (settings, self.role) {
             (Err(why), _) => return Exit::CannotStart(why),

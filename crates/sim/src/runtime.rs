@@ -144,7 +144,10 @@ impl Executor for Shared {
     }
 
     fn sleep_until(&self, at: Instant) -> BoxFuture<()> {
-        let at = if self.is_blocked.get() { START } else { START.plus(millis(at.0)) };
+        let mut at = if self.is_blocked.get() { START } else { START.plus(millis(at.0)) };
+        if self.planted == Some(Planted::SilentBrokersStayInUse) {
+            at = at.plus(9 * at.since(self.world().now()).max(0));
+        }
         local(self.world().sleep_until(at))
     }
 

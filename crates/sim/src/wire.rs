@@ -200,6 +200,7 @@ impl Server {
             let ends = watch::Sender::new(());
             while let Some((number, mut request)) = poll_fn(|cx| socket.poll_next(cx)).await {
                 let code = request.code;
+                tracing::trace!(from = %socket.remote, to = %socket.local, code, fields = ?request.fields);
                 let outcome = match planted.and_then(|planted| planted.receive(&mut request)) {
                     Some(answer) => Outcome::Reply(answer),
                     None => service.clone().serve(&peer, request, host.now()),

@@ -15,7 +15,6 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Store;
 use tokio::sync::Notify;
 
-use crate::refill::read_text;
 use crate::runtime::{Instant, Runtime};
 
 pub struct EpochLog {
@@ -60,7 +59,7 @@ impl EpochLog {
         settings: &Settings,
     ) -> anyhow::Result<Arc<Self>> {
         let path = Self::path(settings);
-        let read = |path: &Path| Epochs::from_text(&read_text(&**runtime.disk(), path).ok()??);
+        let read = |path: &Path| Epochs::from_text(&runtime.disk().read_text(path).ok()??);
         let saved = read(&path).or_else(|| read(&backup(&path)));
         if saved.is_none() && runtime.disk().exists(&path) {
             tracing::warn!(file = %path.display(), "the epoch file is damaged and will be replaced");

@@ -353,12 +353,7 @@ impl Checker {
                 self.disturbed = true;
                 self.disruptions.push((machine.clone(), at));
                 if *how == Down::PowerCut {
-                    // Nothing is flushed while no process runs.
-                    let is_own = |(of, _): &&(String, i64)| of == machine;
-                    let start = self.starts.iter().rfind(is_own).map_or(0, |(_, start)| *start);
-                    let mut ends = self.ends.iter().filter(is_own).filter(|(_, end)| *end >= start);
-                    let end = ends.next().map_or(at, |(_, end)| *end);
-                    self.power_cuts.push((machine.clone(), end, at));
+                    self.power_cuts.push((machine.clone(), self.flushing_end(machine, at), at));
                 }
                 self.ends.push((machine.clone(), at));
             }
@@ -396,6 +391,20 @@ impl Checker {
             What::ServiceBack { .. } | What::Follows { .. } => {}
             What::TopicCreated { .. } | What::Note(_) => {}
         }
+    }
+
+    /// When the last process of a machine ended that had run long enough to flush. `now` if it runs.
+    fn flushing_end(&self, machine: &str, now: i64) -> i64 {
+        let is_own = |(of, _): &&(String, i64)| of == machine;
+        let mut end = now;
+        for &(_, start) in self.starts.iter().filter(is_own).rev() {
+            let mut ends = self.ends.iter().filter(is_own).map(|(_, end)| *end);
+            end = ends.find(|ended| *ended >= start).unwrap_or(end);
+            if end - start > promises::FLUSHED_WITHIN_MS {
+                break;
+            }
+        }
+        end
     }
 
     /// The brokers whose files say "master" at `at`.

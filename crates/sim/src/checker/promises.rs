@@ -43,7 +43,7 @@ impl Promises {
     /// The promises of `flushDiskType=ASYNC_FLUSH`. Messages that were not flushed yet may be lost.
     pub fn async_flush() -> Self {
         Self {
-            lost_before_power_cut_ms: Some(FLUSH_EVERY_MS + SLACK_MS),
+            lost_before_power_cut_ms: Some(FLUSHED_WITHIN_MS),
             copies: Copies::One,
             has_state_in_log: false,
             tables_kept: Vec::new(),
@@ -65,7 +65,5 @@ impl Promises {
     }
 }
 
-/// The value of `flushIntervalCommitLog`.
-const FLUSH_EVERY_MS: i64 = 500;
-/// A thread may run a little late.
-const SLACK_MS: i64 = 50;
+/// The value of `flushIntervalCommitLog`, and 50 ms because a thread may run a little late.
+pub const FLUSHED_WITHIN_MS: i64 = 550;

@@ -176,6 +176,8 @@ impl PushConsumer {
         let Ok(list) = json::from_slice::<ConsumerListResponse>(&answer.body) else { return };
         let mut members = list.consumer_id_list;
         members.sort();
+        // A consumer that has just connected again is in the list twice.
+        members.dedup();
         let own_id = self.client.id();
         let Some(place) = members.iter().position(|member| *member == own_id) else { return };
         for (topic, queues) in self.habits.subscribed() {

@@ -29,7 +29,7 @@ fn mistakes_between_brokers_are_found() {
         (Planted::SilentBrokersStayInUse, Brokers::Proxied, Fault::MasterGoesDark),
     ] {
         let plan = |seed| Plan { faults: vec![fault], ..Plan::of_brokers(brokers, seed) };
-        let seed = (0..500).find(|&seed| shows(&plan(seed), planted));
+        let seed = (0..100).find(|&seed| shows(&plan(seed), planted));
         let seed = seed.unwrap_or_else(|| panic!("{planted:?} is not found in {brokers:?}"));
         println!("{planted:?} is found in {brokers:?} after {} histories", seed + 1);
     }

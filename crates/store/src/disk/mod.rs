@@ -187,6 +187,11 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     /// Returns the whole content; `None` if the file does not exist.
     fn read_whole(&self, path: &Path) -> DiskResult<Option<Vec<u8>>>;
 
+    /// The text of a file; `None` if it does not exist. Bytes that are not UTF-8 are replaced.
+    fn read_text(&self, path: &Path) -> DiskResult<Option<String>> {
+        Ok(self.read_whole(path)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+    }
+
     /// Gives a file new content. After a crash it has the old content or the new.
     fn replace(&self, path: &Path, content: &[u8]) -> DiskResult<()> {
         let path = self.resolve(path).unwrap_or_else(|| path.to_owned());

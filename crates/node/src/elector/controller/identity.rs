@@ -13,7 +13,6 @@ use skua_protocol::request::{
 };
 
 use super::controllers::{Controllers, refusal};
-use crate::refill::read_text;
 use crate::runtime::Runtime;
 
 pub(super) struct Identity {
@@ -45,7 +44,7 @@ impl Identity {
     /// The id and the check code in a file.
     fn read(&self, path: &Path) -> anyhow::Result<Option<(i64, String)>> {
         let runtime = &self.runtime;
-        let Some(text) = read_text(&**runtime.disk(), path)? else { return Ok(None) };
+        let Some(text) = runtime.disk().read_text(path)? else { return Ok(None) };
         let parsed = text.trim().strip_prefix(&self.prefix()).and_then(|rest| {
             let (id, code) = rest.split_once('#').unwrap_or((rest, ""));
             Some((id.parse().ok().filter(|id| *id > 0)?, code.to_owned()))
