@@ -1,5 +1,6 @@
 //! Locks on ordered queues (Java: `RebalanceLockManager`). Only one client of a group at a time may
-//! consume such a queue. A lock that is not renewed expires.
+//! consume such a queue. A lock that is not renewed expires. All times here are from the
+//! monotonic clock, so that a jump of the wall clock gives no queue to a second client.
 //!
 //! The locks are in memory. In a group that elects its master, the log has the holder of each lock
 //! (see [`crate::tables`]), but not the time of its renewal. So a new master keeps each lock for
@@ -14,7 +15,6 @@ use skua_protocol::share::{Holder, may_take};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
-use crate::clock::is_due;
 use crate::group_users::GroupUsers;
 use crate::table_change::{Change, HOLDERS_MAX, Journal, LoggedTable, TableChanges};
 
@@ -215,12 +215,7 @@ impl QueueLocks {
     /// Removes expired locks. Returns when to call this again.
     pub fn run_due(&self, now: Millis) -> Option<Millis> {
         let mut table = lock(&self.0);
-        if table.next_sweep.is_some_and(|at| is_due(at, SWEEP_EVERY_MS, now)) {
-            // The clock may have been set back. `now` is not the limit, because it may be older
-            // than the last renewal.
-            for queue_lock in table.groups.values_mut().flat_map(HashMap::values_mut) {
-                queue_lock.renewed = queue_lock.renewed.map(|at| at.min(now.plus(LOCK_LIVE_MS)));
-            }
+        if table.next_sweep.is_some_and(|at| at <= now) {
             table.retain(|_, _, queue_lock| !queue_lock.expired(now));
             table.next_sweep = (!table.groups.is_empty()).then(|| now.plus(SWEEP_EVERY_MS));
         }

@@ -13,6 +13,11 @@ use skua_protocol::{Command, Millis};
 pub trait BrokerRuntime: Send + Sync + 'static {
     /// The time, for events that come without one.
     fn now(&self) -> Millis;
+    /// The time on a clock that never jumps. `now` is the time on the wall clock, for runtimes that
+    /// have only that one.
+    fn monotonic(&self, now: Millis) -> Millis {
+        now
+    }
     /// Registers the [`changes`](crate::Broker::changes) at the name servers soon, whether or not
     /// the future is polled. The future ends when a registration that began after this call is
     /// done, or after a time limit.

@@ -81,6 +81,11 @@ impl SyncSet {
         }
     }
 
+    /// Lets the lease begin earlier than the epoch, because the promotion has taken time.
+    pub fn with_lease_from(self, heard_at: Millis) -> Self {
+        Self { heard_at, ..self }
+    }
+
     /// The members as the controller has named them, including the master.
     pub fn members(&self) -> &BTreeSet<i64> {
         &self.agreed.sync_state_set
@@ -183,9 +188,9 @@ impl SyncSet {
     }
 
     /// Takes the set from an answer that names this master in this epoch, and renews the lease.
-    /// `asked_at` is when the request was sent.
-    pub fn heard(&mut self, set: SyncStateSet, asked_at: Millis) {
-        self.heard_at = self.heard_at.max(asked_at);
+    /// `lease_from` is no later than the request.
+    pub fn heard(&mut self, set: SyncStateSet, lease_from: Millis) {
+        self.heard_at = self.heard_at.max(lease_from);
         if set.sync_state_set_epoch > self.agreed.sync_state_set_epoch {
             // The controller refuses all earlier proposals now, because they have an old epoch.
             (self.agreed, self.asked, self.refused) = (set, None, None);

@@ -86,6 +86,10 @@ impl BrokerRuntime for OutboundCalls {
         self.runtime.now()
     }
 
+    fn monotonic(&self, _: Millis) -> Millis {
+        Millis(self.runtime.instant().0.as_millis() as i64)
+    }
+
     fn local_text(&self, at: Millis) -> String {
         self.runtime.system().local_text(at)
     }

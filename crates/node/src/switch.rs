@@ -110,8 +110,9 @@ impl Switch {
                 role.follow(id).await;
                 Err(format!(
                     "it is not known whether {slave} has become master: {cause}. This broker is a \
-                     slave now. If the other one runs as a slave, too, make the one with the longer \
-                     log the master: set its brokerRole and brokerId, and start it again"
+                     slave now. If the other one stays a slave, too, it may still become master later. \
+                     Stop both. If both files then say brokerRole=SLAVE, set brokerRole and \
+                     brokerId=0 for the one with the longer log. Start both"
                 ))
             }
         }

@@ -39,7 +39,8 @@ pub struct ClientOptions {
     /// If set, a new connection is used only after the server has passed this check.
     pub check: Option<Arc<dyn ServerCheck>>,
     /// A connection ends if a request waits for [`SILENCE_LIMIT`](crate::SILENCE_LIMIT) to reach the other
-    /// machine. An idle one stays, because a name server forgets a broker whose connection ends.
+    /// machine. It is replaced if calls time out, and it has no answer for that long. An idle one
+    /// stays, because a name server forgets a broker whose connection ends.
     pub limits_silence: bool,
 }
 
@@ -193,6 +194,11 @@ impl Client {
             Ok(waiting) => waiting.answer().await,
             Err(error) => Err(error),
         };
+        // A proxy in between may accept bytes that never arrive. The connection is not closed, because
+        // a server that is only frozen would take this side for dead.
+        if answer.is_err() && self.0.limits_silence && link.is_silent_for(dial::SILENCE_LIMIT) {
+            link.retire();
+        }
         let answer = answer.map_err(|error| match error {
             PeerError::Timeout(_) => CallError::Timeout { addr: addr.to_owned(), timeout_ms },
             cause @ PeerError::Full { .. } => CallError::Full { addr: addr.to_owned(), cause },

@@ -63,6 +63,10 @@ struct State {
     /// Never later than the earliest `due` of `calls`.
     calls_due: Option<Instant>,
     opaque_next: i32,
+    /// Counts the answers that have come.
+    answers: u64,
+    /// When the first call began that has timed out since the last answer.
+    silent_since: Option<Instant>,
     close_asked: bool,
     retired: bool,
     ended: Option<Arc<str>>,
@@ -72,6 +76,8 @@ struct Call {
     answer: oneshot::Sender<Result<Command, PeerError>>,
     due: Instant,
     timeout_ms: u64,
+    /// [`State::answers`] when the call began.
+    answers: u64,
 }
 
 /// A call that waits for its answer.
@@ -131,7 +137,7 @@ impl Link {
             let opaque = state.free_opaque();
             request.opaque = opaque;
             let was_idle = state.push(request, bytes, bytes_max)?;
-            state.calls.insert(opaque, Call { answer, due, timeout_ms });
+            state.calls.insert(opaque, Call { answer, due, timeout_ms, answers: state.answers });
             let sooner = state.calls_due.is_none_or(|earliest| due < earliest);
             if sooner {
                 state.calls_due = Some(due);
@@ -193,6 +199,11 @@ impl Link {
         self.lock().retired = true;
     }
 
+    /// True if calls have timed out, and no answer at all has come for `limit`.
+    pub fn is_silent_for(&self, limit: Duration) -> bool {
+        self.lock().silent_since.is_some_and(|since| since.elapsed() >= limit)
+    }
+
     /// Returns why the connection ended; `None` while it is open.
     pub fn ended(&self) -> Option<Arc<str>> {
         self.lock().ended.clone()
@@ -233,7 +244,10 @@ impl Link {
 
     /// Passes an answer to its call. Returns false if no call waits for it.
     pub fn answer(&self, response: Command) -> bool {
-        let call = self.lock().calls.remove(&response.opaque);
+        let mut state = self.lock();
+        (state.answers, state.silent_since) = (state.answers + 1, None);
+        let call = state.calls.remove(&response.opaque);
+        drop(state);
         call.is_some_and(|call| call.answer.send(Ok(response)).is_ok())
     }
 
@@ -242,6 +256,9 @@ impl Link {
         let mut expired = Vec::new();
         let mut state = self.lock();
         expired.extend(state.calls.extract_if(|_, call| call.due <= now).map(|(_, call)| call));
+        let unheard = expired.iter().filter(|call| call.answers == state.answers);
+        let began = unheard.map(|call| call.due - Duration::from_millis(call.timeout_ms));
+        state.silent_since = began.chain(state.silent_since).min();
         state.calls_due = state.calls.values().map(|call| call.due).min();
         let next = state.calls_due;
         drop(state);

@@ -189,10 +189,7 @@ impl Machine {
     }
 
     async fn main(&self, process: &Rc<Process>) -> Exit {
-        let is_own =
-            |planted: &Planted| *planted != Planted::SilentBrokersStayInUse || self.role == Role::Proxy;
-        let planted = self.site.planted.filter(is_own);
-        let runtime = Simulated::runtime(process, &self.site.ports, &self.file, planted);
+        let runtime = Simulated::runtime(process, &self.site.ports, &self.file, self.site.planted);
         let settings = load_settings(self.role, self.file.text.borrow().clone());
         let served = match (settings, self.role) {
             (Err(why), _) => return Exit::CannotStart(why),
@@ -438,7 +435,7 @@ impl Machine {
     /// Stops all threads for some time, as SIGSTOP or a paused virtual machine does.
     pub fn freeze(&self, ms: i64) {
         let until = self.site.world.now().plus(ms);
-        self.process.borrow().as_ref().inspect(|process| process.frozen_until.set(until));
+        self.process.borrow().as_ref().inspect(|process| process.freeze_until(until));
         let machine = self.name.clone();
         self.note(What::Hangs { machine, work: "the process", ms, keeps_from_flushing: true });
     }

@@ -70,7 +70,14 @@ impl Operator {
             if brokers.iter().all(|one| log_of_slave(one).is_some())
                 && let Some(successor) = brokers.iter().max_by_key(|one| log_of_slave(one))
             {
-                self.make_master(successor);
+                for one in brokers {
+                    one.stop().await;
+                }
+                if brokers.iter().all(|one| is_slave(one)) {
+                    self.make_master(successor);
+                }
+                self.world().sleep(10).await;
+                brokers.iter().for_each(|one| one.start());
             }
         }
     }

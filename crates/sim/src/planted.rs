@@ -50,7 +50,7 @@ pub enum Planted {
     FenceCoversOnlySends,
     /// A master that hands its role over takes a refusal for the fate of all its attempts.
     RefusalUndoesEarlierAttempt,
-    /// A proxy waits ten times as long for a broker, and takes no time-out for a failure.
+    /// A proxy keeps its connection to a silent broker, and does not probe that broker.
     SilentBrokersStayInUse,
 }
 

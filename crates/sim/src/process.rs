@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Poll, ready};
+use std::task::{Poll, Waker, ready};
 
 use skua_protocol::Millis;
 use skua_store::disk::SimDisk;
@@ -59,7 +59,9 @@ pub struct Process {
     exited: Signal,
     is_killed: Cell<bool>,
     /// Until this time no task runs, as after SIGSTOP.
-    pub frozen_until: Cell<Millis>,
+    frozen_until: Cell<Millis>,
+    /// The tasks that wait for that time.
+    frozen: RefCell<Vec<Waker>>,
     /// Until when the threads with these names do not get the processor.
     hangs: RefCell<Vec<(&'static str, Millis)>>,
     /// The tasks that wait inside a call, each by a number of its own.
@@ -75,6 +77,7 @@ impl Process {
             exited: Signal::default(),
             is_killed: Cell::new(false),
             frozen_until: Cell::new(Millis(0)),
+            frozen: RefCell::default(),
             hangs: RefCell::default(),
             blocked: RefCell::default(),
         })
@@ -147,7 +150,8 @@ impl Process {
             if process.is_killed.get() || process.exit.borrow().is_some() {
                 return Poll::Pending;
             }
-            if world.now() < process.frozen_until.get() {
+            if process.is_frozen() {
+                process.frozen.borrow_mut().push(context.waker().clone());
                 let sleep = pause.insert(world.sleep_until(process.frozen_until.get()));
                 ready!(Pin::new(sleep).poll(context));
             }
@@ -198,6 +202,16 @@ impl Process {
         }
     }
 
+    pub fn is_frozen(&self) -> bool {
+        self.world().now() < self.frozen_until.get()
+    }
+
+    /// All tasks go on together, also those that have waited for the end of an earlier freeze.
+    pub fn freeze_until(&self, end: Millis) {
+        self.frozen_until.set(end);
+        self.frozen.take().into_iter().for_each(Waker::wake);
+    }
+
     pub fn hang(&self, thread: &'static str, ms: i64) {
         self.hangs.borrow_mut().push((thread, self.world().now().plus(ms)));
     }
@@ -211,6 +225,6 @@ impl Process {
     /// Ends all waits that have not begun yet.
     pub fn heal(&self) {
         self.hangs.borrow_mut().clear();
-        self.frozen_until.set(Millis(0));
+        self.freeze_until(Millis(0));
     }
 }

@@ -86,7 +86,9 @@ impl Simulated {
 
     /// For the connections that this process opens.
     fn endpoint(&self, keeps_alive: bool) -> Endpoint {
-        let has_limit = self.planted != Some(Planted::SilentConnectionsStay);
+        use Planted::{SilentBrokersStayInUse, SilentConnectionsStay};
+        let has_limit =
+            !matches!(self.planted, Some(SilentConnectionsStay | SilentBrokersStayInUse));
         let limited = self.process.endpoint(has_limit.then(|| millis(SILENCE_LIMIT)));
         Endpoint { keeps_alive: keeps_alive && has_limit, ..limited }
     }
@@ -144,10 +146,7 @@ impl Executor for Shared {
     }
 
     fn sleep_until(&self, at: Instant) -> BoxFuture<()> {
-        let mut at = if self.is_blocked.get() { START } else { START.plus(millis(at.0)) };
-        if self.planted == Some(Planted::SilentBrokersStayInUse) {
-            at = at.plus(9 * at.since(self.world().now()).max(0));
-        }
+        let at = if self.is_blocked.get() { START } else { START.plus(millis(at.0)) };
         local(self.world().sleep_until(at))
     }
 

@@ -265,6 +265,11 @@ impl Scenario {
         network.cut(ips[1], ips[0], 100 * LIMIT_MS);
     }
 
+    /// Drops all later requests of a server with this code, as a proxy does that has lost one connection.
+    pub fn drop_requests(&self, from: &Server, code: skua_protocol::RequestCode) {
+        self.0.site.ports.dropped.borrow_mut().insert((from.addr().ip(), code as i32));
+    }
+
     pub fn heal_network(&self) {
         self.0.site.ports.network.heal();
     }

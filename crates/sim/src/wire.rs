@@ -3,10 +3,10 @@
 //! Requests travel as values, not as bytes. A late answer does not delay the next request.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::Poll;
@@ -28,6 +28,8 @@ type Frame = (Option<u64>, Command);
 /// Who listens at which address. All clones are the same.
 #[derive(Clone)]
 pub struct Ports {
+    /// The senders and codes of requests that never arrive.
+    pub dropped: Rc<RefCell<BTreeSet<(IpAddr, i32)>>>,
     pub network: Network,
     services: Table<Server>,
     streams: Table<StreamPort>,
@@ -57,7 +59,7 @@ fn refused() -> io::Error {
 
 impl Ports {
     pub fn new(network: Network) -> Self {
-        Self { network, services: Rc::default(), streams: Rc::default() }
+        Self { network, services: Rc::default(), streams: Rc::default(), dropped: Rc::default() }
     }
 
     pub fn listen(&self, port: u16, listener: StreamPort) -> Rc<StreamPort> {
@@ -107,8 +109,7 @@ impl Ports {
     ) -> Option<Command> {
         let server = self.server(from, to).ok()?;
         let Server { process, service, .. } = &*server;
-        let is_frozen = process.world().now() < process.frozen_until.get();
-        if !process.is_alive() || is_frozen || process.may_block() {
+        if !process.is_alive() || process.is_frozen() || process.may_block() {
             return None;
         }
         let id = ConnectionId(process.world().new_owner().0);
@@ -385,7 +386,9 @@ impl Pool {
         let (world, (answer, answered)) = (self.process.world(), channel());
         let number = world.new_owner().0;
         connection.waiting.borrow_mut().as_mut().ok_or(NoAnswer::Broken)?.insert(number, answer);
-        connection.socket.send((Some(number), request));
+        if !self.ports.dropped.borrow().contains(&(self.endpoint.host, request.code)) {
+            connection.socket.send((Some(number), request));
+        }
         world.within(ms, answered.next()).await.ok_or(NoAnswer::Timeout)?.ok_or(NoAnswer::Broken)
     }
 }

@@ -377,6 +377,12 @@ impl Store {
         Ok(QueueOffset(self.queues.find(topic, queue_id)?.max()))
     }
 
+    /// Like [`end_of_queue`](Self::end_of_queue), but also counts the messages that this store has
+    /// appended and not dispatched yet.
+    pub fn assigned_end_of_queue(&self, topic: &str, queue_id: QueueId) -> DiskResult<QueueOffset> {
+        Ok(QueueOffset(self.queues.find(topic, queue_id)?.next()))
+    }
+
     /// Returns topics and queue ids that have or had messages. Lists directories, so it is too slow
     /// for requests of clients.
     pub fn queue_list(&self) -> DiskResult<Vec<TopicQueue<String>>> {

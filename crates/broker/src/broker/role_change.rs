@@ -163,7 +163,7 @@ impl Broker {
         }
         self.deleted_topics.announce(Default::default());
         self.deleter().resume_deletions(epoch);
-        self.tables.locks.lead(now);
+        self.tables.locks.lead(self.runtime.monotonic(now));
         // A Java broker that is elected next registers with its epoch, which must be greater.
         let next = self.tables.topics.version().state_version.saturating_add(1);
         let state = if self.replica_set.may_elect_java { epoch } else { next.max(epoch) };

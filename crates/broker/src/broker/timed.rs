@@ -106,7 +106,9 @@ impl Broker {
         next = earlier(next, self.pops().run_pops(now));
         next = earlier(next, self.lite_topics().run_lite(&self.deleter(), now));
         next = earlier(next, self.transactions.run_due(&self.transaction_context(), now));
-        next = earlier(next, self.tables.locks.run_due(now));
+        let monotonic = self.runtime.monotonic(now);
+        let sweep = self.tables.locks.run_due(monotonic);
+        next = earlier(next, sweep.map(|at| now.plus(at.since(monotonic))));
         if self.tables.locks.has_changes() {
             self.scheduler().wake_to_log_tables(now);
         }

@@ -98,13 +98,3 @@ proptest! {
         }
     }
 }
-
-#[test]
-fn a_lock_from_the_future_expires() {
-    let locks = QueueLocks::default();
-    let now = Millis(1_000);
-    locks.take(&user(), "g", vec![queue(0)], "one", now.plus(3_600_000));
-    locks.run_due(now);
-    assert!(locks.any_live("g", now.plus(LOCK_LIVE_MS)));
-    assert!(!locks.any_live("g", now.plus(2 * LOCK_LIVE_MS + 1)));
-}

@@ -22,8 +22,8 @@ pub fn take(call: &Call<'_>, request: Command) -> Answer {
         }
     }
     let queues = mq_set.into_iter().collect();
-    let locked =
-        broker.tables.locks.take(&call.peer.holder(), &consumer_group, queues, &client_id, now);
+    let (holder, at) = (call.peer.holder(), broker.runtime.monotonic(now));
+    let locked = broker.tables.locks.take(&holder, &consumer_group, queues, &client_id, at);
     wake_to_log(broker, now);
     let locked = locked.into_iter().collect();
     Ok(Command::success().with_body(json::to_vec(&LockBatchResponse { locked })))

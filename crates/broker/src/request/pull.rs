@@ -349,7 +349,7 @@ fn first_attempt(
     }
 }
 
-/// `is_ahead`: the pull starts after the end of the queue of this slave.
+/// `is_ahead`: the pull starts after the end of this broker's queue.
 fn park(
     broker: &Arc<Broker>,
     peer: &Arc<dyn Peer>,
@@ -482,15 +482,19 @@ fn read_by<T>(
 }
 
 fn answer_of(broker: &Broker, pull: &Pull, read: Read, now: Millis) -> Command {
-    // The consumer may have read messages at the master that this slave does not have yet. Only a
-    // master may correct such an offset.
+    // The consumer may have read messages at another broker that are not in this queue yet. Only a
+    // master may correct such an offset, and only if its log lacks these messages, too.
     let is_beyond = matches!(
         read.status,
         ReadStatus::OffsetOverflowBadly
             | ReadStatus::NoMatchedLogicQueue
             | ReadStatus::NoMessageInQueue
     );
-    let is_ahead = is_beyond && pull.from > 0 && broker.role.is_slave();
+    let is_in_log = || {
+        let end = broker.store.assigned_end_of_queue(&pull.topic.config.topic_name, pull.queue);
+        end.is_ok_and(|end| pull.from as u64 <= end.0)
+    };
+    let is_ahead = is_beyond && pull.from > 0 && (broker.role.is_slave() || is_in_log());
     let found = Found {
         code: if is_ahead { ResponseCode::PullNotFound } else { code_of(read.status, pull.from) },
         status: read.status.name(),

@@ -28,6 +28,8 @@ enum Promised {
     Records,
     /// The appended records, and the changed tables.
     Tables,
+    /// No newer leader existed when the request had its effect.
+    Leader,
     /// The table entries in the answer. No newer leader may have changed them.
     TableEntries,
     /// The client holds queues. No newer leader may have given them to another client. Has the
@@ -41,6 +43,7 @@ impl Promised {
             Agrees::Nothing | Agrees::Log | Agrees::Progress => Self::Records,
             Agrees::LogOr(is_of_tables) if !is_of_tables(broker, request) => Self::Records,
             Agrees::LogOr(_) | Agrees::Tables | Agrees::CopiedTable => Self::Tables,
+            Agrees::Leader => Self::Leader,
             Agrees::TableEntries => Self::TableEntries,
             Agrees::QueueLocks => Self::QueueLocks(lock::asks(request)),
         }
@@ -139,7 +142,9 @@ async fn agreed(broker: &Broker, epoch: Epoch, promised: Promised, answer: Comma
             Promised::QueueLocks(Some(LockBatch { consumer_group, client_id, .. })) => {
                 TableAnswer::QueueLocks { group: consumer_group, client: client_id }
             }
-            Promised::TableEntries | Promised::QueueLocks(None) => TableAnswer::Entries,
+            Promised::Leader | Promised::TableEntries | Promised::QueueLocks(None) => {
+                TableAnswer::Entries
+            }
         };
         let agreement = broker.agreement();
         match select(pin!(agreement.tables_agreed(epoch, tells)), &mut limit).await {
@@ -151,7 +156,7 @@ async fn agreed(broker: &Broker, epoch: Epoch, promised: Promised, answer: Comma
             Either::Right(_) => return RequestError::NotAgreed.answer(),
         }
     }
-    if matches!(promised, Promised::TableEntries | Promised::QueueLocks(_)) {
+    if matches!(promised, Promised::Leader | Promised::TableEntries | Promised::QueueLocks(_)) {
         return answer;
     }
     let end = broker.store.appended();

@@ -39,9 +39,12 @@ pub enum ServedBy {
     /// The request appends to the log, or gives a queue or a message to one client alone. Other
     /// brokers forward the request to their master.
     Master,
-    /// The request changes state that all brokers of the name share. A slave changes its own copy.
-    /// A master that has lost its lease refuses the request, as it refuses those of `Master`.
+    /// The request changes state that all brokers of the name share. If the master is elected, this is
+    /// like `Master`. Otherwise a slave changes its own copy.
     Replica,
+    /// Like `Replica`, but a slave always changes its own copy, because tools send the request to each
+    /// broker.
+    EachReplica,
     Anyone,
 }
 
@@ -51,7 +54,7 @@ impl Row {
     pub(super) fn is_fenced(&self, request: &Command) -> bool {
         match self.served_by {
             ServedBy::Master => true,
-            ServedBy::Replica => !request.is_one_way(),
+            ServedBy::Replica | ServedBy::EachReplica => !request.is_one_way(),
             ServedBy::Anyone => false,
         }
     }
@@ -67,6 +70,8 @@ pub enum Agrees {
     LogOr(fn(&Broker, &Command) -> bool),
     /// The tables that the request has changed.
     Tables,
+    /// That this broker still leads, because the request changes state that is not in the log.
+    Leader,
     /// The table entries in the answer. No newer leader may have changed them.
     TableEntries,
     /// The queue locks of the client: no newer leader may have given them to another client.

@@ -448,7 +448,7 @@ impl Send<'_> {
         let limit =
             retry_limit(self.request.version, header.max_reconsume_times, config.retry_max_times);
         let spent = header.reconsume_times.unwrap_or(0) > limit;
-        if !spent && !broker.tables.locks.any_live(group, self.now) {
+        if !spent && !broker.tables.locks.any_live(group, broker.runtime.monotonic(self.now)) {
             return Ok(None);
         }
         let wanted = dlq_topic_config(group);

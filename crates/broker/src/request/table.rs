@@ -97,7 +97,7 @@ table! {
     PeekMessage => notification::peek, Blocking, Anyone, Nothing, Consumes;
     PopRollback => pop::rollback, Here, Anyone, Nothing, Counted;
     QueryAssignment => assignment::query, Here, Anyone, Nothing, Counted;
-    SetMessageRequestMode => assignment::set_mode, Blocking, Replica, Nothing, Counted [RequestMode];
+    SetMessageRequestMode => assignment::set_mode, Blocking, Replica, Leader, Counted [RequestMode];
     GetAllMessageRequestMode => assignment::all_modes, Here, Anyone, Progress, Counted;
 
     ConsumerSendMsgBack => send_back::send_back, Blocking, Master, Log, Counted;
@@ -134,8 +134,8 @@ table! {
     GetConsumerRunningInfo => to_client::running_info, Here, Anyone, Nothing, Counted;
     ConsumeMessageDirectly => to_client::consume_directly, Blocking, Anyone, Nothing, Counted;
 
-    PopLiteMessage => lite::pop, Polls, Replica, Nothing, Counted;
-    LiteSubscriptionCtl => lite::subscribe, Blocking, Replica, Nothing, Counted;
+    PopLiteMessage => lite::pop, Polls, Replica, Tables, Counted;
+    LiteSubscriptionCtl => lite::subscribe, Blocking, Replica, Leader, Counted;
     GetBrokerLiteInfo => lite::broker_info, Blocking, Anyone, Nothing, Counted;
     GetParentTopicInfo => lite::parent_info, Blocking, Anyone, Nothing, Counted;
     GetLiteTopicInfo => lite::topic_info, Blocking, Anyone, Nothing, Counted;
@@ -148,7 +148,7 @@ table! {
 
     UpdateAndCreateTopic => topic::update, Blocking, Master, Tables, Counted [Topic];
     UpdateAndCreateTopicList => topic::update_list, Blocking, Master, Tables, Counted [TopicList];
-    UpdateAndCreateStaticTopic => static_topic::update, Blocking, Replica, Nothing, Counted [Topic];
+    UpdateAndCreateStaticTopic => static_topic::update, Blocking, Replica, Leader, Counted [Topic];
     DeleteTopicInBroker => topic::delete, Blocking, Master, Tables, Counted [Topic];
     DeleteTopicInBrokerList => topic::delete_list, Blocking, Master, Tables, Counted [DeletedTopics];
     GetTopicConfig => topic::get, Here, Anyone, Nothing, Counted;
@@ -206,12 +206,12 @@ table! {
     QueryMessage => query::by_key, Blocking, Anyone, Nothing, Counted;
     ViewMessageById => query::view, Blocking, Anyone, Nothing, Counted;
 
-    AuthCreateUser => auth::create_user, Blocking, Replica, Nothing, Counted [User];
-    AuthUpdateUser => auth::update_user, Blocking, Replica, Nothing, Counted [User];
-    AuthDeleteUser => auth::delete_user, Blocking, Replica, Nothing, Counted [User];
-    AuthCreateAcl => auth::create_acl, Blocking, Replica, Nothing, Counted [Rules];
-    AuthUpdateAcl => auth::update_acl, Blocking, Replica, Nothing, Counted [Rules];
-    AuthDeleteAcl => auth::delete_acl, Blocking, Replica, Nothing, Counted [Rules];
+    AuthCreateUser => auth::create_user, Blocking, EachReplica, Leader, Counted [User];
+    AuthUpdateUser => auth::update_user, Blocking, EachReplica, Leader, Counted [User];
+    AuthDeleteUser => auth::delete_user, Blocking, EachReplica, Leader, Counted [User];
+    AuthCreateAcl => auth::create_acl, Blocking, EachReplica, Leader, Counted [Rules];
+    AuthUpdateAcl => auth::update_acl, Blocking, EachReplica, Leader, Counted [Rules];
+    AuthDeleteAcl => auth::delete_acl, Blocking, EachReplica, Leader, Counted [Rules];
     GetSealedUsers => auth::sealed, Blocking, Anyone, Nothing, Counted;
     AuthGetUser => auth::get_user, Here, Anyone, Nothing, Counted;
     AuthListUser => auth::list_users, Here, Anyone, Nothing, Counted;

@@ -85,7 +85,11 @@ impl EpochLog {
 
     /// The time for [`SyncSet`], from a clock that never goes back.
     pub fn now(&self) -> Millis {
-        Millis(self.runtime.elapsed(self.started).as_millis() as i64)
+        self.time_of(self.runtime.instant())
+    }
+
+    pub fn time_of(&self, at: Instant) -> Millis {
+        Millis(at.0.saturating_sub(self.started.0).as_millis() as i64)
     }
 
     /// The epochs that have started at the end of the log or before.

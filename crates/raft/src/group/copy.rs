@@ -127,6 +127,10 @@ impl Group {
             // An earlier leader offered a longer log.
             if end < self.store.min_physical_offset() {
                 self.store.restart_log(PhysicalOffset(0), &[])?;
+            } else if end < self.store.confirmed().max(self.store.dispatched()) {
+                tracing::error!(%end, "a leader offers a log without committed records; it is ignored");
+                self.copying = None;
+                return Ok(());
             } else {
                 self.store.truncate_to(end)?;
             }

@@ -128,6 +128,19 @@ async fn a_silent_server_does_not_hold_a_client_longer_than_asked() {
 }
 
 #[tokio::test]
+async fn a_connection_without_answers_is_replaced() {
+    let running = start(Limits::default());
+    let addr = running.server.local_addr().to_string();
+    let client = Client::new(ClientOptions { limits_silence: true, ..ClientOptions::default() });
+    let limit_ms = skua_remoting::SILENCE_LIMIT.as_millis() as u64;
+    for (timeout_ms, connections) in [(200, 1), (limit_ms + 100, 2)] {
+        client.call(&addr, raw(PARK, ""), timeout_ms).await.expect_err("no answer");
+        client.call(&addr, raw(ECHO, ""), 30_000).await.expect("an answer");
+        assert_eq!(running.metrics().connections_accepted.load(SeqCst), connections);
+    }
+}
+
+#[tokio::test]
 async fn go_away_is_an_error_and_the_next_call_takes_a_new_connection() {
     let Running { service, server } = start(Limits::default());
     let addr = server.local_addr().to_string();

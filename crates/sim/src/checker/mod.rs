@@ -204,6 +204,8 @@ pub struct Checker {
     has_unchecked_damage: bool,
     /// Acknowledged changes that are gone: the table, what, and when it was acknowledged.
     undone: Vec<(Table, String, i64)>,
+    /// An operator has tried to move the role of master.
+    has_moved_lead: bool,
     /// True after an event that allows messages to come twice.
     disturbed: bool,
     faults_end: Option<i64>,
@@ -303,7 +305,8 @@ impl Checker {
                 let group = self.groups.entry(group.clone()).or_default();
                 self.disturbed |= std::mem::replace(&mut group.has_members, true);
             }
-            What::MemberEnds { .. } | What::LeadMoves { .. } => self.disturbed = true,
+            What::MemberEnds { .. } => self.disturbed = true,
+            What::LeadMoves { .. } => (self.disturbed, self.has_moved_lead) = (true, true),
             What::OfOtherServer(what) => self.disturbed |= !matches!(**what, What::Started { .. }),
             What::Stops { machine } => {
                 self.disturbed = true;
@@ -465,7 +468,10 @@ impl Checker {
                 && ends.is_some()
                 && message.sends == 1
         }) {
-            self.found.push(Violation::Resurrected { message: id, group: own_group() });
+            // The old master of a pair serves consumers, and hears of a deletion only later.
+            let is_beside_log = self.has_moved_lead && !self.roles.is_empty();
+            let found = if is_beside_log { &mut self.found_beside_log } else { &mut self.found };
+            found.push(Violation::Resurrected { message: id, group: own_group() });
         }
         let disturbed = self.disturbed;
         let progress = self.progress(group, id);
@@ -573,6 +579,15 @@ impl Checker {
         is_stored && is_due && !is_deleted
     }
 
+    /// True if the master of a pair may have lost messages, and may have given its role to a slave
+    /// that has not heard of that.
+    fn may_have_moved_after_loss(&self, promises: &Promises) -> bool {
+        let moves_soon = |&(_, _, cut): &(String, i64, i64)| {
+            self.roles.iter().any(|&(_, at, _)| (cut..cut + SETTLED_MS).contains(&at))
+        };
+        promises.lost_before_power_cut_ms.is_some() && self.power_cuts.iter().any(moves_soon)
+    }
+
     /// All messages that groups must get and have not consumed.
     pub fn missing(&self, promises: &Promises) -> Vec<Violation> {
         let mut missing = Vec::new();
@@ -593,7 +608,9 @@ impl Checker {
                 let is_new = waits || sent_back.is_some() || message.kind == Kind::Transaction;
                 let follows = |&(_, to, _): &(i64, i64, bool)| is_new || sent.1 > to;
                 let may_skip = !promises.has_state_in_log
-                    && (self.has_unchecked_damage || self.removals.iter().any(follows));
+                    && (self.has_unchecked_damage
+                        || self.removals.iter().any(follows)
+                        || self.may_have_moved_after_loss(promises));
                 if !may_miss && !is_late && !may_skip && self.must_be_there(message, promises) {
                     missing.push(Violation::Missing { message: id, group: name.clone() });
                 }
@@ -617,7 +634,10 @@ impl Checker {
         if promises.has_state_in_log {
             self.found.append(&mut self.found_beside_log);
         }
-        for name in &promises.ordered_groups {
+        // A consumer with an offset of a removed message skips new ones, and may get them later.
+        let keeps_order = promises.has_state_in_log
+            || self.removals.is_empty() && !self.may_have_moved_after_loss(promises);
+        for name in promises.ordered_groups.iter().filter(|_| keeps_order) {
             if let Some(group) = self.groups.get(name) {
                 let found = self.out_of_order(name, group);
                 self.found.extend(found);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use skua_store::Disk;
-use skua_store::disk::{Crash, Faults, SimDisk};
+use skua_store::disk::{Crash, Faults, SimDisk, Stall};
 
 use super::{Scenario, logs};
 use crate::machine::{Machine, Running};
@@ -130,6 +130,11 @@ impl Server {
 
     fn disk(&self) -> &SimDisk {
         &self.machine.host.disk
+    }
+
+    /// Makes syncs below a path wait for `ms` milliseconds.
+    pub fn stall_disk(&self, below: &str, ms: i64) {
+        self.machine.stall_disk(Stall { below: below.into(), saves_first: false }, ms);
     }
 
     pub fn fill_disk(&self) {

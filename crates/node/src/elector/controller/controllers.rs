@@ -1,6 +1,6 @@
 //! Finds the controllers and their leader, and sends them requests and heartbeats.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use skua_store::Store;
 
 use super::Parts;
 use crate::replica_set::ReplicaSet;
-use crate::runtime::{Client, Runtime, Task};
+use crate::runtime::{Client, Instant, Runtime, Task};
 
 /// The time limit for the answer of a controller or of another replica.
 pub(super) const CALL_MS: u64 = 2_000;
@@ -29,6 +29,8 @@ pub(super) struct Controllers {
     client: Client,
     addrs: Mutex<BTreeSet<String>>,
     leader: Mutex<Option<String>>,
+    /// For each controller, when the last heartbeat was sent that it has answered.
+    heartbeats: Mutex<BTreeMap<String, Instant>>,
     replica_set: Arc<ReplicaSet>,
     store: Arc<Store>,
 }
@@ -42,6 +44,7 @@ impl Controllers {
             client,
             addrs: Mutex::new(addrs),
             leader: Mutex::default(),
+            heartbeats: Mutex::default(),
             replica_set: replica_set.clone(),
             store: store.clone(),
         })
@@ -100,6 +103,24 @@ impl Controllers {
         lock(&self.leader).clone_from(&leader);
         leader
             .with_context(|| format!("no leader among the controllers {:?}: {cause}", self.addrs()))
+    }
+
+    /// The leader has had a heartbeat at this time or later, so its time limit counts from there.
+    pub fn last_heartbeat(&self) -> Option<Instant> {
+        let leader = lock(&self.leader).clone()?;
+        lock(&self.heartbeats).get(&leader).copied()
+    }
+
+    async fn send_heartbeat(
+        &self,
+        client: &Client,
+        addr: String,
+        heartbeat: BrokerHeartbeat,
+    ) -> Result<(), CallError> {
+        let sent = self.runtime.instant();
+        client.request(&addr, &heartbeat, CALL_MS).await?;
+        lock(&self.heartbeats).entry(addr).and_modify(|at| *at = sent.max(*at)).or_insert(sent);
+        Ok(())
     }
 
     /// Sends a request to the leader, exactly once.
@@ -176,7 +197,7 @@ impl Heartbeats {
         interval: Duration,
         heartbeat: impl Fn() -> BrokerHeartbeat + Send + Sync + 'static,
     ) -> anyhow::Result<Self> {
-        client.request(&controllers.leader().await?, &heartbeat(), CALL_MS).await?;
+        controllers.send_heartbeat(&client, controllers.leader().await?, heartbeat()).await?;
         let spawner = controllers.runtime.clone();
         let task = spawner.spawn(async move {
             let (runtime, mut calls) = (&controllers.runtime, Vec::new());
@@ -184,10 +205,12 @@ impl Heartbeats {
                 calls.retain_mut(Task::is_running);
                 let mut addrs = controllers.addrs();
                 addrs.extend(lock(&controllers.leader).clone());
+                lock(&controllers.heartbeats).retain(|addr, _| addrs.contains(addr));
                 for addr in addrs {
-                    let (client, heartbeat) = (client.clone(), heartbeat());
+                    let (own, client, heartbeat) =
+                        (controllers.clone(), client.clone(), heartbeat());
                     calls.push(runtime.spawn(async move {
-                        let _ = client.request(&addr, &heartbeat, CALL_MS).await;
+                        let _ = own.send_heartbeat(&client, addr, heartbeat).await;
                     }));
                 }
                 runtime.sleep(interval).await;

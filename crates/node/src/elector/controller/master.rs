@@ -151,7 +151,8 @@ fn begin_epoch(shared: &Shared, id: i64, view: View) -> anyhow::Result<()> {
     epochs.expire(store.min_physical_offset().0);
     epochs.begin(view.epoch, end);
     log.save(epochs).context("the epoch file")?;
-    log.lead(view.epoch, SyncSet::new(rules(shared), id, view.set, end, log.now()));
+    let set = SyncSet::new(rules(shared), id, view.set, end, log.now());
+    log.lead(view.epoch, set.with_lease_from(view.lease_from));
     publish_state(shared);
     Ok(())
 }
@@ -173,8 +174,8 @@ async fn watch(shared: Arc<Shared>) {
 fn rules(shared: &Shared) -> SyncRules {
     let settings = shared.parts.broker.current_settings();
     let keys = &settings.broker;
-    // The controller counts from the last heartbeat, which may be one period older than the lease.
-    let lease_ms = keys.controller_timeout_ms - shared.period().as_millis() as i64;
+    // The lease ends a little before the controller's time limit, because clocks differ in speed.
+    let lease_ms = keys.controller_timeout_ms - keys.controller_timeout_ms / 10;
     SyncRules {
         all_ack: settings.store.all_ack_in_sync_state_set,
         lag_max_ms: settings.store.ha_max_time_slave_not_catchup,

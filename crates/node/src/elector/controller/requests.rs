@@ -17,7 +17,8 @@ pub(super) struct View {
     /// The master's broker id, and its address for requests.
     pub master: Option<(i64, String)>,
     pub set: SyncStateSet,
-    pub asked_at: Millis,
+    /// From when this answer renews the lease of its master.
+    pub lease_from: Millis,
     /// Only the controllers of Skua record this id.
     pub replica_set_id: Option<ReplicaSetId>,
 }
@@ -60,13 +61,21 @@ impl Shared {
             ControllerGetReplicaInfo { broker_name: Some(self.identity.name.as_str().into()) };
         let ((answer, body), replica_set_id) =
             self.controllers.call_with_id(&ask, Vec::new()).await?;
+        let epoch = answer.master_epoch.filter(|epoch| *epoch >= 0);
         Ok(View {
-            epoch: answer.master_epoch.context("the controller names no master epoch")?,
+            epoch: epoch.context("the controller names no master epoch")?,
             master: answer.master_broker_id.zip(answer.master_address.map(String::from)),
             set: json::from_slice(&body)?,
-            asked_at,
+            lease_from: self.lease_from(asked_at),
             replica_set_id,
         })
+    }
+
+    /// From when an answer renews the lease, if its request was sent at `asked_at`. The controller
+    /// counts only heartbeats, and those have another connection.
+    pub(super) fn lease_from(&self, asked_at: Millis) -> Millis {
+        let heartbeat = self.controllers.last_heartbeat().map(|at| self.parts.log.time_of(at));
+        asked_at.min(heartbeat.unwrap_or(Millis(i64::MIN)))
     }
 
     /// Asks for an election. Returns true if there is a new master.

@@ -122,7 +122,7 @@ impl Roles {
         };
         let answer = self.shared.alter(id, self.epoch.0, wanted).await;
         log.with_set(|set, now| match &answer {
-            Ok(agreed) => set.heard(agreed.clone(), asked_at),
+            Ok(agreed) => set.heard(agreed.clone(), self.shared.lease_from(asked_at)),
             Err(error) if has_no_effect(error) => set.refused(now),
             Err(_) => set.unanswered(),
         });
@@ -145,7 +145,7 @@ impl Roles {
     async fn lead(&mut self, id: i64, view: View) -> anyhow::Result<bool> {
         let shared = self.shared.clone();
         let needs_election = shared.parts.log.with_set(|set, now| {
-            set.heard(view.set.clone(), view.asked_at);
+            set.heard(view.set.clone(), view.lease_from);
             set.needs_election(now)
         });
         if let Some(needs_election) = needs_election {

@@ -1,6 +1,7 @@
 //! Histories that are written by hand, on `skua_sim::scenario`.
 
 mod controller_mode;
+mod fence;
 mod healing;
 mod lost_records;
 mod pair;
@@ -10,7 +11,9 @@ mod raft_state;
 mod switch;
 mod waiting;
 
-use skua_sim::scenario::{LOG_FILE, Server};
+use serde_json::{Value, json};
+use skua_protocol::{Command, RequestCode as Code};
+use skua_sim::scenario::{LOG_FILE, Server, request};
 
 /// The topic of tests that need only one.
 const TOPIC: &str = "orders";
@@ -31,4 +34,18 @@ fn promote_by_hand(slave: &Server) {
     slave.stop();
     slave.set("brokerRole=ASYNC_MASTER brokerId=0");
     slave.start();
+}
+
+fn lock_request(code: Code, client: &str) -> Command {
+    let queue = json!({ "topic": TOPIC, "brokerName": "broker-a", "queueId": 0 });
+    let body = json!({ "clientId": client, "consumerGroup": "orderly", "mqSet": [queue] });
+    request(code, "").with_body(body.to_string())
+}
+
+/// Returns true if the client has the lock of the queue after this request.
+#[track_caller]
+fn locks(leader: &Server, client: &str) -> bool {
+    let answer = leader.must(lock_request(Code::LockBatchMq, client));
+    let granted: Value = serde_json::from_slice(&answer.body).expect("JSON");
+    granted["lockOKMQSet"].as_array().is_some_and(|queues| !queues.is_empty())
 }

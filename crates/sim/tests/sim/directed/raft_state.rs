@@ -5,11 +5,10 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use serde_json::{Value, json};
-use skua_protocol::{Command, RequestCode as Code, ResponseCode};
+use skua_protocol::{RequestCode as Code, ResponseCode};
 use skua_sim::scenario::{Popped, Scenario, Server, message, request, scenario};
 
-use super::TOPIC;
+use super::{TOPIC, lock_request, locks};
 
 const GROUP: &str = "TOOLS_CONSUMER";
 
@@ -104,20 +103,6 @@ fn what_was_answered_of_offsets_topics_and_groups_stands_at_the_next_leader() {
         sim.until("enough answers", || counts.iter().all(|it| it.get().0.min(it.get().1) > 20));
         sim.wait_same_logs(&group.members);
     });
-}
-
-fn lock_request(code: Code, client: &str) -> Command {
-    let queue = json!({ "topic": TOPIC, "brokerName": "broker-a", "queueId": 0 });
-    let body = json!({ "clientId": client, "consumerGroup": "orderly", "mqSet": [queue] });
-    request(code, "").with_body(body.to_string())
-}
-
-/// Returns true if the client has the lock of the queue after this request.
-#[track_caller]
-fn locks(leader: &Server, client: &str) -> bool {
-    let answer = leader.must(lock_request(Code::LockBatchMq, client));
-    let granted: Value = serde_json::from_slice(&answer.body).expect("JSON");
-    granted["lockOKMQSet"].as_array().is_some_and(|queues| !queues.is_empty())
 }
 
 fn bodies(popped: &[Popped]) -> Vec<&str> {

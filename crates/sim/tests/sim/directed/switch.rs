@@ -1,8 +1,8 @@
 //! Moves the role of a master to its slave, by hand and by one request.
 
-use skua_protocol::RequestCode::GetBrokerHaStatus;
+use skua_protocol::RequestCode::{GetBrokerHaStatus, HandOver};
 use skua_protocol::ResponseCode::Success;
-use skua_sim::scenario::{SLAVE, scenario};
+use skua_sim::scenario::{SLAVE, request, scenario};
 
 use super::TOPIC;
 
@@ -64,5 +64,27 @@ fn a_slave_started_again_as_master_takes_its_place() {
         b.wait_followed();
         assert_eq!(b.send(TOPIC), Success);
         sim.wait_same_logs([&a, &b]);
+    });
+}
+
+/// The slave's part of the switch waits in its process, so the error tells the operator to end that.
+#[test]
+fn a_switch_without_an_answer_is_finished_by_hand() {
+    scenario(|sim| {
+        let [a, b] = sim.pair("SYNC_MASTER", "");
+        a.wait_send(TOPIC);
+        b.freeze(40_000, || {
+            let asked = request(HandOver, &format!("brokerId=1 slaveAddress={}", b.addr()));
+            let error = a.call_within(30_000, asked).and_then(|answer| answer.remark);
+            assert!(error.as_ref().is_some_and(|text| text.contains("Stop both")), "{error:?}");
+            a.stop();
+            b.kill();
+            a.set("brokerRole=SYNC_MASTER brokerId=0");
+            a.start();
+        });
+        b.start();
+        a.wait_followed();
+        assert_eq!(a.send(TOPIC), Success);
+        assert_ne!(b.send(TOPIC), Success);
     });
 }

@@ -1,0 +1,138 @@
+//! A broker that may have lost its role acknowledges no change, and gives no queue to a second client.
+
+use serde_json::json;
+use skua_protocol::ResponseCode::{PullNotFound, ServiceNotAvailable, Success};
+use skua_protocol::{Command, RequestCode as Code};
+use skua_sim::scenario::{Server, message, pull, request, scenario};
+
+use super::{TOPIC, lock_request, locks};
+
+fn pop_mode() -> Command {
+    let body = json!({ "topic": TOPIC, "consumerGroup": "readers", "mode": "POP" });
+    request(Code::SetMessageRequestMode, "").with_body(body.to_string())
+}
+
+fn has_pop_mode(broker: &Server) -> bool {
+    broker.table(Code::GetAllMessageRequestMode).to_string().contains("POP")
+}
+
+#[test]
+fn a_deposed_master_passes_changes_to_its_successor() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "");
+        let [old, new] = &cluster.brokers[..] else { unreachable!() };
+        old.send_many(TOPIC, 3, 10);
+        old.create_group("readers");
+        cluster.elect(2);
+        sim.until("the new master", || cluster.wait_in_sync(2) == *new);
+        old.must(pop_mode());
+        old.commit("readers", TOPIC, 2);
+        assert!(has_pop_mode(new));
+        assert_eq!(new.committed("readers", TOPIC), Some(2));
+    });
+}
+
+#[test]
+fn a_leader_that_is_cut_off_acknowledges_no_user_and_no_request_mode() {
+    let user = json!({ "username": "new", "password": "a long secret", "userType": "Normal" });
+    let user = request(Code::AuthCreateUser, "username=new").with_body(user.to_string());
+    for change in [pop_mode(), user] {
+        scenario(|sim| {
+            let group = sim.raft_group(3, "");
+            let leader = group.leader();
+            leader.wait_send(TOPIC);
+            group.others(&leader).iter().for_each(|other| sim.cut(&leader, other));
+            assert_ne!(leader.code(change.clone()), Success);
+        });
+    }
+}
+
+#[test]
+fn a_change_is_not_acknowledged_if_the_lease_has_ended_while_it_waited() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "");
+        let master = cluster.wait_in_sync(2);
+        master.wait_send(TOPIC);
+        sim.cut(&master, &cluster.controller);
+        master.stall_disk("/store/config", 12_000);
+        let answer = master.call_within(20_000, pop_mode()).expect("an answer");
+        assert_eq!(answer.code, ServiceNotAvailable as i32);
+    });
+}
+
+/// The controller counts heartbeats, and they have a connection of their own.
+#[test]
+fn the_lease_ends_before_the_election_if_only_heartbeats_are_lost() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "");
+        let old = cluster.wait_in_sync(2);
+        sim.drop_requests(&old, Code::BrokerHeartbeat);
+        sim.sleep(7000);
+        sim.cut(&old, &cluster.controller);
+        sim.until("another master", || cluster.master().is_some_and(|new| new != old));
+        assert_eq!(old.code(lock_request(Code::LockBatchMq, "one")), ServiceNotAvailable);
+    });
+}
+
+#[test]
+fn a_follower_does_not_give_out_the_messages_of_a_lite_topic_again() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, "enableLmq=true enableMultiDispatch=true");
+        let leader = group.leader();
+        let [follower, _] = group.others(&leader);
+        let topic = "topic=parent defaultTopic=TBW102 readQueueNums=1 writeQueueNums=1 perm=6 \
+                     topicFilterType=SINGLE_TAG order=false attributes=+message.type=LITE";
+        leader.must(request(Code::UpdateAndCreateTopic, topic));
+        let lite = json!({ "groupName": "lite", "attributes": { "+lite.bind.topic": "parent" } });
+        leader
+            .must(request(Code::UpdateAndCreateSubscriptionGroup, "").with_body(lite.to_string()));
+        leader.must(message("parent", 0, "first", "__LITE_TOPIC=one"));
+        sim.wait_same_logs(&group.members);
+        sim.until("the group at the follower", || follower.has_group("lite"));
+        let pops = |member: &Server, client: &str| {
+            let entry = json!({ "action": "PARTIAL_ADD", "clientId": client, "group": "lite",
+                "topic": "parent", "liteTopicSet": ["one"], "version": 1 });
+            let body = json!({ "subscriptionSet": [entry] }).to_string();
+            member.must(request(Code::LiteSubscriptionCtl, "").with_body(body));
+            member.must(message("parent", 0, client.to_owned(), "__LITE_TOPIC=one"));
+            let fields = format!(
+                "clientId={client} consumerGroup=lite topic=parent maxMsgNum=9 invisibleTime=60000 \
+                 pollTime=2000 bornTime=0 attemptId={client}"
+            );
+            !member.call(request(Code::PopLiteMessage, &fields)).body.is_empty()
+        };
+        assert!(pops(&leader, "first"));
+        assert!(!pops(&follower, "second"), "the first client has not acknowledged");
+    });
+}
+
+#[test]
+fn a_lock_stays_when_the_clock_jumps() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        assert!(locks(&broker, "one"));
+        broker.set_clock_error(120_000);
+        assert!(!locks(&broker, "other"));
+        assert!(locks(&broker, "one"));
+        broker.set_clock_error(0);
+        sim.sleep(61_000);
+        assert!(locks(&broker, "other"));
+    });
+}
+
+/// The followers are a majority, so their consumers can be ahead of the leader's queues.
+#[test]
+fn a_leader_whose_disk_stalls_does_not_send_consumers_back() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, "flushDiskType=SYNC_FLUSH");
+        let leader = group.leader();
+        let [follower, _] = group.others(&leader);
+        leader.wait_send(TOPIC);
+        leader.consume(TOPIC, 0);
+        let end = leader.max_offset(TOPIC).expect("an offset") + 1;
+        leader.stall_disk("/store/commitlog", 8000);
+        leader.call_within(10, message(TOPIC, 0, "later", ""));
+        sim.until("the message at a follower", || follower.max_offset(TOPIC) == Some(end));
+        assert_eq!(leader.code(pull(TOPIC, 0, end as usize)), PullNotFound);
+    });
+}
