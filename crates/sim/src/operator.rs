@@ -230,6 +230,7 @@ impl Operator {
             }
             Fault::LeadMoves => return self.move_lead(false),
             Fault::CrashInMove => return self.move_lead(true),
+            Fault::LeadReturns => return self.return_lead().await,
             Fault::AllLosePower => {
                 self.cluster
                     .servers
@@ -509,6 +510,24 @@ impl Operator {
             world.within(120_000, witness::until_served(&cluster.tools, &brokers)).await;
             self.note(What::ServiceBack { ms: world.now().since(ended) });
         }
+    }
+
+    /// Lets a leader lose the end of its log, and gives it a chance to be the next master, too.
+    async fn return_lead(&self) {
+        let world = self.world();
+        let leads = |one: &Rc<Machine>| one.running().is_some_and(|it| it.store.epoch().is_some());
+        let (leaders, others): (Vec<_>, Vec<_>) =
+            self.cluster.servers.brokers().into_iter().partition(leads);
+        let [leader] = &leaders[..] else { return };
+        let ms = world.between(1000, 3500);
+        // A promotion needs these threads.
+        others.iter().for_each(|other| other.hang("blocking", ms + 3000));
+        self.cut_off(leader, ms);
+        world.sleep(ms + 2000).await;
+        let Some(successor) = others.into_iter().find(leads) else { return };
+        successor.crash(Crash::Process);
+        world.sleep(2000).await;
+        successor.start();
     }
 
     /// Moves the role of master with the command of the mode. Other faults may happen meanwhile.

@@ -53,6 +53,8 @@ pub enum Fault {
     LeadMoves,
     /// The same, and one of the two brokers crashes meanwhile.
     CrashInMove,
+    /// The leader of a group is cut off, and its successor dies before it has become master.
+    LeadReturns,
     /// A controller stops, is killed or loses power, and starts again.
     ControllerRestarts,
     /// An offset in the file of a stopped slave or follower becomes larger.
@@ -78,7 +80,7 @@ impl Fault {
     /// True if the operator needs many seconds for the fault, and must not be interrupted.
     pub fn is_long(self) -> bool {
         use Fault::*;
-        matches!(self, Partition | MasterGoesDark | CopyRestored | PromotedByHand)
+        matches!(self, Partition | MasterGoesDark | CopyRestored | PromotedByHand | LeadReturns)
     }
 }
 
@@ -288,9 +290,9 @@ impl Plan {
             Brokers::ActingPair => own.push(LongOutage),
             // With `ASYNC_FLUSH` another member may lose the only other copy before it is flushed.
             Brokers::Group if plan.flush == Flush::Sync => {
-                own.extend([AllLosePower, MemberReplaced, CopyLost])
+                own.extend([AllLosePower, MemberReplaced, LeadReturns, CopyLost])
             }
-            Brokers::Group => own.extend([AllLosePower, MemberReplaced]),
+            Brokers::Group => own.extend([AllLosePower, MemberReplaced, LeadReturns]),
             Brokers::Controlled => {
                 own.extend([AllLosePower, ControllerRestarts, CopyRestored]);
                 // An election may undo the last deletion of a topic.

@@ -162,3 +162,13 @@ fn a_grpc_consumer_loses_no_retry_that_comes_together_with_new_messages() {
         Plan { brokers: Brokers::Proxied, faults: vec![Fault::Freeze], faulty_ms: 25_000, ..plan }
     });
 }
+
+/// The leader lost the record that brought a popped message back, but kept its progress in memory.
+#[test]
+fn a_popped_message_comes_again_if_its_leader_returns() {
+    check(|seed| {
+        let mut plan = Plan::plain(seed, Flush::Async);
+        (plan.groups[0].mode, plan.groups[0].fails_one_in) = (ConsumeMode::Pop, 2);
+        Plan { brokers: Brokers::Group, faults: vec![Fault::LeadReturns], ..plan }
+    });
+}

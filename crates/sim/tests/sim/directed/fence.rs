@@ -67,7 +67,7 @@ fn the_lease_ends_before_the_election_if_only_heartbeats_are_lost() {
         let cluster = sim.controlled(2, "");
         let old = cluster.wait_in_sync(2);
         sim.drop_requests(&old, Code::BrokerHeartbeat);
-        sim.sleep(7000);
+        sim.sleep(3000);
         sim.cut(&old, &cluster.controller);
         sim.until("another master", || cluster.master().is_some_and(|new| new != old));
         assert_eq!(old.code(lock_request(Code::LockBatchMq, "one")), ServiceNotAvailable);
