@@ -287,7 +287,11 @@ impl Plan {
             Brokers::Pair | Brokers::AsyncPair => {
                 own.extend([CopyLost, PromotedByHand, CopyRestored])
             }
-            Brokers::ActingPair => own.push(LongOutage),
+            Brokers::ActingPair => {
+                own.push(LongOutage);
+                // A deletion that only the acting slave gets does not reach its master.
+                plan.has_short_lived_topic = false;
+            }
             // With `ASYNC_FLUSH` another member may lose the only other copy before it is flushed.
             Brokers::Group if plan.flush == Flush::Sync => {
                 own.extend([AllLosePower, MemberReplaced, LeadReturns, CopyLost])

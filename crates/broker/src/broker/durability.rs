@@ -57,6 +57,11 @@ pub(crate) struct Safety {
 }
 
 impl Safety {
+    /// Leaves out `inSyncReplicas`, for a record that nobody reads.
+    pub(crate) fn without_count_of_slaves(self) -> Self {
+        Self { copies: CopiesWanted::Nothing, ..self }
+    }
+
     /// Records are safe when a Raft group has agreed on them. Most members have synced them then.
     pub(crate) fn of_group(epoch: Epoch, limit: Sleep) -> Self {
         Self {

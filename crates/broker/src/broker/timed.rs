@@ -78,7 +78,8 @@ impl Broker {
         if arrival.topic == TABLES_TOPIC {
             match arrival.queue_id {
                 deletion::QUEUE => self.clock.wake_at(self.clock.now()),
-                _ => self.agreement().tables_arrived(),
+                super::agreement::QUEUE => self.agreement().tables_arrived(),
+                _ => {}
             }
         }
         if arrival.topic == SCHEDULE_TOPIC

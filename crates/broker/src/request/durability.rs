@@ -1,26 +1,29 @@
-//! A successful answer promises two things, whichever handler gives it:
+//! A successful answer promises three things, whichever handler gives it:
 //!
 //! - The records that the request stored are as safe as the configuration says (`SYNC_FLUSH`,
 //!   `SYNC_MASTER`).
 //! - The name servers know the topics that the request made or used.
+//! - No other broker was the master when the request changed shared state.
 //!
 //! Handlers need no code for this. [`serve`] runs the handler, notes the records that it stored and the
-//! topics that it used, and delays the answer until both promises are true. In a group that elects its leader,
+//! topics that it used, and delays the answer until all promises are true. In a group that elects its leader,
 //! [`raft_durability`](super::raft_durability) starts the wait for the records instead.
 
 use std::future::poll_fn;
 use std::sync::Arc;
 
 use futures_util::future::{join, select};
+use skua_protocol::names::TABLES_TOPIC;
+use skua_protocol::record::NewRecord;
 use skua_protocol::request::QueryConsumerOffsetResponse;
 use skua_protocol::right::Right;
 use skua_protocol::service::{BoxFuture, ConnectionId, Outcome};
-use skua_protocol::{Command, PhysicalOffset, ResponseCode, TopicQueue};
-use skua_store::{Epoch, note_appends};
+use skua_protocol::{Command, PhysicalOffset, QueueId, ResponseCode, TopicQueue};
+use skua_store::{AppendError, Epoch, note_appends};
 
 use super::call::Call;
 use super::row::About::{ByTime, Committed, Last};
-use super::row::{Row, Runs};
+use super::row::{Agrees, Row, Runs};
 use crate::broker::Broker;
 use crate::broker::durability::UnsafeAnswer;
 use crate::broker::lost_offsets::is_new;
@@ -31,6 +34,9 @@ use crate::topic_table::note_new_topics;
 /// Longest wait of an answer until the name servers know its topics. Clients give up after 3
 /// seconds, and a name server that hangs must not fail the first send to a topic.
 const KNOWN_WITHIN_MS: i64 = 2_000;
+
+/// The queue of [`TABLES_TOPIC`] for the records of [`when_still_master`].
+const CONFIRMATIONS: QueueId = QueueId(2);
 
 /// The work of a request so far that its answer has to wait for.
 #[derive(Clone, Copy, Default)]
@@ -56,6 +62,8 @@ impl Done {
 struct RequestKind {
     late: UnsafeAnswer,
     is_one_way: bool,
+    /// This broker serves the request as the master, and the request may change state beside the log.
+    changes_tables: bool,
     replication: Replication,
 }
 
@@ -84,7 +92,9 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
         Quorum::SyncStateSet => Replication::SyncStateSet(call.broker.store.epoch()),
         Quorum::Majority => Replication::Group,
     };
-    let asked = RequestKind { late, replication, is_one_way: request.is_one_way() };
+    let changes_tables =
+        call.is_in_flight && row.is_fenced(&request) && !matches!(row.agrees, Agrees::Log);
+    let asked = RequestKind { late, replication, changes_tables, is_one_way: request.is_one_way() };
     run(call.broker, asked, Done::default(), || handle(call, row, request))
 }
 
@@ -153,6 +163,15 @@ fn when_true(
     }
     let durability = broker.durability();
     let safe = match (done.end, asked.replication) {
+        // The request may have waited for the disk or for messages since the first check.
+        (_, Replication::SyncStateSet(_))
+            if asked.changes_tables && !broker.runtime.has_lease() =>
+        {
+            Ok(no_lease(broker))
+        }
+        (None, Replication::SyncStateSet(epoch)) if asked.changes_tables => {
+            when_still_master(broker, epoch, answer)
+        }
         (None, _) | (_, Replication::Group) => Ok(answer),
         (Some(end), Replication::Fixed) => {
             durability.when_safe(answer, end, durability.of_fixed_master(end, asked.late))
@@ -172,6 +191,31 @@ fn when_true(
         };
         join(known, safe).await.1
     }))
+}
+
+pub(super) fn no_lease(broker: &Broker) -> Command {
+    RequestError::NoLease(broker.settings().broker.controller_timeout_ms).answer()
+}
+
+/// Lets the sync-state set confirm an empty record. The lease is not enough, because an operator can
+/// have another member elected before its end. That member confirms nothing more.
+fn when_still_master(
+    broker: &Broker,
+    epoch: Option<Epoch>,
+    answer: Command,
+) -> Result<Command, BoxFuture<Command>> {
+    let now = broker.clock.now();
+    let record = NewRecord::own(TABLES_TOPIC, CONFIRMATIONS, broker.identity.store_host, now);
+    match (broker.store.append(&record, now), epoch) {
+        (Ok(receipt), Some(epoch)) => {
+            let durability = broker.durability();
+            let safety = durability.of_sync_state_set(epoch, UnsafeAnswer::Error);
+            durability.when_safe(answer, receipt.end, safety.without_count_of_slaves())
+        }
+        // Consumers and operators must be able to make room.
+        (Err(AppendError::NoSpace(_) | AppendError::DiskFull(_)), Some(_)) => Ok(answer),
+        _ => Ok(RequestError::NotAgreed.answer()),
+    }
 }
 
 /// The queue whose offset a client asks for; `None` if that does not matter.

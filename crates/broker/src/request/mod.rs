@@ -47,11 +47,10 @@ use std::sync::Arc;
 
 use skua_protocol::command::VERSION_WITHOUT_GO_AWAY;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
-use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
+use skua_protocol::{Command, Millis, RequestCode};
 
 use crate::broker::Broker;
 use crate::error::RequestError;
-use crate::replica_set::Quorum;
 use crate::role::Role;
 use call::{Call, reply};
 use row::{About, Agrees, Row, ServedBy, Share};
@@ -102,7 +101,7 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
     // The fence: a master that may have lost its role acknowledges no change.
     let is_fenced = row.is_fenced(&request);
     if is_fenced && broker.lacks_lease() {
-        return Outcome::Reply(no_lease(broker));
+        return Outcome::Reply(durability::no_lease(broker));
     }
     let is_masters = match row.served_by {
         ServedBy::Master => true,
@@ -158,13 +157,10 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     match broker.role.begin_request() {
         Some(in_flight) if !are_logged || request.is_one_way() || leads() => {
             let call = &Call { is_in_flight: true, ..*call };
-            let outcome = match broker.replica_set.quorum {
-                _ if are_logged => raft_durability::serve(call, row, request),
-                // The sync-state set confirms records, so these need no second look at the lease.
-                Quorum::SyncStateSet if !matches!(row.agrees, Agrees::Log) => {
-                    run_within_lease(call, row, request)
-                }
-                _ => run(call, row, request),
+            let outcome = if are_logged {
+                raft_durability::serve(call, row, request)
+            } else {
+                run(call, row, request)
             };
             match outcome {
                 Outcome::Blocking(work) => {
@@ -182,26 +178,6 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
         }
         _ => run(call, row, request),
     }
-}
-
-/// Checks the fence again at the answer, because a request can wait for the disk or for messages.
-fn run_within_lease(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
-    let (broker, epoch) = (call.broker.clone(), call.broker.leadership().led_epoch());
-    run(call, row, request).map(move |answer| {
-        if answer.code != ResponseCode::Success as i32 {
-            answer
-        } else if broker.leadership().led_epoch() != epoch {
-            RequestError::NotAgreed.answer()
-        } else if broker.runtime.has_lease() {
-            answer
-        } else {
-            no_lease(&broker)
-        }
-    })
-}
-
-fn no_lease(broker: &Broker) -> Command {
-    RequestError::NoLease(broker.settings().broker.controller_timeout_ms).answer()
 }
 
 /// Serves a request here or, if its topic is static, on the broker that has the queue.

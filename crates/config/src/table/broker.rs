@@ -112,7 +112,7 @@ config_table! {
     restart open consumer_offset_update_version_step "consumerOffsetUpdateVersionStep": i64 = 500, in 1..=i64::MAX;
     /// Controllers, separated by `;`.
     restart guarded @important controller_addr "controllerAddr": String = String::new(), checked addresses;
-    /// Milliseconds of silence after which a controller drops the broker. A master's lease is one heartbeat shorter.
+    /// Milliseconds of silence after which a controller drops the broker. A master's lease is a tenth shorter.
     restart open controller_timeout_ms "controllerHeartBeatTimeoutMills": i64 = 10_000, in 100..=INT_MAX;
     /// The way in which consumers fetch messages if no request has set it: PULL or POP.
     live open default_message_request_mode "defaultMessageRequestMode": String = "PULL".into(), checked request_mode;

@@ -172,3 +172,14 @@ fn a_popped_message_comes_again_if_its_leader_returns() {
         Plan { brokers: Brokers::Group, faults: vec![Fault::LeadReturns], ..plan }
     });
 }
+
+/// The old master granted locks until its lease ended, although an operator had another one elected.
+#[test]
+fn a_master_that_is_cut_off_grants_no_lock_after_an_election() {
+    check(|seed| Plan {
+        brokers: Brokers::Controlled,
+        faults: vec![Fault::CutOff, Fault::LeadMoves],
+        fault_every_ms: 1000,
+        ..Plan::plain(seed, Flush::Sync)
+    });
+}

@@ -71,13 +71,21 @@ fn a_planned_election_sends_consumers_with_their_own_offsets_back() {
 }
 
 #[test]
-fn a_master_with_a_lease_grants_locks_after_an_operator_had_another_one_elected() {
+fn the_old_master_of_a_pair_serves_a_topic_that_was_deleted() {
     find(
         |seed| Plan {
-            faults: vec![Fault::CutOff, Fault::LeadMoves],
+            has_short_lived_topic: true,
             fault_every_ms: 1000,
-            ..plan(seed, Brokers::Controlled, Fault::LeadMoves)
+            ..plan(seed, Brokers::AsyncPair, Fault::CrashInMove)
         },
-        |violation| matches!(violation, Violation::TwoMasters { .. }),
+        |violation| matches!(violation, Violation::Resurrected { .. }),
+    );
+}
+
+#[test]
+fn consumers_skip_messages_after_a_store_was_restored() {
+    find(
+        |seed| Plan { faults: vec![Fault::CopyRestored], ..Plan::of(seed) },
+        |violation| matches!(violation, Violation::Missing { .. } | Violation::OutOfOrder { .. }),
     );
 }

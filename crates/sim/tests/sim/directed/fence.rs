@@ -60,6 +60,21 @@ fn a_change_is_not_acknowledged_if_the_lease_has_ended_while_it_waited() {
     });
 }
 
+#[test]
+fn a_master_with_a_lease_acknowledges_nothing_after_another_one_was_elected() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "controllerHeartBeatTimeoutMills=60000");
+        let [old, new] = &cluster.brokers[..] else { unreachable!() };
+        old.wait_send(TOPIC);
+        sim.cut(old, &cluster.controller);
+        cluster.elect(2);
+        new.wait_send(TOPIC);
+        for change in [lock_request(Code::LockBatchMq, "one"), pop_mode()] {
+            assert_ne!(old.code(change), Success);
+        }
+    });
+}
+
 /// The controller counts heartbeats, and they have a connection of their own.
 #[test]
 fn the_lease_ends_before_the_election_if_only_heartbeats_are_lost() {
