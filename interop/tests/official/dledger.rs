@@ -78,6 +78,7 @@ fn scan(driver: &mut Driver, name: &str) {
 }
 
 #[test]
+#[ignore = "takes over a minute, and a similar test is in this file; `./test slow` runs it"]
 fn a_java_dledger_broker_becomes_a_store_of_skua() {
     let scene = Scene::new();
     let namesrv = Namesrv::start(&scene, Kind::Skua);

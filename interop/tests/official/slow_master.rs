@@ -80,6 +80,7 @@ fn a_slow_java_master_sends_to_a_skua_slave() {
 }
 
 #[test]
+#[ignore = "takes over a minute, and a similar test is in this file; `./test slow` runs it"]
 fn a_slow_master_sends_to_a_java_slave() {
     pair([Kind::Skua, Kind::Java]);
 }

@@ -81,6 +81,7 @@ fn spread(plan: &Value) -> Vec<(String, usize, usize, Value, Value)> {
 }
 
 #[test]
+#[ignore = "takes over a minute, and a similar test is in this file; `./test slow` runs it"]
 fn skuas_mqadmin_makes_and_moves_static_topics_as_javas_does() {
     for kind in [Kind::under_test(), Kind::Java] {
         let scene = Scene::new();

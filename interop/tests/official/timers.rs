@@ -242,6 +242,7 @@ fn directory_moves(kill: bool) {
 }
 
 #[test]
+#[ignore = "takes over a minute, and a similar test is in this file; `./test slow` runs it"]
 fn waiting_messages_move_with_their_directory_after_a_stop() {
     directory_moves(false);
 }
