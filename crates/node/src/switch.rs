@@ -112,7 +112,7 @@ impl Switch {
                     "it is not known whether {slave} has become master: {cause}. This broker is a \
                      slave now. If the other one stays a slave, too, it may still become master later. \
                      Stop both. If both files then say brokerRole=SLAVE, set brokerRole and \
-                     brokerId=0 for the one with the longer log. Start both"
+                     brokerId=0 for this broker, or for the other one if its log is longer. Start both"
                 ))
             }
         }

@@ -1,6 +1,7 @@
 //! The operator, who causes faults, and who does what the documents say.
 
 use std::cell::Cell;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -36,12 +37,20 @@ pub struct Operator {
     pub is_busy: Cell<bool>,
     /// Two flipped bits could damage all copies of a record.
     has_flipped_bit: Cell<bool>,
+    /// The master from which the last command was to move the role.
+    old_master: Cell<Option<SocketAddr>>,
 }
 
 impl Operator {
     pub fn new(cluster: &Rc<Cluster>) -> Rc<Self> {
-        let (is_in_long_fault, is_busy, has_flipped_bit) = Default::default();
-        Rc::new(Self { cluster: cluster.clone(), is_in_long_fault, is_busy, has_flipped_bit })
+        let (is_in_long_fault, is_busy, has_flipped_bit, old_master) = Default::default();
+        Rc::new(Self {
+            cluster: cluster.clone(),
+            is_in_long_fault,
+            is_busy,
+            has_flipped_bit,
+            old_master,
+        })
     }
 
     fn world(&self) -> &World {
@@ -67,13 +76,19 @@ impl Operator {
                 let running = one.running().filter(|_| is_slave(one))?;
                 matches!(running.broker.role(), Role::Slave(_)).then(|| running.store.appended())
             };
+            let was_master = |one: &Machine| self.old_master.get() == Some(one.addr());
             if brokers.iter().all(|one| log_of_slave(one).is_some())
-                && let Some(successor) = brokers.iter().max_by_key(|one| log_of_slave(one))
+                && let Some(successor) =
+                    brokers.iter().max_by_key(|one| (log_of_slave(one), was_master(one)))
             {
                 for one in brokers {
                     one.stop().await;
                 }
                 if brokers.iter().all(|one| is_slave(one)) {
+                    if !was_master(successor) {
+                        let action = format!("{} has the longer log", successor.name);
+                        self.note(What::ByHand { action, lacks_since: None, is_promotion: true });
+                    }
                     self.make_master(successor);
                 }
                 self.world().sleep(10).await;
@@ -569,6 +584,7 @@ impl Operator {
             }
         };
         self.note(What::LeadMoves { to: to.name.clone() });
+        self.old_master.set(Some(from.addr()));
         if crashes {
             let crash = world.pick(&[Crash::Process, Crash::Process, Crash::Power]);
             world.pick(&[from, &to]).crash_in(world.below(40), crash, world.pick(&[10, 10, 2000]));

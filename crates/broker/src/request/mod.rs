@@ -173,7 +173,9 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
                 outcome => outcome,
             }
         }
-        _ if broker.role.forwards_to_master() && !broker.is_acting(call.now) => {
+        _ if broker.role.forwards_to_master()
+            && !(row.is_for_acting_slave() && broker.is_acting(call.now)) =>
+        {
             forward::serve(call, request)
         }
         _ => run(call, row, request),

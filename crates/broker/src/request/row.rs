@@ -49,6 +49,12 @@ pub enum ServedBy {
 }
 
 impl Row {
+    /// Whether a slave that acts for its master may serve the request instead of forwarding it. The
+    /// master would not learn of a changed topic or group, but consumers need their commits and locks.
+    pub(super) fn is_for_acting_slave(&self) -> bool {
+        self.share == Share::Vital || !matches!(self.agrees, Agrees::Tables | Agrees::Leader)
+    }
+
     /// Whether a master needs its lease for this request. One-way changes of a replica's state promise
     /// nothing.
     pub(super) fn is_fenced(&self, request: &Command) -> bool {

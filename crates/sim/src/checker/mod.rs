@@ -202,6 +202,10 @@ pub struct Checker {
     has_older_tables: bool,
     /// A file that nothing checks was damaged.
     has_unchecked_damage: bool,
+    /// The machine with a flipped bit in its commit log.
+    damaged_log: Option<String>,
+    /// Checksums are not synced. If a power cut removes them, only an operator can tell the right copy.
+    may_lack_checksums: bool,
     /// Acknowledged changes that are gone: the table, what, and when it was acknowledged.
     undone: Vec<(Table, String, i64)>,
     /// An operator has tried to move the role of master.
@@ -280,7 +284,8 @@ impl Checker {
                 (self.disturbed, self.has_older_tables) = (true, true);
                 self.removals.extend(lacks_since.map(|since| (since, at, *is_promotion)));
             }
-            What::BitFlips { machine, can_heal, .. } => {
+            What::BitFlips { machine, file, can_heal, .. } => {
+                self.damaged_log = file.contains("/commitlog/").then(|| machine.clone());
                 self.disturbed = true;
                 self.has_unchecked_damage |= !can_heal;
                 self.disruptions.push((machine.clone(), at));
@@ -356,6 +361,7 @@ impl Checker {
                 self.disturbed = true;
                 self.disruptions.push((machine.clone(), at));
                 if *how == Down::PowerCut {
+                    self.may_lack_checksums |= self.damaged_log.as_ref() == Some(machine);
                     self.power_cuts.push((machine.clone(), self.flushing_end(machine, at), at));
                 }
                 self.ends.push((machine.clone(), at));
@@ -383,7 +389,7 @@ impl Checker {
             }
             What::CommandHangs => self.found.push(Violation::CommandHangs),
             What::FaultsEnd => self.faults_end = Some(at),
-            What::Follows { slave, is_whole: false } => {
+            What::Follows { slave, is_whole: false } if !self.may_lack_checksums => {
                 self.found.push(Violation::NotCopied { slave: slave.clone() });
             }
             What::NoRoute { topic } => self.found.push(Violation::NoRoute { topic: topic.clone() }),

@@ -226,13 +226,13 @@ impl PushConsumer {
 
     async fn first_offset(&self, (topic, queue): &Queue) -> Option<i64> {
         let link = &self.client.link;
-        let request = Command::request(&QueryConsumerOffset {
+        let committed = Command::request(&QueryConsumerOffset {
             consumer_group: self.habits.group.as_str().into(),
             topic: topic.as_str().into(),
             queue_id: *queue,
             set_zero_if_not_found: None,
         });
-        let answer = link.call(request, TIMEOUT_MS).await.ok()?;
+        let answer = link.call(committed.clone(), TIMEOUT_MS).await.ok()?;
         if answer.code == 0 {
             return Some(answer.header::<QueryConsumerOffsetResponse>().ok()?.offset);
         }
@@ -248,7 +248,14 @@ impl PushConsumer {
             committed: None,
         });
         let answer = link.call(request, TIMEOUT_MS).await.ok()?;
-        Some(answer.header::<GetMaxOffsetResponse>().ok()?.offset)
+        let end = answer.header::<GetMaxOffsetResponse>().ok()?.offset;
+        if end == 0 {
+            return Some(0);
+        }
+        // Java's consumer skips messages that came between the two questions. That is not the broker's
+        // fault, so this one asks again.
+        let answer = link.call(committed, TIMEOUT_MS).await.ok()?;
+        Some(answer.header::<QueryConsumerOffsetResponse>().map_or(end, |known| known.offset))
     }
 
     /// Records that the application has finished some messages of a queue.

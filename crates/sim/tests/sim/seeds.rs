@@ -1,6 +1,7 @@
 //! Runs histories by seed. `SEED=n` runs one and prints it. `SEEDS=n` runs that many, starting with
 //! `FROM=n`. `FAILURES=n` continues until that many have failed. `LOG=debug` prints the events of the
-//! history together with the log lines of the brokers.
+//! history together with the log lines of the brokers, and `LOG=info,skua_sim=trace` adds all requests.
+//! `BROKERS=Group` runs only the short histories of that mode.
 
 use skua_sim::plan::{Brokers, Plan};
 use skua_sim::run::run;
@@ -49,9 +50,14 @@ fn masters_behind_a_proxy_keep_the_promises() {
 
 #[test]
 fn short_histories_keep_the_promises() {
-    let modes = Brokers::ALL.len() as u64;
+    let (modes, only) = (Brokers::ALL.len() as u64, std::env::var("BROKERS").ok());
+    let is_mode = |name: &String| Brokers::ALL.iter().any(|mode| format!("{mode:?}") == *name);
+    assert!(only.as_ref().is_none_or(is_mode), "BROKERS must be one of {:?}", Brokers::ALL);
     skua_seeds::each(SHORT * modes, |seed| {
-        judge(&Plan::of_brokers(Brokers::ALL[(seed % modes) as usize], seed).shortened());
+        let brokers = Brokers::ALL[(seed % modes) as usize];
+        if only.as_ref().is_none_or(|only| *only == format!("{brokers:?}")) {
+            judge(&Plan::of_brokers(brokers, seed).shortened());
+        }
     });
 }
 

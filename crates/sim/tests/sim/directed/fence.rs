@@ -122,6 +122,22 @@ fn a_follower_does_not_give_out_the_messages_of_a_lite_topic_again() {
 }
 
 #[test]
+fn an_old_master_that_acts_for_its_successor_acknowledges_no_topic() {
+    scenario(|sim| {
+        let [old, new] = sim.pair("ASYNC_MASTER", "enableSlaveActingMaster=true");
+        old.wait_send(TOPIC);
+        old.switch_to(&new);
+        new.wait_followed();
+        let before = old.logged("this slave acts for its master");
+        new.kill();
+        sim.until("the acting slave", || old.logged("this slave acts for its master") > before);
+        let topic = "topic=lost defaultTopic=TBW102 readQueueNums=1 writeQueueNums=1 perm=6 \
+                     topicFilterType=SINGLE_TAG order=false";
+        assert_eq!(old.code(request(Code::UpdateAndCreateTopic, topic)), ServiceNotAvailable);
+    });
+}
+
+#[test]
 fn a_lock_stays_when_the_clock_jumps() {
     scenario(|sim| {
         let broker = sim.broker("");
