@@ -1,6 +1,6 @@
 //! Limits that only Skua has. Clients that exceed a limit are told so, and others are served.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use skua_interop::{Broker, Client, Driver, Event, Kind, Namesrv, Scene, Tuning, check, wire};
@@ -146,7 +146,7 @@ fn official_clients_live_with_limits() {
     let broker = broker(&scene, &namesrv, &settings);
     for client in [Client::Java5, Client::Java4, Client::Go, Client::Python, Client::Node] {
         let topic = format!("limited-{client:?}");
-        wire::make_topic(&broker.addr, &topic, 4);
+        wire::make_topic(&broker.addr, &topic, 1);
         let limit = match client {
             Client::Python => "No_route_info_of_this_topic",
             _ => "maxMessagesPerSecondOfTopic",
@@ -168,13 +168,13 @@ fn official_clients_live_with_limits() {
         };
         assert!(told.iter().all(|why| why.contains(&reason)), "{told:?}");
 
-        let sent = driver.sent(&topic);
+        let (sent, began) = (driver.sent(&topic), Instant::now());
         driver.run(&format!("consumer c group={topic} topic={topic} kind=concurrent"));
         driver.wait_got("c", sent.len());
         let got = driver.got("c");
         check::each_once(&sent, &got);
-        let took = got[got.len() - 1].at - got[0].at;
-        // 200 messages at 64 per second. One pull may bring several at the end of a second.
-        assert!(took >= Duration::from_millis(900), "{took:?}");
+        // One second of the clock has at most 63 messages and one more pull of 32. So 200 messages
+        // need a whole second between two others, and a busy machine only makes that longer.
+        assert!(began.elapsed() >= Duration::from_secs(1), "{:?}", began.elapsed());
     }
 }

@@ -428,6 +428,8 @@ fn operators_clean_what_nobody_needs() {
         "mappedFileSizeCommitLog=1048576",
         "mappedFileSizeConsumeQueue=2000",
         "fileReservedTime=0",
+        // A disk that other tests fill must not start a deletion either.
+        "diskMaxUsedSpaceRatio=95",
         "deleteCommitLogFilesInterval=10",
         "cleanResourceInterval=500",
     ];
