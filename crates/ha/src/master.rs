@@ -69,7 +69,7 @@ enum Stage {
     Running,
 }
 
-/// What a slave has said about its replica set.
+/// A slave's statement about its replica set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SlaveId {
     /// Slaves of RocketMQ and of Skua 0.2.0 say nothing.

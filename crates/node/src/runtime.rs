@@ -98,7 +98,7 @@ pub struct CallerOptions {
     pub proxied: Option<Proxied>,
 }
 
-/// What differs for the requests that a proxy sends for its clients.
+/// Options for the requests that a proxy sends for its clients.
 #[derive(Clone)]
 pub struct Proxied {
     /// Changes every request, instead of the signature with the server's own account.

@@ -76,7 +76,7 @@ pub enum Agrees {
     LogOr(fn(&Broker, &Command) -> bool),
     /// The tables that the request has changed.
     Tables,
-    /// That this broker still leads, because the request changes state that is not in the log.
+    /// The leadership of this broker. The request changes state that is not in the log.
     Leader,
     /// The table entries in the answer. No newer leader may have changed them.
     TableEntries,

@@ -29,7 +29,7 @@ impl Scenario {
 }
 
 impl Server {
-    /// What a member of a Raft group says about the group; null if it does not answer.
+    /// The status of the Raft group at this member; null if the member does not answer.
     pub fn raft_status(&self) -> Value {
         let answer = self.call_within(100, request(RequestCode::RaftControl, "action=status"));
         answer.and_then(|answer| json::from_trusted(&answer.body).ok()).unwrap_or_default()

@@ -28,7 +28,7 @@ impl std::fmt::Debug for Clock {
     }
 }
 
-/// What an append needs of a queue. The log calls this under its append lock, so that queue offsets
+/// Gives queue offsets to appends. The log calls this under its append lock, so that queue offsets
 /// grow in the order of the log.
 pub(crate) trait QueueOffsets {
     /// The queue offset that the next record gets.

@@ -23,7 +23,7 @@ fn three_brokers_survive_every_fault_of_their_master() {
     scenario(|sim| {
         let cluster = sim.controlled(3, "");
         let producer = sim.producer(&cluster.wait_in_sync(3), TOPIC, 200);
-        // What consumers have got at any time. None of it may be rolled back.
+        // All messages that consumers have got. None of them may be rolled back.
         let mut consumed = Vec::new();
         for fault in ["kill", "freeze", "cut", "stop"] {
             let old = cluster.wait_in_sync(3);

@@ -29,7 +29,7 @@ fn count_in(server: &Server, folder: &str, text: &str) -> usize {
     files.values().map(|file| String::from_utf8_lossy(file).matches(text).count()).sum()
 }
 
-/// What an operator does to make a slave the master.
+/// Makes a slave the master by its configuration file, as an operator does.
 fn promote_by_hand(slave: &Server) {
     slave.stop();
     slave.set("brokerRole=ASYNC_MASTER brokerId=0");
