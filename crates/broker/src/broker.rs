@@ -182,7 +182,10 @@ impl Broker {
         let asked = escaped.clone();
         let clock = Arc::downgrade(&runtime);
         store.set_clock(Box::new(move || clock.upgrade().map_or(Millis(i64::MAX), |it| it.now())));
-        store.decide_due(Box::new(move |record, now| asked.due_action(record, now)));
+        let clock = Arc::downgrade(&runtime);
+        store.decide_due(Box::new(move |record, now| {
+            asked.due_action(record, clock.upgrade().map_or(now, |clock| clock.monotonic(now)))
+        }));
         let broker = Self {
             system_topics: SystemTopics::new(
                 &broker.broker_cluster_name,

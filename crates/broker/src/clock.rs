@@ -97,10 +97,22 @@ impl Clock {
         }
     }
 
-    /// A future that ends at `at`.
-    pub fn sleep_until(&self, at: Millis) -> Sleep {
-        let sleep = self.deadlines.sleep_until(at);
-        self.wake_at(at);
+    /// See [`BrokerRuntime::monotonic`].
+    pub fn monotonic(&self, now: Millis) -> Millis {
+        self.runtime.monotonic(now)
+    }
+
+    /// Like [`wake_at`](Self::wake_at), for a time of the monotonic clock.
+    pub fn wake_at_monotonic(&self, at: Millis) {
+        let now = self.now();
+        self.wake_at(now.plus(at.since(self.monotonic(now))));
+    }
+
+    /// A future that ends after `ms` milliseconds, even if the wall clock jumps.
+    pub fn sleep(&self, ms: i64) -> Sleep {
+        let now = self.now();
+        let sleep = self.deadlines.sleep_until(self.monotonic(now).plus(ms));
+        self.wake_at(now.plus(ms));
         sleep
     }
 }
@@ -138,7 +150,7 @@ impl Alarm {
     }
 }
 
-/// Time limits of waiting requests.
+/// Time limits of waiting requests, on the monotonic clock.
 #[derive(Default)]
 pub struct Deadlines(Mutex<Wakers<Millis>>);
 

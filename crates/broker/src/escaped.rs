@@ -88,7 +88,7 @@ pub struct Escaped {
     /// Held during a write, and locked before `list`.
     writing: Mutex<()>,
     len: AtomicUsize,
-    /// No slave acts before this time.
+    /// No slave acts before this time of the monotonic clock.
     complete_until: AtomicI64,
 }
 
@@ -120,16 +120,16 @@ impl Escaped {
     }
 
     /// False if a slave may have entries that this list lacks. A master then delivers nothing.
-    pub fn is_complete(&self, now: Millis) -> bool {
-        now.0 < self.complete_until.load(Ordering::SeqCst)
+    pub fn is_complete(&self, monotonic: Millis) -> bool {
+        monotonic.0 < self.complete_until.load(Ordering::SeqCst)
     }
 
     pub fn set_complete(&self, until: Millis) {
         self.complete_until.store(until.0, Ordering::SeqCst);
     }
 
-    pub fn due_action(&self, record: &Record<'_>, now: Millis) -> DueAction {
-        match self.is_complete(now) {
+    pub fn due_action(&self, record: &Record<'_>, monotonic: Millis) -> DueAction {
+        match self.is_complete(monotonic) {
             false => DueAction::Wait,
             true if self.has(|| Key::delivered(record)) => DueAction::Skip,
             true => DueAction::Deliver,

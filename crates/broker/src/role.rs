@@ -100,7 +100,7 @@ pub(crate) struct RoleState {
     current: ArcSwap<Leadership>,
     /// How often this broker lost the role of master without a complete handover.
     losses: AtomicU64,
-    /// When the last request was forwarded, in milliseconds; 0: never.
+    /// When the last request was forwarded, on the monotonic clock; far in the past if never.
     pub forwarded_at: AtomicI64,
     /// Counts all changes, and wakes the tasks that wait for the next. Held while one is published.
     changes: Mutex<Changes>,
@@ -142,7 +142,7 @@ impl RoleState {
         Self {
             current: ArcSwap::from_pointee(leadership),
             losses: AtomicU64::new(0),
-            forwarded_at: AtomicI64::new(0),
+            forwarded_at: AtomicI64::new(i64::MIN / 2),
             changes: Mutex::default(),
             changing: Mutex::default(),
             in_flight: Default::default(),

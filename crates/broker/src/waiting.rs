@@ -1,4 +1,5 @@
-//! The requests that wait for a message: pulls, pops and notifications.
+//! The requests that wait for a message: pulls, pops and notifications. Their deadlines are times of
+//! the monotonic clock.
 
 use bytes::Bytes;
 use skua_protocol::Millis;
@@ -82,9 +83,11 @@ impl Waiting {
 
     /// Wakes the requests whose time is over, and returns the next limit. Never waits for the disk.
     pub fn end_waits(&self, clock: &Clock, now: Millis) -> Option<Millis> {
-        let mut next = clock.deadlines.run_due(now);
-        next = earlier(next, self.pulls.run_due(now));
-        next = earlier(next, self.pops.run_due(now));
-        earlier(next, self.notifications.run_due(now))
+        let monotonic = clock.monotonic(now);
+        let mut next = earlier(clock.deadlines.run_due(monotonic), self.pulls.run_due(monotonic));
+        for polls in [&self.pops, &self.notifications, &self.lite_pops] {
+            next = earlier(next, polls.run_due(monotonic));
+        }
+        next.map(|at| now.plus(at.since(monotonic)))
     }
 }

@@ -11,6 +11,8 @@
 //! ends with a reason.
 //!
 //! In controller mode the links also carry [`Epochs`], and the master keeps a [`SyncSet`].
+//!
+//! The links take all times from a monotonic clock.
 
 mod divergence;
 pub mod entry;

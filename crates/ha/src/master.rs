@@ -108,7 +108,6 @@ pub struct MasterLink {
     began_at: Millis,
     written_at: Millis,
     read_at: Millis,
-    latest: Millis,
     /// The start of the current second, and the bytes sent in it.
     second: (Millis, u64),
     /// End offset and time of frames that were sent and not acknowledged yet.
@@ -148,7 +147,6 @@ impl MasterLink {
             began_at: now,
             written_at: now,
             read_at: now,
-            latest: now,
             second: (now, 0),
             under_way: VecDeque::new(),
             lag_ms: 0,
@@ -227,21 +225,8 @@ impl MasterLink {
         }
     }
 
-    /// Moves all times if the clock was set back, so that nothing becomes due later than it should.
-    fn follow_clock(&mut self, now: Millis) {
-        let ahead = now.since(self.latest);
-        self.latest = now;
-        if ahead < 0 {
-            for at in [&mut self.began_at, &mut self.written_at, &mut self.read_at] {
-                *at = at.plus(ahead);
-            }
-            self.under_way.iter_mut().for_each(|(_, sent)| *sent = sent.plus(ahead));
-        }
-    }
-
     /// Takes bytes from the slave. After an error they are ignored.
     pub fn received(&mut self, bytes: &[u8], log: Span, now: Millis) {
-        self.follow_clock(now);
         self.read_at = now;
         if self.error.is_some() {
             return;
@@ -421,7 +406,6 @@ impl MasterLink {
 
     /// Returns the next step. `log` is the part of the commit log that the master has now.
     pub fn act(&mut self, log: Span, now: Millis) -> MasterAct {
-        self.follow_clock(now);
         if let Some(error) = &self.error {
             let error = error.clone().between(self.conflict());
             let farewell = match error {

@@ -94,7 +94,6 @@ pub struct SlaveLink {
     reported: Option<u64>,
     written_at: Millis,
     read_at: Millis,
-    latest: Millis,
     versions: Option<Versions>,
     is_skua: bool,
     /// True if the master has accepted the end of the slave's log, because it has sent bytes of the
@@ -129,7 +128,6 @@ impl SlaveLink {
             reported: None,
             written_at: now,
             read_at: now,
-            latest: now,
             versions: None,
             is_skua: false,
             accepted: false,
@@ -184,22 +182,8 @@ impl SlaveLink {
         (self.read_at, self.written_at)
     }
 
-    /// Moves all times if the clock was set back, so that nothing becomes due later than it should.
-    fn follow_clock(&mut self, now: Millis) {
-        let ahead = now.since(self.latest);
-        self.latest = now;
-        if ahead < 0 {
-            if let Stage::Knocked { until } = &mut self.stage {
-                *until = until.plus(ahead);
-            }
-            self.written_at = self.written_at.plus(ahead);
-            self.read_at = self.read_at.plus(ahead);
-        }
-    }
-
     /// Takes bytes from the master. After an error they are ignored.
     pub fn received(&mut self, bytes: &[u8], now: Millis) {
-        self.follow_clock(now);
         self.read_at = now;
         if self.error.is_some() {
             return;
@@ -451,7 +435,6 @@ impl SlaveLink {
     /// Returns the next step. `held` is the offset up to which the slave has the log as safely as
     /// it promises.
     pub fn act(&mut self, held: u64, now: Millis) -> SlaveAct {
-        self.follow_clock(now);
         if let Some(bytes) = self.out.pop_front() {
             self.written_at = now;
             return SlaveAct::Write(bytes);

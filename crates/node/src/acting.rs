@@ -124,7 +124,7 @@ impl Calls {
         let mut members = Members::new(self.broker.clone(), saved.lines());
         let mut has_log_since = None;
         loop {
-            let (began, is_online) = (runtime.now(), *online.borrow());
+            let (began, is_online) = (runtime.monotonic(), *online.borrow());
             let listed = self.members(is_online).await;
             let has_progress = members.round(listed.as_ref(), began).await;
             if !is_online && *has_log.borrow() {

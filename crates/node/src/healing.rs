@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use skua_broker::Broker;
 use skua_config::Settings;
@@ -19,11 +19,11 @@ use skua_remoting::CallError;
 use skua_store::{CHECKSUMS_FOLDER, Fetched, OtherCopies, Store, StoreOptions};
 
 use crate::name_servers::NameServers;
-use crate::replica_set::{ReplicaSet, id_at};
+use crate::replica_set::{ReplicaSet, id_at, origin_at};
 use crate::replication::from_slaves::Slaves;
 use crate::replication::java;
 use crate::replication::survey::survey;
-use crate::runtime::{Instant, Runtime};
+use crate::runtime::{Client, Instant, Runtime};
 
 /// The file in the store's root that lists the other brokers, because name servers forget a broker
 /// while it is away.
@@ -159,15 +159,32 @@ impl Copies {
         self.runtime.block_on(self.fetch(member, at, len))?
     }
 
+    /// True if the broker at this address belongs to another replica set or Raft group.
+    async fn is_stranger(&self, client: &Client, member: &str) -> anyhow::Result<bool> {
+        let Some(own) = &self.own else { return Ok(false) };
+        let is_stranger = match own.replica_set.as_ref().map(|set| set.id()) {
+            Some(None) => false,
+            Some(id) => ReplicaSetId::conflict(id, id_at(client, member, CALL_MS).await?).is_some(),
+            None => {
+                let root = Path::new(&own.settings.store.store_path_root_dir);
+                let origin = skua_raft::saved_origin(&**self.runtime.disk(), root)
+                    .context("no intact file in raft/ says which group this member belongs to")?;
+                origin_at(client, member, CALL_MS).await? != Some(origin)
+            }
+        };
+        if is_stranger {
+            tracing::warn!(
+                member,
+                "a broker with this name belongs to another replica set, so its log is not used"
+            );
+        }
+        Ok(is_stranger)
+    }
+
     async fn fetch(&self, member: &str, at: u64, len: usize) -> anyhow::Result<Bytes> {
         let runtime = &self.runtime;
         let client = runtime.client();
-        let own = self.own.as_ref().and_then(|own| own.replica_set.as_ref()?.id());
-        if own.is_some()
-            && let Some((own, other)) =
-                ReplicaSetId::conflict(own, id_at(&client, member, CALL_MS).await?)
-        {
-            tracing::warn!(member, %own, %other, "no bytes are taken from a broker of another replica set");
+        if self.is_stranger(&client, member).await? {
             return Ok(Bytes::new());
         }
         let request = ReadLog { offset: at.try_into()?, length: len.try_into()? };
@@ -183,18 +200,22 @@ impl Copies {
         Ok(java::read_log(runtime, &log.ha, at..log.end.min(at + len as u64)).await?.into())
     }
 
-    /// Waits until another broker is the master and answers.
+    /// Waits until another broker of this replica set is the master and answers.
     pub async fn wait_for_master(&self) -> anyhow::Result<()> {
         let runtime = &self.runtime;
-        let began = runtime.instant();
+        let (began, client) = (runtime.instant(), runtime.client());
         loop {
-            for (id, addr) in self.listed().await.unwrap_or_default() {
-                if id == MASTER_ID && self.fetch(&addr, 0, 1).await.is_ok() {
-                    return Ok(());
-                }
+            let mut why = anyhow!("no other member is the master");
+            let listed = self.listed().await.unwrap_or_default();
+            for (_, addr) in listed.iter().filter(|(id, _)| *id == MASTER_ID) {
+                why = match self.is_stranger(&client, addr).await {
+                    Ok(false) => return Ok(()),
+                    Ok(true) => anyhow!("the master {addr} is in another group; check namesrvAddr"),
+                    Err(error) => error,
+                };
             }
             if runtime.elapsed(began) > START {
-                bail!("no other member is the master");
+                return Err(why);
             }
             runtime.sleep(ROUND).await;
         }

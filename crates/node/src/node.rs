@@ -9,6 +9,7 @@ use anyhow::Context;
 use skua_broker::{Broker, BrokerOptions, ReplicaSetOptions};
 use skua_config::{BrokerRole, Settings};
 use skua_ha::Replicas;
+use skua_protocol::Millis;
 use skua_raft::GroupOptions;
 use skua_remoting::ServerCheck;
 use skua_store::{Step, Store, check_start, check_tables};
@@ -400,7 +401,8 @@ fn timed_work(
         }
         runs.notify_one();
         let next = broker.run_due(runtime.now());
-        Some(next.map_or(SLEEP_MAX, |at| runtime.until(at)).min(SLEEP_MAX))
+        let until = |at: Millis| Duration::from_millis(at.since(runtime.now()).max(0) as u64);
+        Some(next.map_or(SLEEP_MAX, until).min(SLEEP_MAX))
     })
 }
 

@@ -87,7 +87,7 @@ impl BrokerRuntime for OutboundCalls {
     }
 
     fn monotonic(&self, _: Millis) -> Millis {
-        Millis(self.runtime.instant().0.as_millis() as i64)
+        self.runtime.monotonic()
     }
 
     fn local_text(&self, at: Millis) -> String {
@@ -167,7 +167,8 @@ impl BrokerRuntime for OutboundCalls {
 
     fn group_status(&self) -> Option<BoxFuture<Result<Vec<u8>, String>>> {
         let asked = RaftControl { action: "status".into(), id: None, address: None };
-        self.group.get().map(|_| self.raft_control(asked))
+        let group = self.group.get()?.clone();
+        Some(Box::pin(async move { group.handle(asked).await }))
     }
 
     fn hand_over(&self, asked: HandOver) -> BoxFuture<Result<HandOverResponse, String>> {

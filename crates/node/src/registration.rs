@@ -9,7 +9,9 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use skua_broker::{Broker, Registration};
 use skua_protocol::json;
-use skua_protocol::request::{QueryDataVersion, QueryDataVersionResponse, RegisterBrokerResponse};
+use skua_protocol::request::{
+    GetKvConfig, QueryDataVersion, QueryDataVersionResponse, RegisterBrokerResponse,
+};
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, ResponseCode};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -24,6 +26,10 @@ const CALL_MS: u64 = 3_000;
 const WAIT: Duration = Duration::from_millis(CALL_MS + 500);
 /// The pause after a failed registration. It doubles each time, up to the period.
 const RETRY: Duration = Duration::from_millis(200);
+/// The pause between two probes of a name server that has missed a registration.
+const PROBE: Duration = Duration::from_millis(500);
+/// The time limit of a probe.
+const PROBE_MS: u64 = 2_000;
 /// How often a slave without a master asks for its address.
 const LOST: Duration = Duration::from_secs(2);
 /// The most registrations that wait for a slow name server. If there are more, it gets one with
@@ -300,10 +306,29 @@ fn raise(mark: &watch::Sender<u64>, to: u64) {
 /// Sends the registrations to one name server, one after the other.
 async fn tell(server: Arc<NameServer>, mut jobs: mpsc::Receiver<Job>, parts: Parts) {
     let mut was_well = None;
-    while let Some(job) = jobs.recv().await {
+    // False while the name server answers probes but refuses registrations, so that the pauses grow.
+    let mut may_hurry = true;
+    loop {
+        let job = tokio::select! {
+            biased;
+            job = jobs.recv() => job,
+            answers = probe(&server.addr, &parts), if was_well == Some(false) => {
+                if answers && may_hurry {
+                    parts.requests.changed.notify_one();
+                }
+                may_hurry = !answers;
+                continue;
+            }
+        };
+        let Some(job) = job else { return };
+        if was_well == Some(false) && matches!(job.content, Content::Changes) {
+            // A success would hide that the name server has missed earlier changes.
+            continue;
+        }
         let told = tell_one(&server.addr, &job, &parts).await;
         server.wants_all.store(told.is_err(), Ordering::Release);
         let well = told.is_ok();
+        may_hurry |= well;
         server.registered.store(well, Ordering::Relaxed);
         if was_well.replace(well) != Some(well) {
             match told {
@@ -312,6 +337,14 @@ async fn tell(server: Arc<NameServer>, mut jobs: mpsc::Receiver<Job>, parts: Par
             }
         }
     }
+}
+
+/// After a pause, returns true if the name server gives any answer. This costs far less than a
+/// registration with all topics.
+async fn probe(addr: &str, parts: &Parts) -> bool {
+    parts.runtime.sleep(PROBE).await;
+    let asked = GetKvConfig { namespace: "skua".into(), key: "probe".into() };
+    parts.client.call(addr, Command::request(&asked), PROBE_MS).await.is_ok()
 }
 
 async fn tell_one(addr: &str, job: &Job, parts: &Parts) -> anyhow::Result<()> {

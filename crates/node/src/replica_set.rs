@@ -161,6 +161,14 @@ pub async fn id_at(
     Ok(id_in(&client.call(addr, question(), limit_ms).await?))
 }
 
+/// The origin of the Raft member at `addr`; `None` if the broker there names none.
+pub async fn origin_at(client: &Client, addr: &str, limit_ms: u64) -> anyhow::Result<Option<u64>> {
+    let answer = client.call(addr, question(), limit_ms).await?;
+    let remark = answer.remark.as_deref().unwrap_or_default();
+    anyhow::ensure!(answer.code == 0, "{addr} does not name its group: {remark}");
+    Ok(answer.fields.get(GROUP_ORIGIN).and_then(|origin| u64::from_str_radix(origin, 16).ok()))
+}
+
 /// Keeps forwarded requests and copies of tables away from a broker of another replica set.
 struct SameReplicaSet {
     set: Arc<ReplicaSet>,

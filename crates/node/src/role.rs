@@ -154,7 +154,7 @@ impl RoleChanger {
                 tracing::warn!(%error, "the search for topics of new messages failed");
             }
             if let Some(ms) = promotion.slaves_come_ms {
-                broker.await_slaves(runtime.now().plus(ms));
+                broker.await_slaves(runtime.monotonic().plus(ms));
             }
             let _step = lock(&own.step);
             Ok(broker.lead(promotion.epoch, promotion.succession, runtime.now())?)
@@ -289,7 +289,7 @@ impl RoleChanger {
         let Self { runtime, broker, .. } = self;
         let began = runtime.instant();
         while knows_master()
-            && runtime.now().since(broker.last_forwarded_at()) < QUIET_MS
+            && runtime.monotonic().since(broker.last_forwarded_at()) < QUIET_MS
             && runtime.elapsed(began) < FORWARD_MAX
         {
             runtime.sleep(FORWARD_CHECK).await;

@@ -208,9 +208,14 @@ impl Runtime {
         self.instant().0.saturating_sub(since.0)
     }
 
-    /// The time until the wall clock shows `deadline`.
+    /// The monotonic clock, for the state machines of other crates.
+    pub fn monotonic(&self) -> Millis {
+        Millis(self.instant().0.as_millis() as i64)
+    }
+
+    /// The time until [`monotonic`](Self::monotonic) returns `deadline`.
     pub fn until(&self, deadline: Millis) -> Duration {
-        Duration::from_millis(u64::try_from(deadline.since(self.now())).unwrap_or(0))
+        Duration::from_millis(u64::try_from(deadline.since(self.monotonic())).unwrap_or(0))
     }
 
     /// The time starts at the first poll, so a sleep that is never polled costs nothing.

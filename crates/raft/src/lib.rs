@@ -74,4 +74,5 @@ pub use group::{Effect, Group, LogHint, Sender, log_hint};
 pub use members::Change;
 pub use options::{ADDRESS_MAX, GroupOptions, IN_FLIGHT_MAX, PEERS_MAX, Peer, PeerId};
 pub use restore::{RestoredMember, restore_single_member};
+pub use state::saved_origin;
 pub use status::{PeerStatus, Role, Status};

@@ -43,7 +43,7 @@ pub fn restore_single_member(
     let Some(_lock) = disk.lock(&lock_path)? else {
         return refuse("the broker is running");
     };
-    let Some((mut file, mut state)) = StateFile::read(&**disk, root)? else {
+    let Some((mut file, mut state)) = StateFile::read(disk, root)? else {
         return refuse("this directory has no group yet");
     };
     crate::group::check_owner(options, &state)?;

@@ -9,6 +9,9 @@
 //! | 16 floor: index, term | 8 origin | 8 index of the members | members | first members |
 //! | for each known peer: 8 id, 8 life, 8 life before | 4 CRC |
 //! ```
+//!
+//! `raft/origin` has a copy of the origin (`| 8 origin | 4 CRC |`), so that a member with a damaged
+//! state still knows its group.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -174,6 +177,35 @@ impl State {
     }
 }
 
+/// The number, the place and the content of the newest valid slot.
+fn newest_slot(bytes: &[u8]) -> Option<(u64, u64, State)> {
+    let slots = bytes.chunks(SLOT as usize).zip(0..).filter_map(|(slot, nth)| {
+        let (number, state) = State::decode(slot).ok()?;
+        Some((number, nth, state))
+    });
+    slots.max_by_key(|(number, _, _)| *number)
+}
+
+/// The origin of the member with this store; `None` if no intact file has it.
+pub fn saved_origin(disk: &dyn Disk, root: &Path) -> Option<u64> {
+    let bytes = disk.read_whole(&StateFile::path(root)).ok().flatten().unwrap_or_default();
+    newest_slot(&bytes).map(|(_, _, state)| state.origin).or_else(|| copied_origin(disk, root))
+}
+
+fn origin_path(root: &Path) -> PathBuf {
+    root.join("raft").join("origin")
+}
+
+fn encode_origin(origin: u64) -> Vec<u8> {
+    let origin = origin.to_be_bytes();
+    [&origin[..], &crc32fast::hash(&origin).to_be_bytes()].concat()
+}
+
+fn copied_origin(disk: &dyn Disk, root: &Path) -> Option<u64> {
+    let bytes = disk.read_whole(&origin_path(root)).ok()??;
+    Reader(&bytes).u64().ok().filter(|origin| encode_origin(*origin) == bytes)
+}
+
 /// The open file `raft/state`.
 #[derive(Debug)]
 pub(crate) struct StateFile {
@@ -181,6 +213,10 @@ pub(crate) struct StateFile {
     number: u64,
     /// The number of the slot that is synced.
     durable: u64,
+    disk: Arc<dyn Disk>,
+    root: PathBuf,
+    /// The origin of the last write in this run.
+    origin: Option<u64>,
 }
 
 impl StateFile {
@@ -189,14 +225,10 @@ impl StateFile {
     }
 
     /// Reads the newest valid slot. `None` if there is no file.
-    pub fn read(disk: &dyn Disk, root: &Path) -> Result<Option<(Self, State)>, OpenError> {
+    pub fn read(disk: &Arc<dyn Disk>, root: &Path) -> Result<Option<(Self, State)>, OpenError> {
         let path = Self::path(root);
         let Some(bytes) = disk.read_whole(&path)? else { return Ok(None) };
-        let slots = bytes.chunks(SLOT as usize).zip(0..).filter_map(|(slot, nth)| {
-            let (number, state) = State::decode(slot).ok()?;
-            Some((number, nth, state))
-        });
-        let Some((number, durable, state)) = slots.max_by_key(|(number, _, _)| *number) else {
+        let Some((number, durable, state)) = newest_slot(&bytes) else {
             return Err(OpenError::Broken {
                 path,
                 cause: "both slots have a wrong checksum".to_owned(),
@@ -205,15 +237,23 @@ impl StateFile {
         let file = disk.open(&path)?;
         // The state may be only in the page cache. Sync it before anything relies on it.
         file.sync()?;
-        Ok(Some((Self { file, number, durable }, state)))
+        let (disk, root) = (disk.clone(), root.to_owned());
+        Ok(Some((Self { file, number, durable, disk, root, origin: None }, state)))
     }
 
     /// Creates the file with `state` in it, and syncs it.
-    pub fn create(disk: &dyn Disk, root: &Path, state: &State) -> DiskResult<Self> {
+    pub fn create(disk: &Arc<dyn Disk>, root: &Path, state: &State) -> DiskResult<Self> {
         let (path, new) = (Self::path(root), root.join("raft").join("state.new"));
         disk.remove(&new)?;
         let file = disk.create(&new, SLOT * SLOTS, Allocation::Reserved)?;
-        let mut made = Self { file, number: 0, durable: 1 };
+        let mut made = Self {
+            file,
+            number: 0,
+            durable: 1,
+            disk: disk.clone(),
+            root: root.to_owned(),
+            origin: None,
+        };
         made.write(state, true)?;
         // The rename makes the file appear complete or not at all.
         disk.rename(&new, &path)?;
@@ -232,6 +272,14 @@ impl StateFile {
         if durably {
             self.file.sync()?;
             self.durable = slot;
+        }
+        // A failure is no error, because a member must start on a full disk, too.
+        if self.origin.replace(state.origin) != Some(state.origin)
+            && copied_origin(&*self.disk, &self.root) != Some(state.origin)
+            && let Err(error) =
+                self.disk.replace(&origin_path(&self.root), &encode_origin(state.origin))
+        {
+            tracing::warn!(%error, "the group's origin has no copy until the next start");
         }
         Ok(())
     }

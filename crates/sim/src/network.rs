@@ -77,6 +77,12 @@ impl Network {
         self.probe_all();
     }
 
+    /// Lets the open connections to a port accept all data and drop it, as a broken balancer does.
+    pub fn black_hole(&self, port: u16) {
+        let pipes = self.0.pipes.borrow();
+        pipes.iter().filter_map(Weak::upgrade).for_each(|pipe| pipe.black_hole(port));
+    }
+
     pub fn heal(&self) {
         self.0.cuts.borrow_mut().clear();
     }
@@ -143,6 +149,8 @@ impl Network {
                 own: inboxes[nth].clone(),
                 other: inboxes[1 - nth].clone(),
                 unsent: RefCell::default(),
+                port,
+                is_black_hole: Cell::new(false),
             });
             self.0.pipes.borrow_mut().push(Rc::downgrade(&pipe) as _);
             Socket { pipe, local, remote }
@@ -191,14 +199,24 @@ struct Pipe<T> {
     other: Rc<RefCell<Inbox<T>>>,
     /// `Some` while the sender waits for an acknowledgement.
     unsent: RefCell<Option<Vec<Packet<T>>>>,
+    /// The port of the server.
+    port: u16,
+    is_black_hole: Cell<bool>,
 }
 
 trait Probe {
     /// Lets an idle connection notice a fault, as TCP's keepalive does.
     fn probe(self: Rc<Self>);
+    fn black_hole(&self, port: u16);
 }
 
 impl<T: 'static> Probe for Pipe<T> {
+    fn black_hole(&self, port: u16) {
+        if self.port == port {
+            self.is_black_hole.set(true);
+        }
+    }
+
     fn probe(self: Rc<Self>) {
         if self.from.keeps_alive && !self.network.reaches(self.from.host, self.to) {
             self.stall();
@@ -216,7 +234,7 @@ impl<T: 'static> Pipe<T> {
     }
 
     fn send(self: &Rc<Self>, packet: Packet<T>) {
-        if !self.has_power() {
+        if !self.has_power() || self.is_black_hole.get() {
             return;
         }
         if let Some(unsent) = &mut *self.unsent.borrow_mut() {

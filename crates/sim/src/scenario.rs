@@ -270,6 +270,11 @@ impl Scenario {
         self.0.site.ports.dropped.borrow_mut().insert((from.addr().ip(), code as i32));
     }
 
+    /// Changes all later answers of all servers.
+    pub fn forge_answers(&self, forge: fn(&mut Command)) {
+        self.0.site.ports.forge.set(Some(forge));
+    }
+
     pub fn heal_network(&self) {
         self.0.site.ports.network.heal();
     }

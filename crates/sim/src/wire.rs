@@ -9,7 +9,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use send_wrapper::SendWrapper;
@@ -30,11 +30,14 @@ type Frame = (Option<u64>, Command);
 pub struct Ports {
     /// The senders and codes of requests that never arrive.
     pub dropped: Rc<RefCell<BTreeSet<(IpAddr, i32)>>>,
+    /// Changes all answers on their way.
+    pub forge: Rc<Cell<Option<Forge>>>,
     pub network: Network,
     services: Table<Server>,
     streams: Table<StreamPort>,
 }
 
+type Forge = fn(&mut Command);
 type Table<T> = Rc<RefCell<BTreeMap<SocketAddr, Weak<T>>>>;
 
 /// A port for connections of bytes. It is open until it is dropped.
@@ -59,7 +62,13 @@ fn refused() -> io::Error {
 
 impl Ports {
     pub fn new(network: Network) -> Self {
-        Self { network, services: Rc::default(), streams: Rc::default(), dropped: Rc::default() }
+        Self {
+            network,
+            services: Rc::default(),
+            streams: Rc::default(),
+            dropped: Rc::default(),
+            forge: Rc::default(),
+        }
     }
 
     pub fn listen(&self, port: u16, listener: StreamPort) -> Rc<StreamPort> {
@@ -120,7 +129,12 @@ impl Ports {
             match outcome {
                 Outcome::Reply(answer) => break Some(answer),
                 Outcome::Blocking(work) => outcome = work(),
-                Outcome::Later(_) => break None,
+                Outcome::Later(mut later) => {
+                    match later.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                        Poll::Ready(answer) => break Some(answer),
+                        Poll::Pending => break None,
+                    }
+                }
             }
         };
         service.closed(id, process.host.now());
@@ -389,7 +403,10 @@ impl Pool {
         if !self.ports.dropped.borrow().contains(&(self.endpoint.host, request.code)) {
             connection.socket.send((Some(number), request));
         }
-        world.within(ms, answered.next()).await.ok_or(NoAnswer::Timeout)?.ok_or(NoAnswer::Broken)
+        let answer = world.within(ms, answered.next()).await.ok_or(NoAnswer::Timeout)?;
+        let mut answer = answer.ok_or(NoAnswer::Broken)?;
+        self.ports.forge.get().inspect(|forge| forge(&mut answer));
+        Ok(answer)
     }
 }
 

@@ -48,7 +48,7 @@ impl Acting {
     /// Whether this slave acts for its master.
     fn is_acting(&self, slave: &Slave<'_>, now: Millis) -> bool {
         slave.slave_state.is_lowest.load(Ordering::SeqCst)
-            && now.0 >= self.yields_until.load(Ordering::SeqCst)
+            && slave.clock.monotonic(now).0 >= self.yields_until.load(Ordering::SeqCst)
             && slave.lacks_master()
     }
 }

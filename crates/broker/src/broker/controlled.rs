@@ -25,8 +25,8 @@ pub(crate) struct ControlledState {
     members: AtomicUsize,
     /// The topics of all records before this offset were in the table once.
     topics_known_until: AtomicU64,
-    /// When this broker last had the master's tables.
-    tables_at: AtomicI64,
+    /// Until this monotonic time, the copy of the master's tables is current.
+    tables_until: AtomicI64,
 }
 
 impl ControlledState {
@@ -56,13 +56,15 @@ impl Broker {
 
     /// Notes that this broker has the master's tables.
     pub fn note_tables_current(&self, now: Millis) {
-        self.controlled.tables_at.store(now.0, Ordering::Relaxed);
+        self.controlled
+            .tables_until
+            .store(self.clock.monotonic(now).plus(CURRENT_MS).0, Ordering::Relaxed);
     }
 
     /// False if this slave must not join the sync-state set yet, because it would lack consumer offsets
     /// and other tables as master.
-    pub fn has_current_tables(&self, now: Millis) -> bool {
-        now.since(Millis(self.controlled.tables_at.load(Ordering::Relaxed))) < CURRENT_MS
+    pub fn has_current_tables(&self, monotonic: Millis) -> bool {
+        monotonic.0 < self.controlled.tables_until.load(Ordering::Relaxed)
     }
 
     /// Makes `getBrokerConfig` show the present role, as Java does. The file stays as it is.

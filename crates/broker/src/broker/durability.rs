@@ -96,16 +96,19 @@ impl Durability<'_> {
         };
         let there = match self.quorum {
             Quorum::Slaves if is_asked() => 1 + self.replicas.in_sync(self.store.appended().0),
-            Quorum::SyncStateSet if self.clock.now() >= self.slave_state.grace() => {
-                self.controlled.members()
-            }
-            Quorum::Slaves | Quorum::SyncStateSet | Quorum::Majority => return Ok(()),
+            Quorum::SyncStateSet => self.controlled.members(),
+            Quorum::Slaves | Quorum::Majority => return Ok(()),
         };
         let (there, least) = (there as i32, settings.store.min_in_sync_replicas);
-        if there < least {
+        if there < least && !(matches!(self.quorum, Quorum::SyncStateSet) && self.awaits_slaves()) {
             return Err(RequestError::TooFewCopies { there, least });
         }
         Ok(())
+    }
+
+    /// True while the slaves of a new master have time to connect.
+    fn awaits_slaves(&self) -> bool {
+        self.clock.monotonic(self.clock.now()) < self.slave_state.grace()
     }
 
     fn wanted(&self, settings: &Settings, end: PhysicalOffset) -> CopiesWanted {
@@ -129,10 +132,7 @@ impl Durability<'_> {
             // RocketMQ 4 does not wait for missing slaves. RocketMQ 5 does if a number is
             // configured. After a change of roles the old master is about to connect as a slave, so
             // wait for it.
-            _ if self.clock.now() < self.slave_state.grace() => {
-                CopiesWanted::Slaves(Copies::AtLeast(slaves))
-            }
-            _ if !given && in_sync < slaves => CopiesWanted::NotAvailable,
+            _ if !given && in_sync < slaves && !self.awaits_slaves() => CopiesWanted::NotAvailable,
             _ => CopiesWanted::Slaves(Copies::AtLeast(slaves)),
         }
     }
@@ -167,7 +167,7 @@ impl Durability<'_> {
     }
 
     fn limit(&self, timeout_ms: i32) -> Sleep {
-        self.clock.sleep_until(self.clock.now().plus(timeout_ms.into()))
+        self.clock.sleep(timeout_ms.into())
     }
 
     /// Returns `answer` when the log before `end` is safe, at once or by a future. The answer is

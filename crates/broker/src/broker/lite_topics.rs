@@ -188,8 +188,7 @@ impl LiteTopics<'_> {
             clients.run_due(at);
             clients.due()
         });
-        let next = earlier(self.waiting.lite_pops.run_due(now), release);
-        earlier(earlier(next, due), self.lite_expiry(deleter, now))
+        earlier(earlier(release, due), self.lite_expiry(deleter, now))
     }
 
     /// Deletes expired lite topics (Java: `LiteLifecycleManager`).

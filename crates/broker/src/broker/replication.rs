@@ -104,7 +104,7 @@ impl Broker {
         self.table_copier().adopt_topics(from, now)
     }
 
-    /// This broker took over from another master. Its slaves will connect by `until`.
+    /// This broker took over from another master. Its slaves will connect by `until`, a monotonic time.
     pub fn await_slaves(&self, until: Millis) {
         self.slave_state.set_grace(until);
     }

@@ -212,7 +212,7 @@ impl Pops<'_> {
             self.waiting.wake_pops(GroupQueue { topic: &topic, group: &group, queue });
         }
         // The master handles the check points that a slave has copied.
-        if self.role.is_master() && self.escaped.is_complete(now) {
+        if self.role.is_master() && self.escaped.is_complete(self.clock.monotonic(now)) {
             next = earlier(next, self.follow_revive_topic(now));
             for revival in &self.pop.revivals {
                 next = earlier(next, lock(revival).follow_clock(now, || self.clock.catch_up()));

@@ -55,10 +55,10 @@ impl Broker {
     }
 
     pub fn note_forwarded(&self, now: Millis) {
-        self.role.forwarded_at.store(now.0, Ordering::Relaxed);
+        self.role.forwarded_at.store(self.clock.monotonic(now).0, Ordering::Relaxed);
     }
 
-    /// When a client with an old route last sent a request for the master.
+    /// When a client with an old route last sent a request for the master, on the monotonic clock.
     pub fn last_forwarded_at(&self) -> Millis {
         Millis(self.role.forwarded_at.load(Ordering::Relaxed))
     }

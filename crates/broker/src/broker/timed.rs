@@ -99,7 +99,7 @@ impl Broker {
         self.clock.next_run.clear();
         let mut next = self.waiting.end_waits(&self.clock, now);
         // A slave copies delivered messages from its master.
-        if self.is_master() && self.escaped.is_complete(now) {
+        if self.is_master() && self.escaped.is_complete(self.clock.monotonic(now)) {
             let delivered =
                 |topic: &str, put: Traffic| self.stats().count_delivery(topic, put, now);
             next = earlier(next, self.delay.run_due(&self.store, &delivered, now));

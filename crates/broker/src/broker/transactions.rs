@@ -244,7 +244,9 @@ impl Transactions {
     pub fn run_due(&self, broker: &TransactionContext<'_>, now: Millis) -> Option<Millis> {
         let settings = broker.settings();
         match broker.role.get() {
-            Role::Master if !broker.escaped.is_complete(now) => return None,
+            Role::Master if !broker.escaped.is_complete(broker.clock.monotonic(now)) => {
+                return None;
+            }
             Role::Master => {}
             // Keep the queue, because some of its state may still have to be written.
             Role::Neither(_) => return None,
@@ -515,7 +517,7 @@ fn settle(
         }
         return Ok(Ended::Before);
     };
-    if !broker.escaped.is_complete(now) {
+    if !broker.escaped.is_complete(broker.clock.monotonic(now)) {
         return Err(WorkError::ChangingHands);
     }
     // A decision that an acting slave got came first.

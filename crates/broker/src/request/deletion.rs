@@ -22,7 +22,7 @@ pub(super) fn serve(
     };
     let broker = broker.clone();
     Ok(Outcome::Later(Box::pin(async move {
-        let limit = broker.clock.sleep_until(broker.clock.now().plus(WAIT_MS));
+        let limit = broker.clock.sleep(WAIT_MS);
         let done = Box::pin(async {
             broker.store.confirmed_when(receipt.end, receipt.epoch).await.ok()?;
             done.await;

@@ -255,8 +255,7 @@ pub(super) fn topics_registered(broker: &Arc<Broker>) -> BoxFuture<()> {
     let told = broker.scheduler().register_topics();
     let broker = broker.clone();
     Box::pin(async move {
-        let until = broker.clock.now().plus(KNOWN_WITHIN_MS);
-        let limit = Box::pin(async { broker.clock.sleep_until(until).await });
+        let limit = Box::pin(async { broker.clock.sleep(KNOWN_WITHIN_MS).await });
         select(told, limit).await;
         broker.tables.topics.set_known(change);
     })

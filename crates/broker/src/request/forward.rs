@@ -59,28 +59,29 @@ pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
 async fn call_master(broker: &Arc<Broker>, request: Command, now: Millis) -> Option<Command> {
     let polls: i64 = request.fields.get("pollTime").and_then(|ms| ms.parse().ok()).unwrap_or(0);
     let timeout_ms = ANSWER_MS.saturating_add(polls.clamp(0, 60_000));
-    let give_up = now.plus(LOOK_MS);
+    let give_up = broker.clock.monotonic(now).plus(LOOK_MS);
     loop {
         let changed = broker.role_changed();
-        let again_at = match broker.master_address() {
+        let pause_ms = match broker.master_address() {
             Some(master) => {
                 let call = broker.runtime.call(&master, request.clone(), timeout_ms as u64);
                 match call.await {
                     Ok(answer) if answer.fields.get(NOT_TAKEN).is_none() => {
                         return Some(answer);
                     }
-                    Ok(_) | Err(CallFailed::NotSent(_)) => broker.clock.now().plus(AGAIN_MS),
+                    Ok(_) | Err(CallFailed::NotSent(_)) => AGAIN_MS,
                     Err(CallFailed::NoAnswer(cause)) => {
                         return Some(RequestError::MasterUnreachable { master, cause }.answer());
                     }
                 }
             }
-            None => give_up,
+            None => LOOK_MS,
         };
-        if broker.clock.now() >= give_up {
+        let left_ms = give_up.since(broker.clock.monotonic(broker.clock.now()));
+        if left_ms <= 0 {
             return None;
         }
-        let sleep = broker.clock.sleep_until(again_at.min(give_up));
+        let sleep = broker.clock.sleep(pause_ms.min(left_ms));
         select(changed, sleep).await;
     }
 }

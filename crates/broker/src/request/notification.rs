@@ -65,13 +65,16 @@ fn start(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, header: Notification, now: 
         return Outcome::Reply(error.answer().with_header(&nothing));
     }
     let born = if header.born_time == 0 { now } else { Millis(header.born_time) };
-    let deadline = born.plus(header.poll_time).min(now.plus(header.poll_time));
+    let deadline = broker.clock.monotonic(now).plus(header.poll_time).plus(born.since(now).min(0));
     let deadline = deadline.plus(-ANSWER_BEFORE_MS);
     let waiting = Waiting { broker: broker.clone(), peer: peer.clone(), header, deadline };
     if waiting.has_messages() {
         return Outcome::Reply(answer(true, false));
     }
-    if waiting.header.poll_time <= 0 || deadline < now || broker.is_stopping() {
+    if waiting.header.poll_time <= 0
+        || deadline < broker.clock.monotonic(now)
+        || broker.is_stopping()
+    {
         return Outcome::Reply(answer(false, false));
     }
     waiting.park()
@@ -132,7 +135,8 @@ impl Waiting {
         Outcome::Later(Box::pin(async move {
             let why = woken.await;
             let found = self.has_messages();
-            if found || why != Woken::Arrival || self.deadline <= self.broker.clock.now() {
+            let now = self.broker.clock.monotonic(self.broker.clock.now());
+            if found || why != Woken::Arrival || self.deadline <= now {
                 return answer(found, !found && why == Woken::Crowded);
             }
             match self.park() {

@@ -54,7 +54,7 @@ struct Pop {
     ordered: bool,
     attempt_id: Option<ByteString>,
     filter: Filter,
-    /// When to answer at the latest; `None`: at once.
+    /// When to answer at the latest, on the monotonic clock; `None`: at once.
     deadline: Option<Millis>,
 }
 
@@ -216,7 +216,7 @@ fn check(
     };
     broker.clients().note_subscription((&header.consumer_group, &header.topic), wants, now);
     check_room(broker, &**peer, &header.consumer_group)?;
-    let deadline = born.plus(header.poll_time).min(now.plus(header.poll_time));
+    let deadline = broker.clock.monotonic(now).plus(header.poll_time).plus(born.since(now).min(0));
     Ok(Pop {
         queue: (header.queue_id >= 0).then_some(header.queue_id),
         max_messages: usize::try_from(header.max_msg_nums).unwrap_or(0),
@@ -285,7 +285,9 @@ fn first_attempt(
         return Outcome::Reply(attempt.answer());
     }
     match pop.deadline {
-        Some(deadline) if deadline < now => Outcome::Reply(attempt.answer()),
+        Some(deadline) if deadline < broker.clock.monotonic(now) => {
+            Outcome::Reply(attempt.answer())
+        }
         deadline => {
             let peer = peer.clone();
             let broker = broker.clone();
@@ -328,7 +330,7 @@ pub fn park_in(
     {
         waiter.sender.send(if broker.is_stopping() { Woken::Shutdown } else { Woken::Arrival });
     }
-    broker.clock.wake_at(deadline);
+    broker.clock.wake_at_monotonic(deadline);
     Some((ticket, woken))
 }
 
@@ -382,7 +384,7 @@ async fn wait(
                 why
             }
             parked => {
-                broker.clock.sleep_until(broker.clock.now().plus(BUSY_MS)).await;
+                broker.clock.sleep(BUSY_MS).await;
                 if let Some((ticket, _)) = parked {
                     // Remove the pop, because it must not use up a wake-up that another pop waits
                     // for.
@@ -405,7 +407,10 @@ async fn wait(
             return last.full();
         }
         let over = match pop.deadline {
-            Some(deadline) => matches!(why, Woken::Timeout | Woken::Shutdown) || deadline <= now,
+            Some(deadline) => {
+                matches!(why, Woken::Timeout | Woken::Shutdown)
+                    || deadline <= broker.clock.monotonic(now)
+            }
             None => tries >= BUSY_TRIES,
         };
         if over {

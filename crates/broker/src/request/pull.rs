@@ -161,7 +161,7 @@ fn read_from_disk(
     broker.clock.wake_at(ends);
     match first_attempt(broker, peer, pull, found, now) {
         Outcome::Reply(answer) if is_throttled => {
-            let sleep = broker.clock.sleep_until(now.plus(COLD_HOLD_MS));
+            let sleep = broker.clock.sleep(COLD_HOLD_MS);
             Outcome::Later(Box::pin(async move {
                 sleep.await;
                 answer
@@ -343,7 +343,7 @@ fn first_attempt(
     }
     match pull.suspend_ms {
         Some(suspend_ms) if answer.code == ResponseCode::PullNotFound as i32 => {
-            park(broker, peer, pull, now.plus(suspend_ms.max(0)), is_ahead)
+            park(broker, peer, pull, broker.clock.monotonic(now).plus(suspend_ms.max(0)), is_ahead)
         }
         _ => Outcome::Reply(answer),
     }
@@ -376,7 +376,7 @@ fn park(
     if let Some(parked) = arrived.then(|| polls.take(ticket)).flatten() {
         parked.wake(Woken::Arrival);
     }
-    broker.clock.wake_at(deadline);
+    broker.clock.wake_at_monotonic(deadline);
     let broker = broker.clone();
     Outcome::Later(Box::pin(async move {
         let why = woken.await;
@@ -423,7 +423,7 @@ fn nothing_yet(broker: &Broker, pull: &Pull, now: Millis) -> Outcome {
     if answer.code != ResponseCode::PullNotFound as i32 || pull.suspend_ms.is_none() {
         return Outcome::Reply(answer);
     }
-    let sleep = broker.clock.sleep_until(now.plus(OLD_QUEUES_MS));
+    let sleep = broker.clock.sleep(OLD_QUEUES_MS);
     Outcome::Later(Box::pin(async move {
         sleep.await;
         answer

@@ -135,7 +135,7 @@ fn is_promise(promised: &Promised, answer: &Command) -> bool {
 /// Gets the promised tables into the log, and then waits until the log is safe. Both steps share one
 /// time limit.
 async fn agreed(broker: &Broker, epoch: Epoch, promised: Promised, answer: Command) -> Command {
-    let mut limit = broker.clock.sleep_until(broker.clock.now().plus(WAIT_MS));
+    let mut limit = broker.clock.sleep(WAIT_MS);
     if promised != Promised::Records || broker.tables.has_config_changes() {
         let tells = match &promised {
             Promised::Records | Promised::Tables => TableAnswer::Changes,

@@ -52,17 +52,3 @@ fn a_second_has_so_many_bytes_and_all_of_them() {
     assert!(seconds.windows(2).all(|two| two[1].0.since(two[0].0) >= 1000), "{seconds:?}");
     assert!(seconds.len() == 10 && now.since(START) <= 10_500, "no slower: {seconds:?}");
 }
-
-#[test]
-fn a_clock_that_is_set_stops_nothing() {
-    for by in [-86_400_000, 86_400_000] {
-        let mut link = link();
-        assert_eq!(sent(&mut link, START).0, LIMIT);
-        assert_eq!(sent(&mut link, START.plus(10)).0, 0);
-        let now = START.plus(by);
-        // After the change of the clock, a new second starts.
-        let (bytes, until) = sent(&mut link, now);
-        assert!(bytes <= LIMIT && until.since(now) <= 1000);
-        assert_eq!(sent(&mut link, now.plus(1000)).0, LIMIT);
-    }
-}

@@ -193,7 +193,7 @@ async fn run(
     let replica = (to == Recipient::Slaves).then(|| shared.replicas.connected(addr, runtime.now()));
     let mut holder = None;
     let admits = admits(shared, addr, local).await.map_err(std::io::Error::other)?;
-    let mut link = MasterLink::new(rules(shared, to, admits), trusted, runtime.now())
+    let mut link = MasterLink::new(rules(shared, to, admits), trusted, runtime.monotonic())
         .in_replica_set(shared.replica_set.id());
     let epoch_log = shared.epoch_log.as_ref().filter(|_| to == Recipient::Slaves);
     let reports = epoch_log.map(|log| log.reports()).transpose()?;
@@ -204,7 +204,7 @@ async fn run(
     let (mut input, mut pending) = (vec![0; 16 << 10], BytesMut::new());
     let mut unflushed = false;
     let mut rate = Rate::default();
-    let mut told = Millis(0);
+    let mut told = Millis(-VERSIONS_MS);
     let mut was_told = false;
     loop {
         let grown = shared.grown.notify.notified();
@@ -221,7 +221,7 @@ async fn run(
         }
         let mut wait = None;
         while wait.is_none() && pending.len() < PENDING_MAX {
-            let now = runtime.now();
+            let now = runtime.monotonic();
             match link.act(span(shared), now) {
                 MasterAct::Write(bytes) => pending.extend_from_slice(&bytes),
                 MasterAct::Transfer { header, offset, len } => {
@@ -247,7 +247,7 @@ async fn run(
                 }
             }
         }
-        let now = runtime.now();
+        let now = runtime.monotonic();
         let progress = Progress {
             acked: link.acked().filter(|_| link.counts_as_copy()),
             reported: link.reported(),
@@ -273,7 +273,7 @@ async fn run(
         }
         let mut until = wait.unwrap_or_else(|| now.plus(1000));
         if link.broker_id().is_some() {
-            if now >= told.plus(VERSIONS_MS) || now < told {
+            if now >= told.plus(VERSIONS_MS) {
                 told = now;
                 link.versions(shared.broker.table_versions());
             }
@@ -285,7 +285,7 @@ async fn run(
             // Reports come first, because a write is always ready while a fast slave catches up.
             read = reader.read(&mut input) => match read? {
                 0 => return Err(std::io::ErrorKind::ConnectionReset.into()),
-                len => link.received(&input[..len], span(shared), runtime.now()),
+                len => link.received(&input[..len], span(shared), runtime.monotonic()),
             },
             written = write_or_flush(&mut writer, &mut pending), if writes || unflushed => {
                 written?;

@@ -287,12 +287,13 @@ impl Slave {
         }
         let (stream, to) = connect(&shared, addr).await?;
         let own = Span { min: store.min_physical_offset().0, end: store.appended().0 };
-        let mut link = SlaveLink::new(self.rules(to), own, runtime.now())
+        let mut link = SlaveLink::new(self.rules(to), own, runtime.monotonic())
             .in_replica_set(shared.replica_set.settled_id(store));
         let mut lacks_tables = false;
         if let Some(log) = &shared.epoch_log {
             let mut rules = log.slave_rules(&shared.settings, shared.broker.leadership().epoch);
-            lacks_tables = !rules.is_learner && !shared.broker.has_current_tables(runtime.now());
+            lacks_tables =
+                !rules.is_learner && !shared.broker.has_current_tables(runtime.monotonic());
             rules.is_learner |= lacks_tables;
             link = link.with_epochs(rules);
         }
@@ -306,7 +307,7 @@ impl Slave {
         let mut unflushed = false;
         let (mut input, mut pending) = (vec![0; 256 << 10], BytesMut::new());
         let mut rate = Rate::default();
-        let mut viewed = Millis(0);
+        let mut viewed = Millis(-VIEW_MS);
         let mut is_empty = own.end == 0;
         let mut flushing: Option<Flushed> = None;
         let mut said = false;
@@ -322,7 +323,7 @@ impl Slave {
                     store.begin_at(offset)?;
                 }
                 store.append_copy(offset, &piece.bytes)?;
-                rate.add(piece.bytes.len() as u64, runtime.now());
+                rate.add(piece.bytes.len() as u64, runtime.monotonic());
             }
             if let Some(log) = &shared.epoch_log {
                 log.copy_epochs(&link, store.appended().0).await?;
@@ -333,7 +334,7 @@ impl Slave {
             if self.syncs() && flushed < appended && flushing.is_none() {
                 flushing = Some(store.flushed(appended));
             }
-            let now = runtime.now();
+            let now = runtime.monotonic();
             if lacks_tables && shared.broker.has_current_tables(now) {
                 return Err(End::MayJoin);
             }
@@ -378,12 +379,13 @@ impl Slave {
             if let Some(versions) = link.take_versions() {
                 self.news.send_modify(|news| news.versions = Some(versions));
             }
-            if now >= viewed.plus(VIEW_MS) || now < viewed {
+            if now >= viewed.plus(VIEW_MS) {
                 viewed = now;
                 let (heard_at, told_at) = link.heard_and_told();
+                let wall = |at: Millis| runtime.now().plus(at.since(runtime.monotonic()));
                 // The machine of a frozen master still accepts connections.
-                self.view.heard = if *heard { heard_at } else { self.view.heard };
-                self.view.told = told_at;
+                self.view.heard = if *heard { wall(heard_at) } else { self.view.heard };
+                self.view.told = wall(told_at);
                 self.view.bytes_per_second = rate.last(now);
                 shared.broker.set_slave_view(self.view.clone());
             }
@@ -417,7 +419,7 @@ impl Slave {
                     0 => return Err(std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()),
                     len => {
                         *heard = true;
-                        link.received(&input[..len], runtime.now());
+                        link.received(&input[..len], runtime.monotonic());
                     }
                 },
                 () = runtime.sleep(runtime.until(until.min(viewed.plus(VIEW_MS)))) => {}

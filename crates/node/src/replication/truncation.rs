@@ -155,11 +155,11 @@ async fn probe(
 ) -> Result<ProbeResult, End> {
     let runtime = &shared.runtime;
     let (stream, to) = connect(shared, addr).await?;
-    let mut probe = Probe::new(rules(to), search, master, runtime.now());
+    let mut probe = Probe::new(rules(to), search, master, runtime.monotonic());
     let (mut reader, mut writer) = tokio::io::split(stream);
     let mut input = BytesMut::with_capacity(256 << 10);
     loop {
-        let until = match probe.act(runtime.now()) {
+        let until = match probe.act(runtime.monotonic()) {
             ProbeAct::Write(bytes) => {
                 writer.write_all(&bytes).await?;
                 writer.flush().await?;
@@ -186,7 +186,7 @@ async fn probe(
         if read? == 0 {
             return Err(io::Error::from(io::ErrorKind::ConnectionReset).into());
         }
-        probe.received(&input, runtime.now());
+        probe.received(&input, runtime.monotonic());
     }
 }
 

@@ -40,7 +40,7 @@ pub struct LogHint {
 /// Reads what the store must know before it is opened.
 pub fn log_hint(disk: Arc<dyn Disk>, options: &GroupOptions) -> Result<LogHint, OpenError> {
     let root = &options.root;
-    let Some((_, state)) = StateFile::read(&*disk, root)? else {
+    let Some((_, state)) = StateFile::read(&disk, root)? else {
         return Ok(LogHint { confirmed: u64::MAX, ..LogHint::default() });
     };
     let confirmed = if state.clean || state.boot == options.boot {
@@ -71,7 +71,7 @@ impl Group {
             return Err(OpenError::Options("the store was not opened for a group".to_owned()));
         }
         let root = options.root.clone();
-        let found = StateFile::read(&*disk, &root)?;
+        let found = StateFile::read(&disk, &root)?;
         let is_new = found.is_none();
         let (state_file, mut state) = match found {
             Some((file, state)) => {
@@ -80,7 +80,7 @@ impl Group {
             }
             None => {
                 let state = first_state(&options, &*disk, &store)?;
-                let file = StateFile::create(&*disk, &root, &state)?;
+                let file = StateFile::create(&disk, &root, &state)?;
                 (file, state)
             }
         };

@@ -88,3 +88,32 @@ fn forged_frames_panic_nowhere() {
         }
     }
 }
+
+#[test]
+fn an_offer_of_a_log_without_committed_records_is_ignored() {
+    let (mut cluster, leader) = recorded(52);
+    let follower = leader % 3 + 1;
+    let status = |cluster: &Cluster| {
+        cluster.nodes[&follower].incarnation.as_ref().expect("it lives").group.status()
+    };
+    let before = status(&cluster);
+    let mut seen = cluster.seen.take().expect("recorded").into_iter();
+    let (.., mut frame) =
+        seen.rfind(|(from, to, _)| (*from, *to) == (leader, follower)).expect("a frame");
+    frame.truncate(BODY_AT);
+    // An offer, with a snapshot message that has only a term.
+    frame[5] = 3;
+    frame.extend([&[7, 0][..], &before.term.to_be_bytes(), &[0; 62]].concat());
+    // A later entry ends before the committed records do.
+    frame.extend(
+        [before.last + 100, before.term, before.confirmed.0 - 1].map(u64::to_be_bytes).concat(),
+    );
+    // Both lists of members have only the follower.
+    frame.extend([&[1, 0][..], &follower.to_be_bytes(), &[0, 0]].concat().repeat(2));
+    let len = (frame.len() - BODY_AT) as u32;
+    frame[CRC_AT - 4..CRC_AT].copy_from_slice(&len.to_be_bytes());
+    seal(&mut frame);
+    receive(&mut cluster, leader, follower, &frame);
+    assert_eq!(status(&cluster).confirmed, before.confirmed);
+    cluster.heal_and_check(&[1, 2, 3]);
+}

@@ -57,6 +57,11 @@ impl RaftGroup {
         self.sim.wait_for("a leader", || self.members.iter().find(leads).cloned())
     }
 
+    /// From now on, the open connections between the members accept all bytes and drop them.
+    pub fn black_hole(&self) {
+        self.sim.0.site.ports.network.black_hole(PEER_PORT);
+    }
+
     /// The other two members of a group of three.
     pub fn others(&self, member: &Server) -> [Server; 2] {
         let others = self.members.iter().filter(|other| *other != member).cloned();

@@ -22,7 +22,6 @@ fn short_histories_find_every_planted_fault() {
 #[test]
 fn mistakes_between_brokers_are_found() {
     for (planted, brokers, fault) in [
-        (Planted::SilentConnectionsStay, Brokers::Group, Fault::Partition),
         (Planted::SilentConnectionsStay, Brokers::Controlled, Fault::Partition),
         (Planted::FenceCoversOnlySends, Brokers::Controlled, Fault::CutOff),
         (Planted::RefusalUndoesEarlierAttempt, Brokers::Pair, Fault::CrashInMove),

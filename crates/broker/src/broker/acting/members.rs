@@ -45,7 +45,7 @@ impl Members {
 
     /// Runs a round that began at `began`. `listed` has the addresses by broker id that the name
     /// servers know; `None` if none has answered. Returns true if this broker has all progress of
-    /// the others, including the consumer offsets that were committed there.
+    /// the others, including the consumer offsets that were committed there. `began` is a monotonic time.
     pub async fn round(&mut self, listed: Option<&BTreeMap<i64, String>>, began: Millis) -> bool {
         let broker = &*self.broker;
         if broker.slave_state.view().diverged {
@@ -82,7 +82,7 @@ impl Members {
             }
             self.waits_since = None;
             broker.escaped.set_complete(began.plus(timeout_ms));
-            broker.runtime.wake(began);
+            broker.runtime.wake(broker.clock.now());
         }
         let is_lowest = listed.is_some_and(|listed| listed.values().next() == Some(own));
         let is_complete = broker.escaped.is_complete(began);
@@ -119,7 +119,8 @@ impl ActingSlave<'_> {
     pub(crate) fn list_escaped(&self, asked: &GetEscaped, now: Millis) -> Command {
         if asked.broker_id < self.role.get().id() {
             let period = i64::from(self.settings.load().broker.sync_broker_member_group_period);
-            self.acting.yields_until.store(now.plus(YIELD_ROUNDS * period).0, Ordering::SeqCst);
+            let until = self.slave.clock.monotonic(now).plus(YIELD_ROUNDS * period);
+            self.acting.yields_until.store(until.0, Ordering::SeqCst);
         }
         // Work that began before holds this lock, or has set `is_sending`.
         drop(lock(&self.acting.backlog));

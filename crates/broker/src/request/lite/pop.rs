@@ -149,7 +149,7 @@ fn check(
     }
     let most = broker.settings().broker.max_messages_per_second_of_group;
     broker.limits.may_get(group, most, now).map_err(RequestError::LimitedPull)?;
-    let deadline = born.plus(header.poll_time).min(now.plus(header.poll_time));
+    let deadline = broker.clock.monotonic(now).plus(header.poll_time).plus(born.since(now).min(0));
     let waits = header.poll_time > 0 && !broker.is_stopping();
     Ok(Pop {
         holder,
@@ -169,7 +169,7 @@ fn start(broker: Arc<Broker>, peer: Arc<dyn Peer>, pop: Pop, now: Millis) -> Out
     let Some(deadline) = pop.deadline.filter(|_| first.messages == 0) else {
         return answer(first, ResponseCode::PollingTimeout);
     };
-    if deadline < now {
+    if deadline < broker.clock.monotonic(now) {
         return answer(first, ResponseCode::PollingTimeout);
     }
     match park(&broker, &peer, &pop, deadline) {
@@ -200,7 +200,7 @@ async fn wait(
         let why = match parked.take() {
             Some((_, woken)) => woken.await,
             None => {
-                broker.clock.sleep_until(broker.clock.now().plus(BUSY_MS)).await;
+                broker.clock.sleep(BUSY_MS).await;
                 Woken::Arrival
             }
         };
@@ -213,7 +213,8 @@ async fn wait(
         if last.messages == 0 && why == Woken::Crowded {
             return last.answer(&pop, ResponseCode::PollingFull, now);
         }
-        let over = matches!(why, Woken::Timeout | Woken::Shutdown) || deadline <= now;
+        let over = matches!(why, Woken::Timeout | Woken::Shutdown)
+            || deadline <= broker.clock.monotonic(now);
         if last.messages > 0 || over {
             return last.answer(&pop, ResponseCode::PollingTimeout, now);
         }

@@ -5,6 +5,7 @@ mod combiner;
 mod control;
 mod diverged;
 mod entry;
+mod keepalive;
 mod member;
 mod net;
 mod peer_queue;

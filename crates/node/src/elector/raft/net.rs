@@ -9,7 +9,7 @@
 //!               | 4 "SKNW" | 5 x 8 versions of the leader's tables |
 //! ```
 //! Frames go in one direction only. A frame that cannot be sent now is dropped, because the group
-//! repeats it.
+//! repeats it. `keepalive.rs` adds pings, and acknowledgements in the other direction.
 //!
 //! A member is known by its id and by the group's origin, so its address may change. The
 //! configuration and the group's log can then have different addresses for it ([`choose_address`]).
@@ -36,6 +36,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
 use tokio::sync::watch;
 
 use super::entry::{self, Listening};
+use super::keepalive::{AckReader, PING};
 use super::peer_queue::{PeerQueue, send_all};
 use crate::peer_auth::PeerAuth;
 use crate::peer_connections::{PeerConnections, PeerPermit};
@@ -315,7 +316,7 @@ impl PeerNetwork {
         permit: &PeerPermit,
     ) -> io::Result<()> {
         let runtime = &self.runtime;
-        let mut stream = BufReader::with_capacity(256 << 10, stream);
+        let mut stream = BufReader::new(stream);
         let magic = runtime
             .timeout(
                 GREETING,
@@ -336,7 +337,13 @@ impl PeerNetwork {
         }
         let connection = Arc::new(runtime.timeout(GREETING, self.greeted(&mut stream)).await??);
         permit.prove();
-        let received = self.receive(stream, &connection, member).await;
+        let (stream, silence) = AckReader::new(runtime, stream);
+        let stream = BufReader::with_capacity(256 << 10, stream);
+        let received = tokio::select! {
+            biased;
+            received = self.receive(stream, &connection, member) => received,
+            () = silence.join() => Err(io::ErrorKind::TimedOut.into()),
+        };
         connection.has_ended.store(true, Ordering::SeqCst);
         let has_left = {
             let mut guests = lock(&self.guests);
@@ -367,6 +374,9 @@ impl PeerNetwork {
                 if connection.has_led.load(Ordering::Relaxed) {
                     self.news.send_replace(Some((connection.from, versions(&numbers))));
                 }
+                continue;
+            }
+            if &head[..4] == PING {
                 continue;
             }
             stream.read_exact(&mut head[4..]).await?;

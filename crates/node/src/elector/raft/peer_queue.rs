@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::Notify;
 
 use super::entry::{self, Listening};
+use super::keepalive::{ACK_TIMEOUT, PING, TICK};
 use crate::peer_auth::PeerAuth;
 use crate::runtime::{Runtime, Stream};
 
@@ -27,8 +28,6 @@ const FRAMES_MAX: usize = 4096;
 const CONNECT: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// A connection whose peer takes nothing for this long is replaced.
-const STUCK: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub struct PeerQueue {
@@ -82,11 +81,16 @@ impl Out {
         }
     }
 
-    /// The peer sends nothing on this connection, so only its end can be read.
-    fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Infallible>> {
+    /// Reads acknowledgements, which are all that the peer sends on this connection.
+    fn poll_ack(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let stream = Pin::new(self.stream.as_mut().ok_or(io::ErrorKind::NotConnected)?);
-        ready!(stream.poll_read(context, &mut ReadBuf::new(&mut [0])))?;
-        Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()))
+        let mut bytes = [0; 64];
+        let mut acks = ReadBuf::new(&mut bytes);
+        ready!(stream.poll_read(context, &mut acks))?;
+        if acks.filled().is_empty() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -111,19 +115,38 @@ impl PeerQueue {
     }
 
     /// Lets other threads write to the connection until it ends, and writes what they could not.
-    async fn serve(&self, runtime: &Runtime, stream: Box<dyn Stream>) -> io::Result<Infallible> {
+    async fn serve(
+        &self,
+        runtime: &Runtime,
+        stream: Box<dyn Stream>,
+        mut on_ack: impl FnMut(),
+    ) -> io::Result<Infallible> {
         self.out().stream = Some(stream);
         let rest = async {
             loop {
-                let written = poll_fn(|context| self.out().poll_write(context));
-                if runtime.timeout(STUCK, written).await?? {
+                if poll_fn(|context| self.out().poll_write(context)).await? {
                     self.wake.notified().await;
                 }
             }
         };
+        let acks = async {
+            loop {
+                runtime
+                    .timeout(ACK_TIMEOUT, poll_fn(|context| self.out().poll_ack(context)))
+                    .await??;
+                on_ack();
+            }
+        };
+        let pings = async {
+            loop {
+                self.send(PING.to_vec());
+                runtime.sleep(TICK).await;
+            }
+        };
         tokio::select! {
             biased;
-            ended = poll_fn(|context| self.out().poll_end(context)) => ended,
+            ended = acks => ended,
+            ended = pings => ended,
             ended = rest => ended,
         }
     }
@@ -147,11 +170,13 @@ pub async fn send_all(
                 let sent = async {
                     let shown = entry::show(&mut stream, to, &auth, runtime.system().random()?);
                     runtime.timeout(CONNECT, shown).await??;
-                    if was_there.replace(true) != Some(true) {
-                        tracing::info!(member = %to.id, address, "connected to a member");
-                    }
-                    runtime.timeout(STUCK, stream.write_all(&greeting)).await??;
-                    queue.serve(&runtime, stream).await
+                    runtime.timeout(CONNECT, stream.write_all(&greeting)).await??;
+                    let on_ack = || {
+                        if was_there.replace(true) != Some(true) {
+                            tracing::info!(member = %to.id, address, "connected to a member");
+                        }
+                    };
+                    queue.serve(&runtime, stream, on_ack).await
                 };
                 let Err(ended) = sent.await;
                 // A peer that closes each connection at once is not asked again at once.

@@ -292,3 +292,21 @@ fn new_controllers_adopt_the_brokers() {
         sim.wait_same_logs([master, slave]);
     });
 }
+
+#[test]
+fn a_negative_epoch_from_the_controller_is_refused() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "");
+        let slave = &cluster.brokers[1];
+        slave.stop();
+        sim.forge_answers(|answer| {
+            if answer.fields.remove("masterEpoch").is_some() {
+                answer.fields.push("masterEpoch", "-1");
+            }
+        });
+        slave.launch();
+        slave.wait_logged("the controller names no master epoch");
+        sim.forge_answers(|_| ());
+        cluster.wait_in_sync(2);
+    });
+}

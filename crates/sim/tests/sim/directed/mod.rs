@@ -1,5 +1,6 @@
 //! Histories that are written by hand, on `skua_sim::scenario`.
 
+mod clock_jumps;
 mod controller_mode;
 mod fence;
 mod healing;
@@ -8,6 +9,7 @@ mod pair;
 mod proxy;
 mod raft;
 mod raft_state;
+mod silence;
 mod switch;
 mod waiting;
 

@@ -226,7 +226,6 @@ impl World {
                 self.replicas = Replicas::new(4000);
             }
             17 if random.one_in(4) => self.master.expire(),
-            19 if random.one_in(8) => self.set_a_clock(random),
             18 if self.diverges && random.one_in(4) => self.truncate_master(random),
             _ if self.connection.is_none() => self.connect(),
             _ => self.exchange(random),
@@ -235,18 +234,6 @@ impl World {
 
     fn slave_now(&self) -> Millis {
         self.now.plus(self.apart_ms)
-    }
-
-    /// Changes the clock of one of the two brokers.
-    fn set_a_clock(&mut self, random: &mut Random) {
-        let by = random.below(DAYS as u64) as i64 - DAYS / 2;
-        if random.one_in(2) {
-            self.apart_ms = by;
-        } else {
-            // The slave's clock stays as it is.
-            self.now = self.now.plus(by);
-            self.apart_ms -= by;
-        }
     }
 
     fn connect(&mut self) {
