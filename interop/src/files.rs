@@ -14,6 +14,18 @@ fn run(command: &mut Command) {
     assert!(status.success(), "{command:?}: {status}");
 }
 
+/// Cargo, without the variables that describe the package of the running test. The build script of
+/// `ring` watches these variables, so cargo would compile `ring` and all its users again.
+pub fn cargo() -> Command {
+    let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
 /// The folder with the jars and the compiled Java drivers. Downloads them if they are missing.
 pub fn cache() -> &'static Path {
     static CACHE: OnceLock<PathBuf> = OnceLock::new();
@@ -75,8 +87,7 @@ pub fn grpc_rust_driver() -> &'static Path {
 /// Builds a driver in Rust. Returns the folder with what was built.
 fn build(package: &str, target: &str) -> PathBuf {
     let target = interop().join(target);
-    let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    run(Command::new(cargo)
+    run(cargo()
         .args(["build", "--locked", "--quiet", "--target-dir"])
         .arg(&target)
         .current_dir(interop().join(package)));
@@ -111,8 +122,7 @@ pub fn skua_binary() -> &'static Path {
             return path.into();
         }
         let root = interop().parent().expect("interop is a folder of the workspace");
-        let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        run(Command::new(cargo)
+        run(cargo()
             .args(["build", "--profile", "dist", "--quiet", "--bin", "skua"])
             .current_dir(root));
         let target = env::var_os("CARGO_TARGET_DIR").map_or(root.join("target"), PathBuf::from);

@@ -42,7 +42,7 @@ pub use controlled::{ControlledCluster, Fault};
 pub use controllers::Controllers;
 pub use driver::{Client, Driver, Encoding};
 pub use event::Event;
-pub use files::{grpc_drivers, quickstart_classpath, skua_binary, use_binary};
+pub use files::{cargo, grpc_drivers, quickstart_classpath, skua_binary, use_binary};
 pub use net::{Host, Net, Node};
 pub use ports::free as free_port;
 pub use process::Process;

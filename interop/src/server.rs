@@ -474,7 +474,7 @@ pub fn mqadmin_writing(temporary: &Path, arguments: &[&str]) -> String {
 
 fn run_mqadmin(command: &mut Command, arguments: &[&str]) -> String {
     files::cache();
-    let output = command.arg("mqadmin").args(arguments).output();
+    let output = command.arg("mqadmins").args(arguments).output();
     let output = output.expect("java-server is a script of this folder");
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&text).into_owned();

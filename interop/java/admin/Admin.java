@@ -11,12 +11,18 @@ import org.apache.rocketmq.tools.command.MQAdminStartup;
 /**
  * Runs commands of the unmodified mqadmin one after another in one JVM, whose start is most of what
  * a command costs. A line of input is a command, its arguments separated by tabs; a line of output
- * is milliseconds, standard output and error output, the latter two in base 64.
+ * is milliseconds, standard output and error output, the latter two in base 64. With arguments, it
+ * runs only that command, and prints as mqadmin does.
  *
  * Not for help or wrong usage: mqadmin ends the JVM after both.
  */
 public class Admin {
     public static void main(String[] arguments) throws Exception {
+        WarmUp.run();
+        if (arguments.length > 0) {
+            MQAdminStartup.main(arguments);
+            return;
+        }
         PrintStream out = System.out;
         PrintStream err = System.err;
         // Commands keep clients that they have shut down; with an empty list each is made again.

@@ -44,6 +44,7 @@ public final class Driver {
     }
 
     public static void main(String[] args) throws Exception {
+        WarmUp.run();
         new Driver().serve(new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8)));
         // The clients' own threads must not keep the process alive.
         System.exit(0);

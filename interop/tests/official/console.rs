@@ -1,6 +1,5 @@
 //! The web console in headless Chromium. The scripts of `interop/browser` start their own clusters
-//! and save screenshots in `target/console`. Without a browser on the machine, the tests print a
-//! notice and test nothing.
+//! and save screenshots in `target/console`. Without a browser on the machine, the tests fail.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use skua_interop::{Cluster, Process, Scene, grpc_drivers};
+use skua_interop::{Cluster, Process, Scene, cargo, grpc_drivers};
 
 const PAGE: &str = include_str!("../../../docs/start/examples.md");
 const PROGRAMS: [(&str, [&str; 2]); 5] = [
@@ -18,7 +18,7 @@ const PROGRAMS: [(&str, [&str; 2]); 5] = [
 
 /// The command that runs a program with the client that the drivers use.
 fn command(language: &str, program: &Path, clients: &Path) -> Command {
-    let mut command = Command::new("env");
+    let mut command = if language == "Rust" { cargo() } else { Command::new("env") };
     match language {
         "Java" => command
             .args(["java", "-XX:TieredStopAtLevel=1", "-cp"])
@@ -29,7 +29,7 @@ fn command(language: &str, program: &Path, clients: &Path) -> Command {
         }
         "Python" => command.args([&clients.join("python/bin/python"), program]),
         _ => command
-            .args(["cargo", "run", "--quiet", "--target-dir"])
+            .args(["run", "--quiet", "--target-dir"])
             .arg(clients.join("rust"))
             .arg("--bin")
             .args(program.file_stem()),

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use skua_interop::{Client, Cluster, Driver, Scene, mqadmin, wait_until};
+use skua_interop::{Admin, Client, Cluster, Driver, Scene, wait_until};
 
 #[test]
 fn the_java_mqadmin_manages_topics() {
     let scene = Scene::new();
     let cluster = Cluster::start(&scene);
-    let run = |arguments: &[&str]| {
-        let text = mqadmin(&[arguments, &["-n", cluster.namesrv()]].concat());
+    let mut admin = Admin::java();
+    let mut run = |arguments: &[&str]| {
+        let output = admin.run(&[arguments, &["-n", cluster.namesrv()]].concat());
+        let text = output.out + &output.err;
         assert!(!text.contains("Exception"), "{arguments:?}: {text}");
         text
     };
@@ -57,8 +59,10 @@ fn the_java_mqadmin_looks_into_consumers_statistics_and_queues() {
     let scene = Scene::new();
     let cluster = Cluster::start(&scene);
     let broker = cluster.broker();
-    let run = |arguments: &[&str]| {
-        let text = mqadmin(&[arguments, &["-n", cluster.namesrv()]].concat());
+    let mut admin = Admin::java();
+    let mut run = |arguments: &[&str]| {
+        let output = admin.run(&[arguments, &["-n", cluster.namesrv()]].concat());
+        let text = output.out + &output.err;
         assert!(!text.contains("Exception: "), "{arguments:?}: {text}");
         text
     };
