@@ -29,4 +29,4 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/debian
         with:
-          command: ./test --without advisories
+          command: CARGO_INCREMENTAL=0 ./test --without advisories

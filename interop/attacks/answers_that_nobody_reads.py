@@ -1,7 +1,9 @@
 """Connections request large answers and read none of them. Other clients must still be served."""
 from kit import *
 
-CONNS = int(os.environ.get("CONNS", "300"))
+# The kernel takes 4 MB for each connection, and that needs seconds on a busy machine. 60 connections
+# still request twice as much memory as this test allows.
+CONNS = int(os.environ.get("CONNS", 300 if IS_OPTIMISED else 60))
 server = Server()
 with server:
     conn = Conn()
@@ -19,5 +21,5 @@ with server:
         held.append(conn)
     time.sleep(3)
     grown, seen = server.rss() - before, probe.end()
-    verdict(grown < 600 * MIB and seen["worst"] < 3000 and not seen["failed"],
+    verdict(grown < 600 * MIB and seen["worst"] < WAIT_MS_MAX and not seen["failed"],
             f"{CONNS} connections with 100 pulls of 256 KB each: {grown // MIB} MiB more", f"another sender meanwhile: {seen}")

@@ -30,5 +30,5 @@ with server:
     time.sleep(5)
     stop.set()
     seen = probe.end()
-    verdict(server.alive() and logged < MIB and seen["worst"] < 3000, f"{logged} bytes of log for 13,000 refusals",
+    verdict(server.alive() and logged < MIB and seen["worst"] < WAIT_MS_MAX, f"{logged} bytes of log for 13,000 refusals",
             f"another sender meanwhile, with 16 scrapers at a time: {seen}")

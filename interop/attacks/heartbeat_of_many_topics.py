@@ -23,5 +23,5 @@ with server:
         held.append(conn)
     grown, seen = server.rss() - before, probe.end()
     sent = CONNS * len(body)
-    verdict(server.alive() and grown < 4 * sent and seen["worst"] < 3000, *told,
+    verdict(server.alive() and grown < 4 * sent and seen["worst"] < WAIT_MS_MAX, *told,
             f"{grown // MIB} MiB kept for {sent // MIB} MiB sent", f"another sender meanwhile: {seen}")

@@ -19,5 +19,5 @@ with server:
             break
     time.sleep(1)
     grown, seen = server.rss() - before, probe.end()
-    verdict(grown < 300 * MIB and not seen["failed"] and seen["worst"] < 3000, f"{len(held)} connections, {grown // MIB} MiB more",
+    verdict(grown < 300 * MIB and not seen["failed"] and seen["worst"] < WAIT_MS_MAX, f"{len(held)} connections, {grown // MIB} MiB more",
             f"another sender meanwhile: {seen}")

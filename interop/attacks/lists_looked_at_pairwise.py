@@ -22,5 +22,5 @@ with server:
         took.append(time.time() - begun)
     seen = probe.end()
     cpu = server.cpu() - cpu
-    verdict(cpu < 4 and seen["worst"] < 3000, *told,
+    verdict(cpu < 4 and seen["worst"] < WAIT_MS_MAX, *told,
             f"seconds until answered, two at a time: {[round(t, 1) for t in took]}; of processor time: {cpu:.1f}", f"another sender meanwhile: {seen}")

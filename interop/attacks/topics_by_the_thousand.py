@@ -19,7 +19,7 @@ with server:
     took, seen = time.time() - begun, probe.end()
     blocks = sum(os.stat(os.path.join(f, n)).st_blocks * 512 for f, _, ns in os.walk(server.path("store")) for n in ns
                  if "commitlog" not in f)
-    verdict(codes == [0] * 8 and last < 10 * max(first, 0.1) and seen["worst"] < 3000,
+    verdict(codes == [0] * 8 and last < 10 * max(first, 0.1) and seen["worst"] < WAIT_MS_MAX,
             f"{COUNT} topics in {took:.1f} s; 400 of them took {first:.2f} s at first, {last:.2f} s at the end",
             f"{server.rss() // MIB} MiB of memory, {blocks // MIB} MiB of files beside the log",
             f"another sender meanwhile: {seen}")

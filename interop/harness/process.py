@@ -1,6 +1,6 @@
 """Starts, waits for and stops servers. All processes and folders of a test end with the test.
 
-SKUA_BIN   the binary (default: target/release/skua of this project)
+SKUA_BIN   the binary (default: target/debug/skua of this project)
 KEEP=1     keeps the folders with the servers' logs. They are in the system's temporary folder.
 """
 
@@ -19,7 +19,7 @@ import time
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parents[2]
-SKUA = os.path.abspath(os.environ.get("SKUA_BIN") or PROJECT / "target/release/skua")
+SKUA = os.path.abspath(os.environ.get("SKUA_BIN") or PROJECT / "target/debug/skua")
 # The exit code of a test that cannot run on this machine.
 CANNOT_RUN = 77
 CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000

@@ -3,7 +3,7 @@
   run NAME …       these tests. A name also selects its variants NAME-…
   --skip NAME      leaves a test and its variants out. Unknown names are ignored.
 
-SKUA_BIN      the binary (default: target/release/skua)
+SKUA_BIN      the binary (default: target/debug/skua)
 JOBS          the number of tests that run at the same time (default: 3)
 LIMIT_S       the seconds after which a test fails
 SKUA_TIMES    a file that gets a line `SECONDS NAME` for each test
