@@ -169,7 +169,9 @@ fn offset_id(event: &Event) -> String {
 fn one_directory_with_open_transactions_serves_java_and_skua_in_turn() {
     let scene = Scene::new();
     let namesrv = Namesrv::start(&scene, Kind::Skua);
-    let settings = QUICK.into_iter().chain(["transactionCheckMax=100"]).collect();
+    // A new Java broker can need more than a second to record a commit. If it asks before that, the
+    // transaction is open again, and its message comes twice.
+    let settings = vec!["transactionTimeOut=6000", QUICK[1], QUICK[2], "transactionCheckMax=100"];
     let tuning = Tuning { settings, java_options: None };
     let mut broker = Broker::start_tuned(&scene, Kind::Java, "broker-a", &namesrv.addr, tuning);
     broker.wait_registered();
