@@ -54,6 +54,13 @@ pub struct User {
     pub status: UserStatus,
 }
 
+impl PartialEq for User {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.name, self.kind, self.status) == (&other.name, other.kind, other.status)
+            && self.has_password_of(other)
+    }
+}
+
 impl User {
     pub fn new(name: &str, password: &str, kind: UserType) -> Self {
         Self {
@@ -205,6 +212,31 @@ impl AclTable {
             (known.password, known.key) = (user.password, user.key);
         }
         self
+    }
+
+    /// A table that has only this user and its rules.
+    pub fn only(&self, name: &str) -> Option<Self> {
+        let mut only = Self::default();
+        only.copy_user(name, self);
+        (!only.is_empty()).then_some(only)
+    }
+
+    /// Makes a user and its rules the same as in `from`. Removes the user if `from` lacks it.
+    pub fn copy_user(&mut self, name: &str, from: &Self) {
+        self.users.remove(name);
+        self.policies.remove(name);
+        self.users.extend(from.user(name).map(|user| (name.to_owned(), user.clone())));
+        self.policies.extend(from.policies.get(name).map(|rules| (name.to_owned(), rules.clone())));
+    }
+
+    /// The users that only one table has, or that differ in their data or rules.
+    pub fn differences<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a String> {
+        let differs = |name: &&String| {
+            self.user(name) != other.user(name)
+                || self.policies.get(*name) != other.policies.get(*name)
+        };
+        let only_other = other.users.keys().filter(|name| self.user(name).is_none());
+        self.users.keys().filter(differs).chain(only_other)
     }
 
     /// Returns true if `by` may create and change super users. As in Java, everybody may do this if

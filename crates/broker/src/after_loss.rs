@@ -191,7 +191,11 @@ impl Loss {
 impl LoggedTable for OldOffsets {
     fn begin_journal(&self) {}
 
-    fn end_journal(&self, _: PhysicalOffset) {}
+    fn entry_names(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn note_entry(&self, _: &str) {}
 
     fn has_changes(&self) -> bool {
         self.is_for_log.load(Ordering::SeqCst)

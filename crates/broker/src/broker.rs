@@ -52,16 +52,16 @@ use crate::filters::Filters;
 use crate::identity::Identity;
 use crate::limits::Limits;
 use crate::lite::Lite;
-use crate::pop::{PopState, modes};
+use crate::pop::PopState;
 use crate::replica_set::{ReplicaSetOptions, ReplicaSetRules};
 use crate::role::{Role, RoleState, role_at_start};
 use crate::runtime::BrokerRuntime;
 use crate::settings::LiveSettings;
 use crate::sql92::bloom::Bloom;
 use crate::sql92::consumer_filters;
-use crate::static_topics::{self, StaticTopics};
 use crate::stats::Counters;
 use crate::tables::Tables;
+use crate::users::copy::Seal;
 use crate::users::{self, ChangeError, Users};
 use crate::waiting::Waiting;
 use controlled::ControlledState;
@@ -96,7 +96,6 @@ pub struct Broker {
     pub(crate) filters: Arc<Filters>,
     pub(crate) cold_data: Mutex<ColdData>,
     pub(crate) limits: Limits,
-    pub(crate) static_topics: StaticTopics,
     pub(crate) consumers: Consumers,
     pub(crate) pulled_subscriptions: PulledSubscriptions,
     pub(crate) producers: Producers,
@@ -105,7 +104,6 @@ pub struct Broker {
     pub(crate) lite: Lite,
     pub(crate) transactions: Transactions,
     pub(crate) counters: Counters,
-    pub(crate) users: Users,
     pub(crate) audit_log: AuditLog,
     /// Access control. The caller asks it before each request. Handlers ask it about records that
     /// they find.
@@ -122,7 +120,7 @@ impl Broker {
             runtime,
             address,
             broker_addr,
-            replica_set: ReplicaSetOptions { rules: replica_set, tables_are_logged },
+            replica_set: ReplicaSetOptions { rules: replica_set, tables_are_logged, is_new },
             replicas,
             ha_address,
             process_id,
@@ -132,7 +130,12 @@ impl Broker {
         let (broker, stored) = (&settings.broker, &settings.store);
 
         let trace_topic = broker.trace_topic_enable.then_some(broker.msg_trace_topic_name.as_str());
-        let tables = Tables::open(&settings, trace_topic, tables_are_logged, file, now)?;
+        let users = Users::open(file(users::FILE).private(), &settings.auth, Seal::of(&settings))?;
+        users.add_configured(&settings.auth)?;
+        let mut tables = Tables::open(&settings, trace_topic, tables_are_logged, users, file, now)?;
+        if is_new {
+            tables.found_group(store.appended())?;
+        }
         let role = role_at_start(&settings, &store);
         if role != Role::Master {
             tables.offsets.keep_local_commits();
@@ -151,16 +154,13 @@ impl Broker {
         };
         let delay = DelayLevels::open(&delays, file(delay_levels::FILE), rules, now)?;
 
-        let static_topics =
-            StaticTopics::open(&broker.broker_name, file(static_topics::FILE), now)?;
         store.set_read_ahead(stored.data_read_ahead_enable);
-        let pop = PopState::open(
+        let pop = PopState::new(
             names::revive_topic(&broker.broker_cluster_name),
             u32::try_from(broker.revive_queue_num).unwrap_or(1),
-            file(modes::FILE),
-        )?;
+        );
 
-        let users = Users::open(file(users::FILE).private(), &settings.auth)?;
+        let users = &tables.users;
         let authorizer = users::authorizer_rules(&settings, &users.acl_table().load(), address)?;
         let authorizer = Arc::new(Authorizer::new(authorizer, users.acl_table().clone()));
         let identity = Identity {
@@ -213,7 +213,6 @@ impl Broker {
             filters,
             cold_data: Mutex::default(),
             limits: Limits::default(),
-            static_topics,
             consumers: Consumers::new(expire_after_ms),
             pulled_subscriptions: PulledSubscriptions::default(),
             producers: Producers::new(expire_after_ms),
@@ -222,11 +221,12 @@ impl Broker {
             lite: Lite::new(now),
             transactions,
             counters: Counters::default(),
-            users,
             authorizer,
             address_warnings: AddressWarnings::default(),
             settings: LiveSettings::new(settings, now),
         };
+        broker.agreement().open_tables();
+        broker.tables.users.add_configured(&broker.settings().auth)?;
         broker.queues().tell_store_topic_kinds();
         if broker.settings().broker.enable_calc_filter_bit_map {
             let filters = broker.filters.clone();
@@ -252,7 +252,7 @@ impl Broker {
 
     /// The users and their rules, as they are now.
     pub fn acl_table(&self) -> &Arc<ArcSwap<AclTable>> {
-        self.users.acl_table()
+        self.tables.users.acl_table()
     }
 
     /// Decides who may send which request.
@@ -265,7 +265,7 @@ impl Broker {
         &self,
         change: impl FnOnce(&AclTable) -> Result<AclTable, AclTableError>,
     ) -> Result<(), ChangeError> {
-        self.users.change(change)
+        self.tables.users.change(change)
     }
 
     pub(crate) fn settings(&self) -> Guard<Arc<Settings>> {

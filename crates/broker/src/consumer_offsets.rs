@@ -73,7 +73,7 @@ impl Marks {
 }
 
 /// An offset that was committed at a slave.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LocalCommit {
     pub topic: String,
     pub group: String,
@@ -141,6 +141,10 @@ pub struct ConsumerOffsets {
     changed: AtomicBool,
     changes: AtomicU64,
     keeps_local: AtomicBool,
+    /// Saves an idle slave the search for local commits.
+    may_have_local: AtomicBool,
+    /// Held during that search.
+    local_search: Mutex<()>,
     /// Light queues are enabled.
     light: AtomicBool,
     journal: Journal,
@@ -158,6 +162,8 @@ impl ConsumerOffsets {
             changed: AtomicBool::new(false),
             changes: AtomicU64::new(0),
             keeps_local: AtomicBool::new(false),
+            may_have_local: AtomicBool::new(false),
+            local_search: Mutex::default(),
             light: AtomicBool::new(false),
             journal: Journal::default(),
             room: Room::default(),
@@ -317,6 +323,9 @@ impl ConsumerOffsets {
         });
         if is_new {
             self.journal.push(key);
+        }
+        if local {
+            self.may_have_local.store(true, Ordering::SeqCst);
         }
         if before.is_some_and(|before| offset < before) {
             tracing::debug!(group, topic, queue, offset, before, "consumer offset goes back");

@@ -337,7 +337,8 @@ impl DelayLevels {
         saving.save_at.get_or_insert(at);
     }
 
-    fn save_due(&self, now: Millis) -> Option<Millis> {
+    /// Writes the file if that is due. Returns when to call this again.
+    pub fn save_due(&self, now: Millis) -> Option<Millis> {
         let save_at = lock(&self.saving).save_at?;
         if !is_due(save_at, lock(&self.saving).interval_ms, now) {
             return Some(save_at);
@@ -362,12 +363,23 @@ impl DelayLevels {
 
     /// The content of the file.
     pub fn encode(&self) -> Vec<u8> {
-        let offsets = (1..).zip(&self.levels).filter_map(|(level, state)| {
-            let next = state.next.load(Ordering::Relaxed);
-            (next > 0).then_some((level, next))
-        });
-        let offset_table = offsets.collect();
+        let offset_table = self.offsets().filter(|(_, next)| *next > 0).collect();
         json::to_vec(&DelayOffsets { data_version: lock(&self.saving).version, offset_table })
+    }
+
+    /// Each level with the queue offset of its first message that is not delivered.
+    pub fn offsets(&self) -> impl Iterator<Item = (i32, i64)> {
+        (1..).zip(self.levels.iter().map(|level| level.next.load(Ordering::Relaxed)))
+    }
+
+    /// Takes the leader's [offset](Self::offsets) for each level.
+    pub fn follow(&self, offset_of: impl Fn(i32) -> i64, now: Millis) {
+        for (number, level) in (1..).zip(&self.levels) {
+            let next = offset_of(number).max(0);
+            if level.next.swap(next, Ordering::Relaxed) != next {
+                self.note(1, now);
+            }
+        }
     }
 
     /// A number that changes with each delivery.

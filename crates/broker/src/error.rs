@@ -456,6 +456,7 @@ impl From<ChangeError> for RequestError {
             ChangeError::AclTable(error) => Self::Users(error),
             ChangeError::Save(error) => Self::Save(error),
             ChangeError::TooLong { len } => Self::UsersTooLong { len },
+            ChangeError::OtherKey => Self::Other(error.to_string()),
         }
     }
 }

@@ -42,6 +42,7 @@ pub struct ConfigFile {
     files: Arc<dyn Files>,
     name: &'static str,
     private: bool,
+    is_export: bool,
     asked: AtomicU64,
     /// How many calls of [`save`](ConfigFile::save) the file on disk includes.
     written: Mutex<u64>,
@@ -54,6 +55,7 @@ impl ConfigFile {
             files,
             name,
             private: false,
+            is_export: false,
             asked: AtomicU64::new(0),
             written: Mutex::new(0),
             turn: Mutex::default(),
@@ -63,6 +65,31 @@ impl ConfigFile {
     /// Makes the file readable only for its owner, because it has secrets.
     pub fn private(self) -> Self {
         Self { private: true, ..self }
+    }
+
+    /// With `is_export` the log has the changes of the table, so the file may be written later.
+    pub fn exported(self, is_export: bool) -> Self {
+        Self { is_export, ..self }
+    }
+
+    /// Saves the table after a change, or leaves that to [`export`](Self::export).
+    pub fn changed(&self, content: impl FnOnce() -> Vec<u8>) -> Result<(), SaveError> {
+        if !self.is_export {
+            return self.save(content);
+        }
+        self.note_change();
+        Ok(())
+    }
+
+    /// Makes the next [`export`](Self::export) write the file.
+    pub fn note_change(&self) {
+        self.asked.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Saves the table if the file lacks a change.
+    pub fn export(&self, content: impl FnOnce() -> Vec<u8>) -> Result<(), SaveError> {
+        let is_current = *lock(&self.written) >= self.asked.load(Ordering::SeqCst);
+        if is_current { Ok(()) } else { self.save(content) }
     }
 
     /// The file's content, or the backup's content if the file is broken (Java:

@@ -1,6 +1,6 @@
 //! Subscription groups (Java: `SubscriptionGroupManager`). The file is `subscriptionGroup.json`.
 //!
-//! Readers take no lock. A change is on the disk before its request is answered.
+//! Readers take no lock. A change is in the file or in the log before its request is answered.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use skua_protocol::body::{DataVersion, SubscriptionGroupConfig, SubscriptionGroupTable};
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, PhysicalOffset, TooManyQueues, json, names};
+use skua_protocol::{Millis, TooManyQueues, json, names};
 use skua_store::is_lmq;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::swap_map::SwapMap;
-use crate::table_change::{CONFIGS_MAX, Change, Forbidden, Journal, LoggedTable, TableChanges};
+use crate::table_change::{CONFIGS_MAX, Change, Forbidden, Journal, LoggedTable};
 use crate::topic_table::attributes::{self, AttributeError, OF_GROUPS};
 
 /// Most groups that one heartbeat may create.
@@ -138,7 +138,7 @@ impl GroupTable {
             version.bump(now);
             self.note(group);
             drop(version);
-            self.save()?;
+            self.changed()?;
         }
         Ok(Some(config))
     }
@@ -168,7 +168,7 @@ impl GroupTable {
                 }
             }
         }
-        Ok(self.save()?)
+        Ok(self.changed()?)
     }
 
     /// Sets configurations. If one is wrong, none is set.
@@ -198,7 +198,7 @@ impl GroupTable {
                 self.note(&name);
             }
         }
-        Ok(self.save()?)
+        Ok(self.changed()?)
     }
 
     pub fn remove(&self, group: &str, now: Millis) -> Result<(), SaveError> {
@@ -214,7 +214,7 @@ impl GroupTable {
             }
             version.bump(now);
         }
-        self.save()
+        self.changed()
     }
 
     pub fn may_read(&self, group: &str, topic: &str) -> bool {
@@ -252,7 +252,7 @@ impl GroupTable {
             version.bump(now);
             self.note(group);
         }
-        self.save()
+        self.changed()
     }
 
     fn note(&self, group: &str) {
@@ -290,7 +290,7 @@ impl GroupTable {
             *version = table.data_version;
             self.forbidden.store(Arc::new(table.forbidden_table));
         }
-        self.save()
+        self.changed()
     }
 
     pub fn version(&self) -> DataVersion {
@@ -311,6 +311,15 @@ impl GroupTable {
         }
     }
 
+    fn changed(&self) -> Result<(), SaveError> {
+        self.file.changed(|| json::to_vec(&self.snapshot()))
+    }
+
+    /// See [`ConfigFile::export`].
+    pub fn export(&self) -> Result<(), SaveError> {
+        self.file.export(|| json::to_vec(&self.snapshot()))
+    }
+
     pub fn save(&self) -> Result<(), SaveError> {
         self.file.save(|| json::to_vec(&self.snapshot()))
     }
@@ -323,14 +332,16 @@ fn may_create(group: &str, auto: AutoCreateGroups) -> bool {
 
 impl LoggedTable for GroupTable {
     fn begin_journal(&self) {
-        let _version = lock(&self.version);
-        *lock(&self.journal) = Journal::of_whole_table();
-        self.groups.for_each(|group| self.note(&group.group_name));
+        lock(&self.journal).begin();
     }
 
-    fn end_journal(&self, _: PhysicalOffset) {
-        let _version = lock(&self.version);
-        *lock(&self.journal) = Journal::default();
+    fn entry_names(&self) -> Vec<String> {
+        // Something can be forbidden to a group that does not exist.
+        self.groups.names().into_iter().chain(self.forbidden.load().keys().cloned()).collect()
+    }
+
+    fn note_entry(&self, name: &str) {
+        self.note(name);
     }
 
     fn has_changes(&self) -> bool {
@@ -340,44 +351,41 @@ impl LoggedTable for GroupTable {
     fn take_changes(&self, change: &mut Change) {
         let version = lock(&self.version);
         let config = |name: &str| self.groups.get(name).map(|config| (*config).clone());
-        let taken = TableChanges::take(*version, &mut lock(&self.journal), CONFIGS_MAX, config);
-        change.groups = taken.if_any();
-        if change.groups.is_some() {
-            change.forbidden = Forbidden::clone(&self.forbidden.load());
-        }
+        change.groups = lock(&self.journal).take(*version, CONFIGS_MAX, config);
+        let forbidden = self.forbidden.load();
+        let names = change.groups.iter().flat_map(|groups| groups.entries.keys());
+        change.forbidden =
+            names.filter_map(|name| Some((name.clone(), forbidden.get(name)?.clone()))).collect();
     }
 
     fn put_back(&self, change: &mut Change) {
-        let Some(taken) = &change.groups else { return };
-        lock(&self.journal).put_back(taken);
+        lock(&self.journal).put_back(change.groups.take());
     }
 
     fn apply_logged(&self, change: &mut Change) {
         let Some(logged) = change.groups.take() else { return };
         {
             let mut version = lock(&self.version);
-            let mut dropped = Vec::new();
-            self.groups.for_each(|group| {
-                if logged.drops(&group.group_name) {
-                    dropped.push(group.group_name.clone());
-                }
+            lock(&self.journal).replaced_by(&logged);
+            for name in logged.unknown(|| self.groups.names()) {
+                self.groups.remove(&name);
+            }
+            self.change_forbidden(|forbidden| {
+                forbidden.retain(|name, _| !logged.is_whole && !logged.entries.contains_key(name));
+                forbidden.append(&mut change.forbidden);
             });
-            dropped.iter().for_each(|name| drop(self.groups.remove(name)));
             for (name, config) in logged.entries {
+                let config =
+                    config.map(|it| SubscriptionGroupConfig { group_name: name.clone(), ..it });
                 match config {
-                    Some(config) => {
-                        let config = SubscriptionGroupConfig { group_name: name.clone(), ..config };
-                        self.groups.insert(&name, Arc::new(config));
-                    }
+                    Some(config) if self.groups.get(&name).as_deref() == Some(&config) => {}
+                    Some(config) => drop(self.groups.insert(&name, Arc::new(config))),
                     None => drop(self.groups.remove(&name)),
                 }
             }
-            self.forbidden.store(Arc::new(std::mem::take(&mut change.forbidden)));
             *version = logged.version;
         }
-        if let Err(error) = self.save() {
-            tracing::error!(%error, "subscription groups from the group's log are not saved");
-        }
+        self.file.note_change();
     }
 }
 

@@ -64,7 +64,7 @@ pub use broker::controlled::{IS_LEARNER, IS_SKUA, LACKS_SPACE};
 pub use broker::denied::deny;
 pub use broker::metrics::{BrokerMetrics, Lag};
 pub use broker::queue_state::ended_queues;
-pub use broker::replication::{ENDED_QUEUES, LOG_END, copied_at, log_end};
+pub use broker::replication::{ENDED_QUEUES, LOG_END, log_end};
 pub use broker::slave::SlaveView;
 pub use broker::{Broker, BrokerOptions};
 pub use consumer_offsets::LocalCommit;

@@ -10,13 +10,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Mutex;
 
+use skua_protocol::Millis;
 use skua_protocol::body::{DataVersion, MessageQueue};
 use skua_protocol::share::{Holder, may_take};
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, PhysicalOffset};
 
 use crate::group_users::GroupUsers;
-use crate::table_change::{Change, HOLDERS_MAX, Journal, LoggedTable, TableChanges};
+use crate::table_change::{Change, HOLDERS_MAX, Journal, LoggedTable};
 
 /// A lock expires after this time without a renewal (Java:
 /// `rocketmq.broker.rebalance.lockMaxLiveTime`). Clients renew their locks every 20 s.
@@ -124,6 +124,10 @@ impl Table {
         for (group, locks) in &self.groups {
             locks.iter().for_each(|(queue, queue_lock)| f(name(group, queue), queue_lock));
         }
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.copy().into_keys().collect()
     }
 
     fn copy(&self) -> Holders {
@@ -274,17 +278,15 @@ fn fits(name: &str, client: &str) -> bool {
 
 impl LoggedTable for QueueLocks {
     fn begin_journal(&self) {
-        let mut table = lock(&self.0);
-        let mut journal = Journal::of_whole_table();
-        table.for_each(|name, _| {
-            journal.note(&name);
-        });
-        table.journal = journal;
+        lock(&self.0).journal.begin();
     }
 
-    fn end_journal(&self, _: PhysicalOffset) {
-        lock(&self.0).journal = Journal::default();
-        self.follow();
+    fn entry_names(&self) -> Vec<String> {
+        lock(&self.0).names()
+    }
+
+    fn note_entry(&self, name: &str) {
+        lock(&self.0).journal.note(name);
     }
 
     fn has_changes(&self) -> bool {
@@ -294,26 +296,24 @@ impl LoggedTable for QueueLocks {
     fn take_changes(&self, change: &mut Change) {
         let mut table = lock(&self.0);
         let mut journal = std::mem::take(&mut table.journal);
-        let holder =
-            |name: &str| table.holder(name).map(|queue_lock| queue_lock.client.to_string());
-        let taken = TableChanges::take(DataVersion::default(), &mut journal, HOLDERS_MAX, holder);
+        let entry = |name: &str| table.holder(name).map(|it| it.client.to_string());
+        change.locks = journal.take(DataVersion::default(), HOLDERS_MAX, entry);
         table.journal = journal;
-        change.locks = taken.if_any();
     }
 
     fn put_back(&self, change: &mut Change) {
-        let Some(taken) = &change.locks else { return };
-        lock(&self.0).journal.put_back(taken);
+        lock(&self.0).journal.put_back(change.locks.take());
     }
 
     fn apply_logged(&self, change: &mut Change) {
         let Some(logged) = change.locks.take() else { return };
         let mut table = lock(&self.0);
-        if logged.all_of.is_some() {
-            table.retain(|group, queue, _| !logged.drops(&name(group, queue)));
+        table.journal.replaced_by(&logged);
+        for name in logged.unknown(|| table.names()) {
+            table.set(&name, None);
         }
-        for (name, client) in &logged.entries {
-            table.set(name, client.as_deref());
+        for (name, entry) in logged.entries {
+            table.set(&name, entry.as_deref());
         }
         table.changes += 1;
     }

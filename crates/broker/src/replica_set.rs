@@ -30,6 +30,8 @@ pub struct ReplicaSetOptions {
     pub rules: ReplicaSetRules,
     /// Changes of the tables are records in the log. Otherwise slaves copy the tables by requests.
     pub tables_are_logged: bool,
+    /// This store has not been in its group before.
+    pub is_new: bool,
 }
 
 impl ReplicaSetOptions {
@@ -42,6 +44,10 @@ impl ReplicaSetOptions {
             } else {
                 (Quorum::Slaves, false, false, false)
             };
-        Self { rules: ReplicaSetRules { quorum, has_elections, may_elect_java }, tables_are_logged }
+        Self {
+            rules: ReplicaSetRules { quorum, has_elections, may_elect_java },
+            tables_are_logged,
+            is_new: false,
+        }
     }
 }

@@ -88,6 +88,8 @@ pub enum Succession {
 /// Why a broker did not become master.
 #[derive(Debug, thiserror::Error)]
 pub enum LeadError {
+    #[error("records of table changes cannot be read; check the disk, or stop this member")]
+    Tables,
     #[error("the log has {appended} bytes, but only {dispatched} of them are dispatched to queues")]
     Behind { appended: u64, dispatched: u64 },
     #[error(transparent)]

@@ -72,6 +72,14 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     fn has_lease(&self) -> bool {
         true
     }
+    /// Asks the controller now. False if it names another master, or does not answer.
+    fn confirm_master(&self) -> BoxFuture<bool> {
+        Box::pin(std::future::ready(true))
+    }
+    /// Whether the controller has made a Java broker the master of this slave.
+    fn follows_java(&self) -> bool {
+        false
+    }
     /// The epochs of the log; `None` outside of controller mode.
     fn epochs(&self) -> Option<Epochs> {
         None

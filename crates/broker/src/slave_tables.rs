@@ -25,9 +25,8 @@ use skua_store::EndedQueue;
 
 use crate::broker::Broker;
 use crate::broker::queue_state::{ONLY_DELETIONS, deletions, ended_queues, loss};
-use crate::broker::replication::{ENDED_QUEUES, LOG_END, copied_at, log_end};
+use crate::broker::replication::{ENDED_QUEUES, LOG_END, log_end};
 use crate::deleted_topics::Deletions;
-use crate::users::copy::Seal;
 
 /// Longest wait for one answer.
 const CALL_MS: u64 = 3_000;
@@ -78,7 +77,7 @@ pub struct SlaveTables {
     /// The last copy has no ordered pops and queue locks, because the master did not send them.
     lacks_queue_state: bool,
     /// Messages before this offset belong to known topics.
-    topics_at: Option<u64>,
+    topics_at: u64,
 }
 
 /// Copied tables that depend on messages.
@@ -91,11 +90,11 @@ pub struct CopiedProgress {
     has_ended: bool,
 }
 
-/// An answer of the master. The number is its [`copied_at`].
+/// An answer of the master.
 enum Table {
-    Offsets(ConsumerOffsets, Option<u64>),
+    Offsets(ConsumerOffsets),
     Delays(Bytes),
-    QueueState(Bytes, Option<u64>),
+    QueueState(Bytes),
     Timer {
         checkpoint: Bytes,
         metrics: Bytes,
@@ -103,12 +102,12 @@ enum Table {
     /// Queues whose messages have all expired.
     Ended(Vec<EndedQueue>),
     Deleted(Deletions),
-    Users(Box<Seal>, Bytes),
+    Users(Bytes),
 }
 
 impl SlaveTables {
     pub fn new(broker: Arc<Broker>) -> Self {
-        let topics_at = broker.table_copier().end_of_copy();
+        let topics_at = broker.store.dispatched().0;
         Self {
             broker,
             configs: None,
@@ -136,11 +135,8 @@ impl SlaveTables {
     }
 
     /// Notes whether the master may have deleted topics that it has not named. Java names none.
-    /// Members of a group know that from the group's log.
     fn note_old_queues(&self, are_old: bool) {
-        if !self.broker.tables.are_logged() {
-            self.broker.slave_state.set_old_queues(are_old);
-        }
+        self.broker.slave_state.set_old_queues(are_old);
     }
 
     /// Makes the next copy a copy of all tables.
@@ -164,14 +160,15 @@ impl SlaveTables {
         versions: Option<Versions>,
     ) -> Result<(), CopyError> {
         let compares = versions.is_some() || self.is_for_takeover;
-        if let Some(own) = self.broker.table_copier().end_of_copy().filter(|_| !compares) {
+        if !compares {
+            let own = self.broker.store.dispatched().0;
             // A Java master does not compare the logs.
             let end = self.end_of_log(addr).await?;
             if own > end {
                 return Err(CopyError::LogIsShorter { end, own });
             }
         }
-        let end = self.broker.table_copier().end_of_copy();
+        let end = self.broker.store.dispatched().0;
         self.copy_configs(addr, versions).await?;
         (self.configs, self.topics_at) = (versions, end);
         // Newer tables would have to wait even longer.
@@ -192,12 +189,12 @@ impl SlaveTables {
     pub fn adopt_from(&self) -> Option<u64> {
         let broker = &self.broker;
         let empties = !broker.deleted_topics.reached(broker.store.dispatched()).is_empty();
-        self.topics_at.filter(|at| empties || broker.table_copier().end_of_copy() > Some(*at))
+        (empties || broker.store.dispatched().0 > self.topics_at).then_some(self.topics_at)
     }
 
     /// The log was searched for unknown topics up to `end`.
     pub fn adopted(&mut self, end: u64) {
-        self.topics_at = Some(end);
+        self.topics_at = end;
     }
 
     /// The end that the log must reach for the waiting tables; `None` if no table waits.
@@ -209,7 +206,7 @@ impl SlaveTables {
     /// [apply](CopiedProgress::apply) them.
     pub fn ready(&mut self) -> Option<CopiedProgress> {
         let broker = &self.broker;
-        self.waiting.take_if(|waiting| broker.has_log(waiting.log_end))
+        self.waiting.take_if(|waiting| broker.store.dispatched().0 >= waiting.log_end)
     }
 
     /// The tables were applied. `has_ended` is the result of [`apply`](CopiedProgress::apply).
@@ -234,10 +231,10 @@ impl SlaveTables {
         let has_changed = |part| has_changed(self.configs, versions, part);
         if has_changed(|versions| versions.topics) {
             let end = broker.store.dispatched().0;
-            let (table, at) = self.topics(addr).await?;
+            let table = self.topics(addr).await?;
             // A topic in this table may be a new one with an old name. So its old messages are hidden
             // before consumers can find the topic here.
-            if versions.is_some() && !broker.tables.are_logged() {
+            if versions.is_some() {
                 let mut request = Command::raw_request(RequestCode::GetAllHeld, Fields::new());
                 request.fields.push(ONLY_DELETIONS, "true");
                 let body = self.call(addr, request).await?.body;
@@ -250,18 +247,18 @@ impl SlaveTables {
                 broker.deleted_topics.announce(deleted.map_err(with("deleted topics"))?);
                 self.note_old_queues(false);
             }
-            broker.table_copier().take_topics(table, at).map_err(with("topics"))?;
+            broker.table_copier().take_topics(table).map_err(with("topics"))?;
             broker.controlled.note_topics_known(end);
         }
         if has_changed(|versions| versions.groups) {
-            let (table, at) = self.groups(addr).await?;
-            broker.table_copier().take_groups(table, at).map_err(with("subscription groups"))?;
+            let table = self.groups(addr).await?;
+            broker.tables.groups.copy_from_master(table).map_err(with("subscription groups"))?;
         }
         if has_changed(|versions| versions.others) {
             let body = self.body(addr, RequestCode::GetAllMessageRequestMode).await?;
             let modes = json::from_trusted::<MessageRequestModes>(&body);
             let modes = modes.map_err(with("request modes"))?;
-            broker.pop.modes.copy_from_master(modes).map_err(with("request modes"))?;
+            broker.tables.modes.copy_from_master(modes).map_err(with("request modes"))?;
         }
         Ok(())
     }
@@ -274,7 +271,7 @@ impl SlaveTables {
     ) -> Result<(CopiedProgress, Option<CopyError>), CopyError> {
         let broker = &self.broker;
         let has_changed = |part| has_changed(self.progress, versions, part);
-        let mut wants_ended = self.wants_ended && broker.table_copier().may_lack_ended_queues();
+        let mut wants_ended = self.wants_ended && broker.store.min_physical_offset().0 > 0;
         let mut missing = None;
         let mut tables = Vec::new();
         // `None` if an answer does not have the end of the log.
@@ -294,12 +291,11 @@ impl SlaveTables {
                 Err(error) => return Err(error),
                 Ok(Some(answer)) => {
                     told(&answer);
-                    let at = copied_at(&answer);
                     let deleted = deletions(&answer.body).map_err(with("deleted topics"))?;
                     tables.push(Table::Deleted(deleted));
                     let ended = ended_queues(&answer.body).map_err(with("ended queues"))?;
                     tables.push(Table::Ended(ended));
-                    tables.push(Table::QueueState(answer.body, at));
+                    tables.push(Table::QueueState(answer.body));
                 }
                 Ok(None) if wants_ended => tables.push(Table::Ended(self.ended(addr).await?)),
                 Ok(None) => {}
@@ -312,7 +308,7 @@ impl SlaveTables {
             let table = json::from_trusted::<ConsumerOffsets>(&answer.body);
             told(&answer);
             let table = table.map_err(with("consumer offsets"))?;
-            tables.push(Table::Offsets(table, copied_at(&answer)));
+            tables.push(Table::Offsets(table));
         }
         if has_changed(|versions| versions.delays) {
             let answer = self.table(addr, RequestCode::GetAllDelayOffset).await?;
@@ -321,11 +317,11 @@ impl SlaveTables {
         }
         if is_skua
             && has_changed(|versions| versions.others)
-            && let Some(seal) = Seal::of(&broker.current_settings())
+            && let Some(seal) = broker.tables.users.seal()
         {
-            let asked = GetSealedUsers { version: broker.users.version_to_beat(&seal) };
+            let asked = GetSealedUsers { version: broker.tables.users.version_to_beat(seal) };
             let sealed = self.ask(addr, Command::request(&asked)).await?.body;
-            tables.extend((!sealed.is_empty()).then(|| Table::Users(Box::new(seal), sealed)));
+            tables.extend((!sealed.is_empty()).then_some(Table::Users(sealed)));
         }
         if broker.store.has_timer() {
             // Masters of RocketMQ 4 have no timer.
@@ -342,7 +338,7 @@ impl SlaveTables {
         }
         let log_end = match end {
             Some(end) => end,
-            None if tables.is_empty() || broker.has_log(u64::MAX) => 0,
+            None if tables.is_empty() => 0,
             // A Java master has the end of its log only in its runtime information. Ask for that
             // after the tables.
             None => self.end_of_log(addr).await?,
@@ -435,12 +431,8 @@ impl SlaveTables {
         answer.map_err(|cause| CopyError::NoAnswer { code, cause: cause.to_string() })
     }
 
-    async fn topics(
-        &self,
-        addr: &str,
-    ) -> Result<(TopicConfigSerializeWrapper, Option<u64>), CopyError> {
+    async fn topics(&self, addr: &str) -> Result<TopicConfigSerializeWrapper, CopyError> {
         let mut table: Option<TopicConfigSerializeWrapper> = None;
-        let mut at = None;
         loop {
             let (have, version) = match &table {
                 Some(table) => (table.topic_config_table.len(), version_text(&table.data_version)),
@@ -461,21 +453,17 @@ impl SlaveTables {
                     table
                 }
                 // This is the first page, or the table has changed since the last page.
-                table => {
-                    at = copied_at(&answer);
-                    table.insert(page)
-                }
+                table => table.insert(page),
             };
             let total = total(&answer, "totalTopicNum");
             if given == 0 || total.is_none_or(|total| table.topic_config_table.len() >= total) {
-                return Ok((std::mem::take(table), at));
+                return Ok(std::mem::take(table));
             }
         }
     }
 
-    async fn groups(&self, addr: &str) -> Result<(SubscriptionGroupTable, Option<u64>), CopyError> {
+    async fn groups(&self, addr: &str) -> Result<SubscriptionGroupTable, CopyError> {
         let mut table: Option<SubscriptionGroupTable> = None;
-        let mut at = None;
         loop {
             let (have, version) = match &table {
                 Some(table) => {
@@ -502,15 +490,12 @@ impl SlaveTables {
                     table.forbidden_table.extend(page.forbidden_table);
                     table
                 }
-                table => {
-                    at = copied_at(&answer);
-                    table.insert(page)
-                }
+                table => table.insert(page),
             };
             let total = total(&answer, TOTAL_GROUPS);
             if given == 0 || total.is_none_or(|total| table.subscription_group_table.len() >= total)
             {
-                return Ok((std::mem::take(table), at));
+                return Ok(std::mem::take(table));
             }
         }
     }
@@ -532,7 +517,7 @@ impl CopiedProgress {
         let broker = &self.broker;
         for table in self.tables {
             match table {
-                Table::Offsets(table, at) => broker.table_copier().take_offsets(table, at, now),
+                Table::Offsets(table) => broker.table_copier().take_offsets(table, now),
                 Table::Delays(body) if body.is_empty() => {}
                 Table::Delays(body) => {
                     broker
@@ -540,8 +525,8 @@ impl CopiedProgress {
                         .copy_from_master(&body)
                         .map_err(with("progress of delayed messages"))?;
                 }
-                Table::QueueState(body, at) => {
-                    let taken = broker.table_copier().take_queue_state(&body, at, now);
+                Table::QueueState(body) => {
+                    let taken = broker.table_copier().take_queue_state(&body, now);
                     taken.map_err(with("ordered pops and queue locks"))?;
                 }
                 Table::Timer { checkpoint, metrics } => {
@@ -550,8 +535,13 @@ impl CopiedProgress {
                         tracing::debug!(%error, "the timer's state cannot be applied");
                     }
                 }
-                Table::Users(seal, sealed) => {
-                    broker.users.copy_from_master(&seal, &sealed, now).map_err(with("users"))?;
+                Table::Users(sealed) => {
+                    let Some(seal) = broker.tables.users.seal() else { continue };
+                    broker
+                        .tables
+                        .users
+                        .copy_from_master(seal, &sealed, now)
+                        .map_err(with("users"))?;
                 }
                 Table::Deleted(deletions) => {
                     broker.queues().take_deletions(deletions).map_err(with("deleted topics"))?;

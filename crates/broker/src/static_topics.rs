@@ -22,6 +22,7 @@ use skua_protocol::{Millis, TooManyQueues, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::swap_map::SwapMap;
+use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
 
 pub use skua_protocol::body::{
     LogicQueueMappingItem as Item, TopicQueueMappingDetail as Mapping, item_of, next_item,
@@ -98,6 +99,8 @@ pub struct StaticTopics {
     any: AtomicBool,
     /// Locked by every change of mappings.
     version: Mutex<DataVersion>,
+    /// Locked after `version`.
+    journal: Mutex<Journal>,
     file: ConfigFile,
 }
 
@@ -108,6 +111,7 @@ impl StaticTopics {
             mappings: SwapMap::default(),
             any: AtomicBool::new(false),
             version: Mutex::new(DataVersion::new(now)),
+            journal: Mutex::default(),
             file,
         };
         if let Some(file) = table.file.load(json::from_trusted::<File>)? {
@@ -184,10 +188,11 @@ impl StaticTopics {
                 "mapping of a static topic changed"
             );
             self.mappings.insert(&topic, Arc::new(new));
+            lock(&self.journal).note(&topic);
             self.any.store(true, Ordering::Release);
             version.bump(now);
         }
-        self.save()
+        self.file.changed(|| self.encode())
     }
 
     pub fn remove(&self, topic: &str, now: Millis) -> Result<(), SaveError> {
@@ -196,9 +201,10 @@ impl StaticTopics {
             if self.mappings.remove(topic).is_none() {
                 return Ok(());
             }
+            lock(&self.journal).note(topic);
             version.bump(now);
         }
-        self.save()
+        self.file.changed(|| self.encode())
     }
 
     /// All mappings by topic.
@@ -207,11 +213,58 @@ impl StaticTopics {
         entries.map(|(topic, mapping)| (topic.to_string(), Mapping::clone(&mapping))).collect()
     }
 
-    fn save(&self) -> Result<(), SaveError> {
-        self.file.save(|| {
-            let data_version = self.version();
-            json::to_vec(&File { data_version, topic_queue_mapping_info_map: self.all() })
-        })
+    /// See [`ConfigFile::export`].
+    pub fn export(&self) -> Result<(), SaveError> {
+        self.file.export(|| self.encode())
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let data_version = self.version();
+        json::to_vec(&File { data_version, topic_queue_mapping_info_map: self.all() })
+    }
+}
+
+impl LoggedTable for StaticTopics {
+    fn begin_journal(&self) {
+        lock(&self.journal).begin();
+    }
+
+    fn note_entry(&self, name: &str) {
+        lock(&self.journal).note(name);
+    }
+
+    fn has_changes(&self) -> bool {
+        !lock(&self.journal).is_empty()
+    }
+
+    fn entry_names(&self) -> Vec<String> {
+        self.mappings.names()
+    }
+
+    fn take_changes(&self, change: &mut Change) {
+        let version = lock(&self.version);
+        let mapping = |topic: &str| self.mappings.get(topic).as_deref().cloned();
+        change.mappings = lock(&self.journal).take(*version, CONFIGS_MAX, mapping);
+    }
+
+    fn put_back(&self, change: &mut Change) {
+        lock(&self.journal).put_back(change.mappings.take());
+    }
+
+    fn apply_logged(&self, change: &mut Change) {
+        let Some(logged) = change.mappings.take() else { return };
+        let mut version = lock(&self.version);
+        lock(&self.journal).replaced_by(&logged);
+        let unknown = logged.unknown(|| self.mappings.names());
+        for (topic, mapping) in unknown.into_iter().map(|it| (it, None)).chain(logged.entries) {
+            match mapping {
+                Some(mapping) => self.mappings.insert(&topic, Arc::new(mapping)),
+                None => self.mappings.remove(&topic),
+            };
+            self.any.store(true, Ordering::Release);
+            *version = logged.version;
+            self.file.note_change();
+        }
     }
 }
 

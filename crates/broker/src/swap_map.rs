@@ -98,6 +98,11 @@ impl<V> SwapMap<V> {
         self.shards.iter().map(|(shard, _)| shard.load().len()).sum()
     }
 
+    /// All names, sorted.
+    pub fn names(&self) -> Vec<String> {
+        self.entries().into_iter().map(|(name, _)| name.to_string()).collect()
+    }
+
     /// All entries, sorted by name.
     pub fn entries(&self) -> Vec<(Arc<str>, Arc<V>)> {
         let mut all: Vec<_> = self

@@ -4,22 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
-use skua_protocol::PhysicalOffset;
-use skua_protocol::body::{DataVersion, SubscriptionGroupConfig, TopicConfig};
+use skua_protocol::body::{
+    DataVersion, MessageRequestModeConfig, SubscriptionGroupConfig, TopicConfig,
+    TopicQueueMappingDetail,
+};
 
 /// Most entries in one record, for each table.
-pub const OFFSETS_MAX: usize = 2000;
-pub const CONFIGS_MAX: usize = 200;
+pub const OFFSETS_MAX: usize = 500;
+pub const CONFIGS_MAX: usize = 50;
 pub const ORDERS_MAX: usize = 200;
 pub const HOLDERS_MAX: usize = 500;
 
 /// A table that a group agrees on. It reads and writes only its own part of a [`Change`].
 pub trait LoggedTable {
-    /// This broker leads, so the table notes its changes from now on. A table with a [`Journal`]
-    /// also notes all its entries, because it is unknown which of them the group has agreed on.
+    /// The table notes its changes from now on.
     fn begin_journal(&self);
-    /// Another broker leads. The group has agreed on the log up to `confirmed`.
-    fn end_journal(&self, confirmed: PhysicalOffset);
+    /// The names of all entries, for a [`Snapshot`].
+    fn entry_names(&self) -> Vec<String>;
+    /// Notes an entry as changed, if it still exists.
+    fn note_entry(&self, name: &str);
     fn has_changes(&self) -> bool;
     /// Moves as many noted changes to `change` as one record may have.
     fn take_changes(&self, change: &mut Change);
@@ -36,11 +39,14 @@ pub struct Change {
     /// The queue offset that the writer expected for this record. If the record got another offset,
     /// it is ignored, because its writer did not know the records of a leader in between.
     pub at: u64,
+    /// The newest snapshot that is complete with this record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<Snapshot>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topics: Option<TableChanges<TopicConfig>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub groups: Option<TableChanges<SubscriptionGroupConfig>>,
-    /// Everything that is forbidden to groups. Only set if groups have changed.
+    /// What is forbidden to the groups in `groups`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub forbidden: Forbidden,
     #[serde(skip_serializing_if = "OffsetChanges::is_empty")]
@@ -49,12 +55,83 @@ pub struct Change {
     pub orders: Option<TableChanges<OrderInfo>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub locks: Option<TableChanges<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub modes: Option<TableChanges<MessageRequestModeConfig>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mappings: Option<TableChanges<TopicQueueMappingDetail>>,
+    /// Each user with its rules, encrypted and in Base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub users: Option<TableChanges<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<TableChanges<i64>>,
     /// Where the log ended when the leader began after a loss.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loss: Option<Loss>,
     /// Not in the record. Applying `topics` sets it to the topics that were deleted.
     #[serde(skip)]
     pub deleted_topics: Option<Vec<String>>,
+}
+
+/// A run of records that has every entry of every table. Other changes go on meanwhile, in the same
+/// records. So the records from its start on give the whole state, without any file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    /// The queue offset of the first record.
+    pub from: u64,
+    /// No record of the snapshot is before this physical offset.
+    pub position: u64,
+}
+
+impl Change {
+    /// A change that empties all tables. Records are [added](Self::add) to it.
+    pub fn whole() -> Self {
+        Self {
+            topics: Some(TableChanges::whole()),
+            groups: Some(TableChanges::whole()),
+            offsets: OffsetChanges { is_whole: true, ..OffsetChanges::default() },
+            orders: Some(TableChanges::whole()),
+            locks: Some(TableChanges::whole()),
+            modes: Some(TableChanges::whole()),
+            mappings: Some(TableChanges::whole()),
+            users: Some(TableChanges::whole()),
+            progress: Some(TableChanges::whole()),
+            ..Self::default()
+        }
+    }
+
+    /// Applies the next record to a [whole](Self::whole) state.
+    pub fn add(&mut self, next: Self) {
+        // Without `..`, so that a new table cannot be forgotten here.
+        let Self {
+            topics,
+            groups,
+            forbidden,
+            offsets,
+            orders,
+            locks,
+            modes,
+            mappings,
+            users,
+            progress,
+            at: _,
+            snapshot: _,
+            loss: _,
+            deleted_topics: _,
+        } = next;
+        for name in groups.iter().flat_map(|groups| groups.entries.keys()) {
+            self.forbidden.remove(name);
+        }
+        self.forbidden.extend(forbidden);
+        self.offsets.add(offsets);
+        TableChanges::add(&mut self.topics, topics);
+        TableChanges::add(&mut self.groups, groups);
+        TableChanges::add(&mut self.orders, orders);
+        TableChanges::add(&mut self.locks, locks);
+        TableChanges::add(&mut self.modes, modes);
+        TableChanges::add(&mut self.mappings, mappings);
+        TableChanges::add(&mut self.users, users);
+        TableChanges::add(&mut self.progress, progress);
+    }
 }
 
 /// The forbidden operations as bits, by group and topic.
@@ -76,9 +153,29 @@ pub struct OffsetChanges {
     /// followers.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub set_back: BTreeMap<String, BTreeSet<i32>>,
+    /// Not in a record. `offset_table` has all offsets.
+    #[serde(skip)]
+    pub is_whole: bool,
 }
 
 impl OffsetChanges {
+    fn add(&mut self, next: Self) {
+        for topic in next.removed_topics {
+            // `A` follows `@` in the order of characters.
+            let keys = self.offset_table.range(format!("{topic}@")..format!("{topic}A"));
+            for key in keys.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+                self.offset_table.remove(&key);
+            }
+        }
+        for group in next.removed_groups {
+            let end = format!("@{group}");
+            self.offset_table.retain(|key, _| !key.ends_with(&end));
+        }
+        for (key, queues) in next.offset_table {
+            self.offset_table.entry(key).or_default().extend(queues);
+        }
+    }
+
     pub fn sets_back(&self) -> bool {
         !self.set_back.is_empty()
     }
@@ -133,28 +230,18 @@ pub struct Loss {
 pub struct Journal {
     is_kept: bool,
     names: BTreeSet<String>,
-    /// Every entry whose name sorts after this one also counts as changed.
-    rest: Option<String>,
-}
-
-/// A range of a table, by name.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Span {
-    after: String,
-    /// `None`: to the end of the table.
-    until: Option<String>,
-}
-
-impl Span {
-    pub fn has(&self, name: &str) -> bool {
-        *name > *self.after && self.until.as_deref().is_none_or(|until| name <= until)
-    }
+    /// A record is wanted even if no entry has changed.
+    is_touched: bool,
 }
 
 impl Journal {
-    /// The caller notes all names of the table next. Followers delete the other entries.
-    pub fn of_whole_table() -> Self {
-        Self { is_kept: true, names: BTreeSet::new(), rest: Some(String::new()) }
+    pub fn begin(&mut self) {
+        self.is_kept = true;
+    }
+
+    /// Asks for a record even if no entry changes.
+    pub fn touch(&mut self) {
+        self.is_touched = self.is_kept;
     }
 
     pub fn is_kept(&self) -> bool {
@@ -174,35 +261,45 @@ impl Journal {
     pub fn has_any(&self, prefix: &str, holds: impl Fn(&str) -> bool) -> bool {
         let from = self.names.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         let mut here = from.take_while(|name| name.starts_with(prefix));
-        self.rest.is_some() || here.any(|name| holds(name))
+        here.any(|name| holds(name))
     }
 
     pub fn is_empty(&self) -> bool {
-        self.names.is_empty() && self.rest.is_none()
+        self.names.is_empty() && !self.is_touched
     }
 
-    /// Takes the first `most` names, and the range of the table in which these are all the entries.
-    fn take(&mut self, most: usize) -> (Vec<String>, Option<Span>) {
-        let names: Vec<String> = self.names.iter().take(most).cloned().collect();
-        self.names.retain(|name| names.binary_search(name).is_err());
-        let Some(after) = self.rest.take() else { return (names, None) };
-        let until = if self.names.is_empty() { None } else { names.last().cloned() };
-        if until.as_ref().is_some_and(|until| *until <= after) {
-            // These names were taken before, and have changed again since.
-            self.rest = Some(after);
-            return (names, None);
+    /// Takes at most `most` of the changes. `entry` gives the present value of a name.
+    pub fn take<C>(
+        &mut self,
+        version: DataVersion,
+        most: usize,
+        entry: impl Fn(&str) -> Option<C>,
+    ) -> Option<TableChanges<C>> {
+        if self.is_empty() {
+            return None;
         }
-        self.rest.clone_from(&until);
-        (names, Some(Span { after, until }))
+        self.is_touched = false;
+        let names = std::iter::from_fn(|| self.names.pop_first()).take(most);
+        let entries = names.map(|name| (entry(&name), name)).map(|(entry, name)| (name, entry));
+        Some(TableChanges { version, entries: entries.collect(), is_whole: false })
     }
 
     /// Notes changes again that could not be written to the log.
-    pub fn put_back<C>(&mut self, taken: &TableChanges<C>) {
-        for name in taken.entries.keys() {
-            self.note(name);
+    pub fn put_back<C>(&mut self, taken: Option<TableChanges<C>>) {
+        if let Some(taken) = taken {
+            self.touch();
+            self.names.extend(taken.entries.into_keys());
         }
-        if let Some(span) = taken.all_of.as_ref().filter(|_| self.is_kept) {
-            self.rest = Some(span.after.clone());
+    }
+
+    /// Forgets the changes that `logged` replaces.
+    pub fn replaced_by<C>(&mut self, logged: &TableChanges<C>) {
+        self.is_touched = false;
+        if logged.is_whole {
+            self.names.clear();
+        }
+        for name in logged.entries.keys() {
+            self.names.remove(name);
         }
     }
 }
@@ -215,9 +312,9 @@ pub struct TableChanges<C> {
     #[serde(default, skip_serializing_if = "is_default")]
     pub version: DataVersion,
     pub entries: BTreeMap<String, Option<C>>,
-    /// The range in which `entries` are all the entries. A new leader sets this.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub all_of: Option<Span>,
+    /// Not in a record. The table has no other entries, and none of these is `None`.
+    #[serde(skip)]
+    pub is_whole: bool,
 }
 
 fn is_default(version: &DataVersion) -> bool {
@@ -225,24 +322,26 @@ fn is_default(version: &DataVersion) -> bool {
 }
 
 impl<C> TableChanges<C> {
-    /// Takes at most `most` of the changes.
-    pub fn take(
-        version: DataVersion,
-        journal: &mut Journal,
-        most: usize,
-        entry: impl Fn(&str) -> Option<C>,
-    ) -> Self {
-        let (names, all_of) = journal.take(most);
-        let entries = names.into_iter().map(|name| (entry(&name), name));
-        Self { version, entries: entries.map(|(entry, name)| (name, entry)).collect(), all_of }
+    fn whole() -> Self {
+        Self { version: DataVersion::default(), entries: BTreeMap::new(), is_whole: true }
     }
 
-    /// Whether these changes delete the entry.
-    pub fn drops(&self, name: &str) -> bool {
-        self.all_of.as_ref().is_some_and(|span| span.has(name)) && !self.entries.contains_key(name)
+    fn add(whole: &mut Option<Self>, next: Option<Self>) {
+        let (Some(whole), Some(next)) = (whole, next) else { return };
+        whole.version = next.version;
+        for (name, entry) in next.entries {
+            if entry.is_some() {
+                whole.entries.insert(name, entry);
+            } else {
+                whole.entries.remove(&name);
+            }
+        }
     }
 
-    pub fn if_any(self) -> Option<Self> {
-        (!self.entries.is_empty() || self.all_of.is_some()).then_some(self)
+    /// The entries of a table that a whole state does not have. `names` lists the table.
+    pub fn unknown(&self, names: impl FnOnce() -> Vec<String>) -> Vec<String> {
+        let mut names = if self.is_whole { names() } else { Vec::new() };
+        names.retain(|name| !self.entries.contains_key(name));
+        names
     }
 }

@@ -1,6 +1,7 @@
 //! The tables that all brokers of a group share, and their files under `config/`.
 
 pub mod log;
+mod progress;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
@@ -22,20 +23,24 @@ use crate::consumer_offsets::{self, ConsumerOffsets};
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::group_queue::GroupQueue;
 use crate::group_table::GroupTable;
+use crate::pop::modes::{self, Modes};
 use crate::pop::order::{self, Orders};
 use crate::queue_locks::{Holders, QueueLocks};
 use crate::role::{Role, RoleState};
+use crate::static_topics::{self, StaticTopics};
 use crate::table_change::{Change, LoggedTable};
 use crate::topic_table::{SystemTopicOptions, TopicTable};
-use log::TableLog;
+use crate::users::Users;
+use log::{EntryName, TableLog};
+use progress::Progress;
 
 pub const TOPICS_FILE: &str = "topics.json";
 pub const GROUPS_FILE: &str = "subscriptionGroup.json";
 /// File under `config/` that says how many records the other table files include.
 pub const FILE: &str = "groupTables.json";
 /// A field with a number of records in the topic of table changes. In a leader's answer to a
-/// follower that copies a table: the records that the table includes. In a request that forwards a
-/// commit: the records that the follower has read.
+/// forwarded change of users: the records that have the change. In a request that forwards a commit:
+/// the records that the follower has read.
 pub(crate) const TABLES_AT: &str = "tablesAt";
 /// A field in a leader's answer to a forwarded question for an offset: the records that the
 /// follower must have read before it serves pulls. The offset may be of a topic that was deleted
@@ -47,6 +52,8 @@ pub(crate) const SET_BACK_AT: &str = "setBackAt";
 #[serde(default)]
 struct Saved {
     next: u64,
+    /// The group began with the tables in this broker's files when the log ended here.
+    founded: u64,
     /// The queue locks, because they have no file of their own.
     #[serde(skip_serializing_if = "Holders::is_empty")]
     locks: Holders,
@@ -58,6 +65,10 @@ pub struct Tables {
     pub offsets: ConsumerOffsets,
     pub orders: Orders,
     pub locks: QueueLocks,
+    pub modes: Modes,
+    pub static_topics: StaticTopics,
+    pub users: Users,
+    pub progress: Progress,
     pub old_offsets: OldOffsets,
     pub sent_back: SentBack,
     pub log: Mutex<TableLog>,
@@ -67,6 +78,12 @@ pub struct Tables {
     pub followed: AtomicU64,
     /// The greatest [`SET_BACK_AT`] that this follower was told.
     pub must_follow: AtomicU64,
+    /// A copy of [`TableLog::snapshot_due_at`] at a leader, for the dispatch.
+    pub snapshot_due_at: AtomicU64,
+    /// The number of records that the files included at the start.
+    pub in_files: u64,
+    /// Snapshots before this physical offset belong to an earlier group.
+    pub founded: u64,
     are_logged: bool,
     file: ConfigFile,
     saved: Mutex<Saved>,
@@ -81,6 +98,7 @@ impl Tables {
         settings: &Settings,
         trace_topic: Option<&str>,
         are_logged: bool,
+        users: Users,
         file: impl Fn(&'static str) -> ConfigFile,
         now: Millis,
     ) -> Result<Self, LoadError> {
@@ -97,8 +115,9 @@ impl Tables {
             timer_wheel: stored.timer_wheel_enable,
             light_queues: stored.enable_lmq,
         };
-        let topics = TopicTable::open(file(TOPICS_FILE), &system, now)?;
-        let groups = GroupTable::open(file(GROUPS_FILE), now)?;
+        let export = |name| file(name).exported(are_logged);
+        let topics = TopicTable::open(export(TOPICS_FILE), &system, now)?;
+        let groups = GroupTable::open(export(GROUPS_FILE), now)?;
 
         let step = u64::try_from(broker.consumer_offset_update_version_step).unwrap_or(1);
         let offsets = ConsumerOffsets::new(step, now);
@@ -118,27 +137,52 @@ impl Tables {
         let saved = file(FILE).load(json::from_trusted::<Saved>)?.unwrap_or_default();
         let locks = QueueLocks::default();
         if are_logged {
-            offsets.mark_loaded_local();
             locks.copy_from_master(&saved.locks);
         }
-        Ok(Self {
+        let tables = Self {
             topics,
             groups,
             offsets,
             orders: Orders::open(file(order::FILE))?,
             locks,
+            modes: Modes::open(export(modes::FILE))?,
+            static_topics: StaticTopics::open(
+                &broker.broker_name,
+                export(static_topics::FILE),
+                now,
+            )?,
+            users,
+            progress: Progress::default(),
             old_offsets: OldOffsets::open(file(after_loss::FILE))?,
             sent_back: SentBack::open(file(sent_back::FILE))?,
             log: Mutex::new(TableLog::from(saved.next)),
             mastered: AtomicU64::new(0),
             followed: AtomicU64::new(0),
             must_follow: AtomicU64::new(0),
+            snapshot_due_at: AtomicU64::new(u64::MAX),
+            in_files: saved.next,
+            founded: saved.founded,
             are_logged,
             file: file(FILE),
             saved: Mutex::new(saved),
             offsets_file,
             light_offsets_file,
-        })
+        };
+        if are_logged {
+            tables.logged().iter().for_each(|table| table.begin_journal());
+        }
+        Ok(tables)
+    }
+
+    /// A new group begins with this store, whose log ends at `end`. The files count then, because
+    /// RocketMQ or a broker without a group may have changed them.
+    pub fn found_group(&mut self, end: PhysicalOffset) -> Result<(), SaveError> {
+        let mut saved = lock(&self.saved);
+        if saved.founded != end.0 {
+            (self.founded, saved.founded) = (end.0, end.0);
+            self.file.save(|| json::to_vec(&*saved))?;
+        }
+        Ok(())
     }
 
     /// Whether changes of the tables are records in the log, which every replica applies in order.
@@ -148,20 +192,42 @@ impl Tables {
     }
 
     /// The tables that a group agrees on, in the order in which a record is applied.
-    fn logged(&self) -> [&dyn LoggedTable; 6] {
-        [&self.offsets, &self.topics, &self.groups, &self.orders, &self.locks, &self.old_offsets]
+    fn logged(&self) -> [&dyn LoggedTable; 10] {
+        [
+            &self.offsets,
+            &self.static_topics,
+            &self.topics,
+            &self.groups,
+            &self.orders,
+            &self.locks,
+            &self.modes,
+            &self.users,
+            &self.progress,
+            &self.old_offsets,
+        ]
     }
 
-    pub fn begin_journals(&self) {
-        self.logged().iter().for_each(|table| table.begin_journal());
+    /// All entries of all tables.
+    pub fn entry_names(&self) -> Vec<EntryName> {
+        let mut all = Vec::new();
+        for (table, logged) in self.logged().iter().enumerate() {
+            all.extend(logged.entry_names().into_iter().map(|name| EntryName { table, name }));
+        }
+        all
     }
 
-    pub fn end_journals(&self, confirmed: PhysicalOffset) {
-        self.logged().iter().for_each(|table| table.end_journal(confirmed));
+    pub fn note_entry(&self, entry: EntryName) {
+        self.logged()[entry.table].note_entry(&entry.name);
     }
 
     pub fn has_changes(&self) -> bool {
         self.logged().iter().any(|table| table.has_changes())
+    }
+
+    /// Whether this follower has entries that are in no record. A loss is no entry.
+    pub fn has_own_entries(&self) -> bool {
+        let [with_entries @ .., _loss] = self.logged();
+        with_entries.iter().any(|table| table.has_changes())
     }
 
     /// Whether topics or subscription groups have changes that are not in the log yet.
@@ -180,8 +246,8 @@ impl Tables {
         self.logged().iter().for_each(|table| table.put_back(&mut change));
     }
 
-    /// If topics change, `on_topics` gets the deleted ones, and must save the topics.
-    pub fn apply_logged(&self, mut change: Change, on_topics: impl Fn(Vec<String>)) {
+    /// If topics change, `on_topics` gets the deleted ones.
+    pub fn apply_logged(&self, mut change: Change, mut on_topics: impl FnMut(Vec<String>)) {
         for table in self.logged() {
             table.apply_logged(&mut change);
             if let Some(deleted) = change.deleted_topics.take() {
@@ -190,7 +256,7 @@ impl Tables {
         }
     }
 
-    /// Saves offsets and ordered pops. In a group, also saves the queue locks, and the position in
+    /// Saves offsets and ordered pops. In a group, also saves the other tables, and the position in
     /// the group's log that the tables are from.
     pub fn save_consumed(
         &self,
@@ -210,7 +276,12 @@ impl Tables {
         }
         self.orders.save()?;
         if self.are_logged {
-            let content = Saved { next, locks: self.locks.snapshot() };
+            self.topics.export()?;
+            self.groups.export()?;
+            self.modes.export()?;
+            self.static_topics.export()?;
+            self.users.export()?;
+            let content = Saved { next, founded: self.founded, locks: self.locks.snapshot() };
             let mut saved = lock(&self.saved);
             if *saved != content {
                 self.file.save(|| json::to_vec(&content))?;
@@ -237,7 +308,7 @@ impl Tables {
 
     /// How many records this follower has read.
     pub fn records_read(&self) -> u64 {
-        lock(&self.log).next()
+        self.followed.load(Ordering::SeqCst)
     }
 
     /// Whether this follower has not read all records that its leader has named in an answer.

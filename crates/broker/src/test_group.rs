@@ -140,11 +140,6 @@ impl TestGroup {
         self.is_up(nth) && self.at(nth).broker.is_master()
     }
 
-    /// The state version that the member's broker gave its tables when it last became master.
-    pub fn master_term(&self, nth: usize) -> i64 {
-        self.at(nth).broker.tables.topics.version().state_version
-    }
-
     /// The members that are up and could vote for this one.
     pub fn voters(&self, nth: usize) -> Vec<usize> {
         let own = self.members[nth].newest();

@@ -1,7 +1,8 @@
 //! The topics of the broker (Java: `TopicConfigManager`). The file is `topics.json`.
 //!
-//! Readers take no lock. A change is on the disk before its request is answered, because a topic
-//! with acknowledged messages must exist after a crash. Changes at the same time share one write.
+//! Readers take no lock. A change is in the file or in the log before its request is answered,
+//! because a topic with acknowledged messages must exist after a crash.
+//! Changes at the same time share one write.
 
 pub mod attributes;
 mod system;
@@ -16,13 +17,13 @@ use skua_protocol::body::{
 };
 use skua_protocol::names::AUTO_CREATE_TOPIC;
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, PhysicalOffset, QueueCount, QueueId, TooManyQueues, json};
+use skua_protocol::{Millis, QueueCount, QueueId, TooManyQueues, json};
 use skua_store::is_lmq;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::stats::TopicStats;
 use crate::swap_map::SwapMap;
-use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable, TableChanges};
+use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
 use attributes::{AttributeError, Attributes};
 
 pub use system::SystemTopicOptions;
@@ -62,6 +63,10 @@ pub struct TopicTable {
     /// The name servers know all changes up to this number.
     known: AtomicU64,
     file: ConfigFile,
+    /// A topic with batch queues has changed. The store's recovery reads these from the file.
+    must_save: AtomicBool,
+    /// The topics that follow from the configuration.
+    system: BTreeSet<String>,
     /// The counters of all light queues together. Nobody creates their topics.
     light: Option<Arc<TopicStats>>,
 }
@@ -104,6 +109,8 @@ impl TopicTable {
             has_changes: AtomicBool::new(false),
             known: AtomicU64::new(0),
             file,
+            must_save: AtomicBool::new(false),
+            system: system.topics().into_iter().map(|config| config.topic_name).collect(),
             light: system.light_queues.then(Arc::default),
         };
         for config in system.topics() {
@@ -186,8 +193,18 @@ impl TopicTable {
         let stats = self.get(&config.topic_name).map(|topic| topic.stats.clone());
         let name = config.topic_name.clone();
         let topic = Arc::new(Topic { config, stats: stats.unwrap_or_default(), change });
-        self.topics.insert(&name, topic.clone());
+        let old = self.topics.insert(&name, topic.clone());
+        if old.iter().chain([&topic]).any(|topic| topic.config.has_batch_queues()) {
+            self.must_save.store(true, Ordering::SeqCst);
+        }
         topic
+    }
+
+    /// Removes a topic without noting a change. Returns false if it does not exist.
+    fn drop_topic(&self, name: &str) -> bool {
+        let Some(old) = self.topics.remove(name) else { return false };
+        self.must_save.fetch_or(old.config.has_batch_queues(), Ordering::SeqCst);
+        true
     }
 
     /// Creates a topic for its first message, if the template permits that; else returns `None`.
@@ -219,7 +236,7 @@ impl TopicTable {
             };
             self.change(&mut changes, config, now)
         };
-        self.save()?;
+        self.changed()?;
         Ok(Some((created, true)))
     }
 
@@ -232,7 +249,7 @@ impl TopicTable {
     ) -> Result<(Arc<Topic>, bool), SaveError> {
         let (topic, changed) = self.ensure_unsaved(config, now);
         if changed {
-            self.save()?;
+            self.changed()?;
         }
         Ok((topic, changed))
     }
@@ -262,7 +279,7 @@ impl TopicTable {
         for config in configs {
             changed |= self.ensure_unsaved(config, now).1;
         }
-        if changed { self.save() } else { Ok(()) }
+        if changed { self.changed() } else { Ok(()) }
     }
 
     /// Lets consumers read so many queues of a topic. Creates the topic if it is missing.
@@ -272,7 +289,7 @@ impl TopicTable {
             None => TopicConfig::new(topic, queues, PERM_READ | PERM_WRITE),
         };
         self.change(&mut lock(&self.changes), config, now);
-        self.save()
+        self.changed()
     }
 
     /// Sets configurations. Their attributes are changes with signs. If one is wrong, none is set.
@@ -295,7 +312,7 @@ impl TopicTable {
                 self.change(&mut changes, config, now);
             }
         }
-        Ok(self.save()?)
+        Ok(self.changed()?)
     }
 
     /// Deletes a topic. Returns false if it does not exist.
@@ -304,13 +321,13 @@ impl TopicTable {
             let mut changes = lock(&self.changes);
             // The group may not know yet that the topic does not exist.
             self.note(&mut changes, topic);
-            if self.topics.remove(topic).is_none() {
+            if !self.drop_topic(topic) {
                 return Ok(false);
             }
             changes.unregistered.remove(topic);
             changes.version.bump(now);
         }
-        self.save()?;
+        self.changed()?;
         Ok(true)
     }
 
@@ -337,7 +354,7 @@ impl TopicTable {
             changed
         };
         if changed {
-            self.save()?;
+            self.changed()?;
         }
         Ok(changed)
     }
@@ -366,7 +383,7 @@ impl TopicTable {
             }
             changes.version = table.data_version;
         }
-        self.save()?;
+        self.changed()?;
         Ok(true)
     }
 
@@ -375,9 +392,11 @@ impl TopicTable {
         {
             let mut changes = lock(&self.changes);
             changes.version.state_version = state;
+            changes.journal.touch();
+            self.has_changes.store(!changes.journal.is_empty(), Ordering::Release);
             changes.version.bump(now);
         }
-        self.save()
+        self.changed()
     }
 
     /// The permission of the whole broker has changed, which changes how name servers see every
@@ -437,13 +456,25 @@ impl TopicTable {
     }
 
     pub fn save(&self) -> Result<(), SaveError> {
-        self.file.save(|| {
-            let snapshot = self.snapshot();
-            json::to_vec(&TopicsFile {
-                data_version: snapshot.data_version,
-                topic_config_table: snapshot.topic_config_table,
-            })
-        })
+        self.file.save(|| self.encode())
+    }
+
+    /// See [`ConfigFile::changed`].
+    pub fn changed(&self) -> Result<(), SaveError> {
+        if self.must_save.swap(false, Ordering::SeqCst) {
+            return self.save();
+        }
+        self.file.changed(|| self.encode())
+    }
+
+    /// See [`ConfigFile::export`].
+    pub fn export(&self) -> Result<(), SaveError> {
+        self.file.export(|| self.encode())
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let TopicConfigSerializeWrapper { data_version, topic_config_table, .. } = self.snapshot();
+        json::to_vec(&TopicsFile { data_version, topic_config_table })
     }
 }
 
@@ -497,14 +528,18 @@ pub fn queue_id(queue: i32) -> QueueId {
 
 impl LoggedTable for TopicTable {
     fn begin_journal(&self) {
-        let mut changes = lock(&self.changes);
-        changes.journal = Journal::of_whole_table();
-        self.for_each(|topic| self.note(&mut changes, &topic.config.topic_name));
+        lock(&self.changes).journal.begin();
     }
 
-    fn end_journal(&self, _: PhysicalOffset) {
-        lock(&self.changes).journal = Journal::default();
-        self.has_changes.store(false, Ordering::Release);
+    fn entry_names(&self) -> Vec<String> {
+        self.topics.names()
+    }
+
+    fn note_entry(&self, name: &str) {
+        let mut changes = lock(&self.changes);
+        if self.topics.contains(name) {
+            self.note(&mut changes, name);
+        }
     }
 
     fn has_changes(&self) -> bool {
@@ -512,46 +547,47 @@ impl LoggedTable for TopicTable {
     }
 
     fn take_changes(&self, change: &mut Change) {
-        let mut changes = lock(&self.changes);
+        let Changes { version, journal, .. } = &mut *lock(&self.changes);
         let config = |name: &str| self.topics.get(name).map(|topic| topic.config.clone());
-        let version = changes.version;
-        let taken = TableChanges::take(version, &mut changes.journal, CONFIGS_MAX, config);
-        self.has_changes.store(!changes.journal.is_empty(), Ordering::Release);
-        change.topics = taken.if_any();
+        change.topics = journal.take(*version, CONFIGS_MAX, config);
+        self.has_changes.store(!journal.is_empty(), Ordering::Release);
     }
 
     fn put_back(&self, change: &mut Change) {
-        let Some(taken) = &change.topics else { return };
-        let mut changes = lock(&self.changes);
-        changes.journal.put_back(taken);
-        self.has_changes.store(!changes.journal.is_empty(), Ordering::Release);
+        let journal = &mut lock(&self.changes).journal;
+        journal.put_back(change.topics.take());
+        self.has_changes.store(!journal.is_empty(), Ordering::Release);
     }
 
     fn apply_logged(&self, change: &mut Change) {
         let Some(logged) = change.topics.take() else { return };
         let mut changes = lock(&self.changes);
+        changes.journal.replaced_by(&logged);
+        self.has_changes.store(!changes.journal.is_empty(), Ordering::Release);
+        // Their queues stay, because only a record of the log deletes messages.
+        let mut unknown = logged.unknown(|| self.topics.names());
+        unknown.retain(|name| !self.system.contains(name));
+        let mut is_changed = changes.version != logged.version;
         let mut deleted = Vec::new();
-        self.for_each(|topic| {
-            let name = &topic.config.topic_name;
-            if logged.drops(name) {
-                deleted.push(name.clone());
-            }
-        });
         for (name, config) in logged.entries {
-            match config {
-                Some(config) => {
-                    changes.unregistered.insert(name.clone());
-                    self.put(TopicConfig { topic_name: name, ..config });
-                }
-                None => deleted.push(name),
+            let Some(config) = config else {
+                deleted.push(name);
+                continue;
+            };
+            let config = TopicConfig { topic_name: name, ..config };
+            if self.topics.get(&config.topic_name).is_none_or(|there| there.config != config) {
+                changes.unregistered.insert(config.topic_name.clone());
+                self.put(config);
+                is_changed = true;
             }
         }
-        for name in &deleted {
+        for name in deleted.iter().chain(&unknown) {
             changes.unregistered.remove(name);
-            self.topics.remove(name);
+            self.drop_topic(name);
+            is_changed = true;
         }
         changes.version = logged.version;
-        change.deleted_topics = Some(deleted);
+        change.deleted_topics = is_changed.then_some(deleted);
     }
 }
 

@@ -4,6 +4,7 @@
 //! valid when it is on the disk.
 
 pub mod copy;
+mod logged;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -54,26 +55,56 @@ pub enum ChangeError {
     Save(#[from] SaveError),
     #[error("users and rules would take {len} bytes, the limit is {FILE_LEN_MAX}")]
     TooLong { len: usize },
+    #[error(
+        "this member cannot read the newest users of its group, because it has other passwords in \
+         initAuthenticationUser or innerClientAuthenticationCredentials; set the earlier ones again, or \
+         let a member lead that has the newest users"
+    )]
+    OtherKey,
 }
 
 pub struct Users {
     acl_table: Arc<ArcSwap<AclTable>>,
     file: ConfigFile,
     changing: Mutex<copy::Recent>,
+    /// `None`: users do not travel between brokers.
+    seal: Option<copy::Seal>,
+    /// Locked after `changing`, and never during a write.
+    logged: Mutex<logged::State>,
 }
 
 impl Users {
-    pub fn open(file: ConfigFile, config: &AuthConfig) -> Result<Self, UsersError> {
+    pub fn open(
+        file: ConfigFile,
+        config: &AuthConfig,
+        seal: Option<copy::Seal>,
+    ) -> Result<Self, UsersError> {
         let acl_table = file.load(AclTable::from_json)?.unwrap_or_default();
-        let users = Self { acl_table: Arc::default(), file, changing: Mutex::default() };
+        let users = Self {
+            acl_table: Arc::default(),
+            file,
+            changing: Mutex::default(),
+            seal,
+            logged: Mutex::default(),
+        };
         users.acl_table.store(Arc::new(acl_table));
-        let stored = users.acl_table.load_full();
-        let with_own = with_own((*stored).clone(), config)?;
-        warn_of_passwords(&stored, &configured_users(config)?);
-        if with_own.to_json() != stored.to_json() {
-            users.keep(with_own)?;
-        }
+        warn_of_passwords(&users.acl_table.load(), &configured_users(config)?);
         Ok(users)
+    }
+
+    /// Adds the users in the configuration, if they do not exist.
+    pub fn add_configured(&self, config: &AuthConfig) -> Result<(), UsersError> {
+        let stored = self.acl_table.load_full();
+        let with_own = with_own((*stored).clone(), config)?;
+        if with_own.differences(&stored).next().is_some() {
+            self.change(|_| Ok(with_own))?;
+        }
+        Ok(())
+    }
+
+    /// The key for users that travel between brokers. `None` if each broker has its own users.
+    pub fn seal(&self) -> Option<&copy::Seal> {
+        self.seal.as_ref()
     }
 
     /// The users and rules as they are now.
@@ -81,13 +112,23 @@ impl Users {
         &self.acl_table
     }
 
+    /// Makes a change that follows from the configuration.
     pub fn change(
         &self,
         change: impl FnOnce(&AclTable) -> Result<AclTable, AclTableError>,
     ) -> Result<(), ChangeError> {
         let _changing = lock(&self.changing);
         let acl_table = change(&self.acl_table.load())?;
+        lock(&self.logged)
+            .configured
+            .extend(acl_table.differences(&self.acl_table.load()).cloned());
         self.keep(acl_table)
+    }
+
+    /// See [`ConfigFile::export`].
+    pub fn export(&self) -> Result<(), SaveError> {
+        let _changing = lock(&self.changing);
+        self.file.export(|| self.acl_table.load().to_json())
     }
 
     fn keep(&self, acl_table: AclTable) -> Result<(), ChangeError> {
@@ -216,7 +257,8 @@ mod tests {
     use crate::files::tests::MemoryFiles;
 
     fn open(files: &Arc<MemoryFiles>, config: &AuthConfig) -> Result<Users, UsersError> {
-        Users::open(ConfigFile::new(files.clone(), FILE), config)
+        let users = Users::open(ConfigFile::new(files.clone(), FILE), config, None)?;
+        users.add_configured(config).map(|()| users)
     }
 
     fn with_first(text: &str) -> AuthConfig {

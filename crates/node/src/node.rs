@@ -92,7 +92,7 @@ impl Node {
         }
         let settings = Arc::new(settings);
         let is_slave = settings.store.broker_role == BrokerRole::Slave && group.is_none();
-        let OpenedStore { store, name_servers, copies, replica_set } =
+        let OpenedStore { store, name_servers, copies, replica_set, is_new } =
             open_store(runtime, &settings, group.as_ref(), &address).await?;
 
         let client = runtime.client();
@@ -136,7 +136,7 @@ impl Node {
             settings: settings.clone(),
             store: store.clone(),
             runtime: outbound.clone(),
-            replica_set: ReplicaSetOptions::of(&settings),
+            replica_set: ReplicaSetOptions { is_new, ..ReplicaSetOptions::of(&settings) },
             replicas: replicas.clone(),
             address: store_host,
             broker_addr: address.clone(),
@@ -333,6 +333,8 @@ struct OpenedStore {
     copies: Arc<Copies>,
     /// `None` in a Raft group.
     replica_set: Option<Arc<ReplicaSet>>,
+    /// The store has not been in its Raft group before.
+    is_new: bool,
 }
 
 /// Does what the last run has requested, and opens the store. Damage is healed from other brokers.
@@ -364,6 +366,7 @@ async fn open_store(
     if settings.broker.enable_controller_mode {
         Member::prepare(runtime, &mut options, settings);
     }
+    let is_new = group.is_some() && options.void_from.is_none();
     let ends_at = refill::truncation_at_start(disk, &root, is_slave)?;
     options.ends_at = ends_at;
     let store = match copies.open_store(options).await {
@@ -376,7 +379,7 @@ async fn open_store(
     if ends_at.is_some() {
         refill::truncation_done(disk, &root)?;
     }
-    Ok(OpenedStore { store, name_servers, copies, replica_set })
+    Ok(OpenedStore { store, name_servers, copies, replica_set, is_new })
 }
 
 /// Runs the broker's timed work at each of its deadlines, and when the broker asks for it.

@@ -105,6 +105,15 @@ impl BrokerRuntime for OutboundCalls {
         self.epoch_log.as_ref().is_none_or(|log| log.has_lease())
     }
 
+    fn confirm_master(&self) -> BoxFuture<bool> {
+        let Some(log) = self.epoch_log.clone() else { return Box::pin(std::future::ready(true)) };
+        Box::pin(log.confirm_master())
+    }
+
+    fn follows_java(&self) -> bool {
+        self.epoch_log.as_ref().is_some_and(|log| log.follows_java())
+    }
+
     fn epochs(&self) -> Option<Epochs> {
         self.epoch_log.as_ref().map(|log| log.epochs())
     }

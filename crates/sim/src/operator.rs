@@ -336,7 +336,12 @@ impl Operator {
         }
         let (offset, file) = (world.below(used) as usize, path.display().to_string());
         let is_delivery_time = file.contains(SCHEDULE_TOPIC) && offset % 20 >= 12;
-        let can_heal = !matches!(&*kind, "config" | "timerwheel" | "timerlog") && !is_delivery_time;
+        let is_logged = self.cluster.plan.brokers == Brokers::Group
+            && ["/topics", "/subscriptionGroup", "/consumerOffset", "/auth", "/delayOffset"]
+                .iter()
+                .any(|table| file.contains(table));
+        let can_heal = is_logged
+            || !matches!(&*kind, "config" | "timerwheel" | "timerlog") && !is_delivery_time;
         self.note(What::BitFlips { machine: machine.name.clone(), file, offset, can_heal });
         self.has_flipped_bit.set(true);
         match world.pick(&[None, None, Some(Crash::Process)]) {

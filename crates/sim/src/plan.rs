@@ -405,7 +405,9 @@ impl Plan {
             Brokers::Group => Copies::Majority,
         };
         let tables_kept = match self.brokers {
-            Brokers::Single | Brokers::Proxied => vec![Table::Topics, Table::Groups, Table::Users],
+            Brokers::Single | Brokers::Proxied | Brokers::Group => {
+                vec![Table::Topics, Table::Groups, Table::Users]
+            }
             Brokers::Controlled => Vec::new(),
             _ => vec![Table::Topics, Table::Groups],
         };

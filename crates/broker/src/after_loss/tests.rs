@@ -23,6 +23,7 @@ const SEEDS: u64 = 50;
 fn on(seed: u64, conf: &str) -> TestBroker {
     let test = TestBroker::on(SimDisk::new(seed), conf, START);
     test.create_topic(TopicConfig::new("T", 1, 6));
+    test.broker.tables.topics.save().expect("the disk is good");
     test.request(&pull(0));
     test
 }

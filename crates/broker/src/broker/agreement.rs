@@ -1,12 +1,16 @@
-//! Table changes in the log of a group that elects its master. The group agrees on consumer
-//! offsets, topics, subscription groups, ordered pops and queue locks in the same way as on
-//! messages. An answer that depends on them waits until the group has agreed.
+//! Table changes in the log of a group that elects its master. The group agrees on its tables
+//! in the same way as on messages. An answer that depends on them waits until the group has agreed.
 //!
 //! The leader writes the changes to a topic of its own, many changes in one record ([`Change`]).
 //! Followers read the topic and apply the changes to their own tables. A new leader has every
 //! record that the group agreed on, and reads to the end before it leads. [`TableLog`] has
 //! the rules.
+//!
+//! The log also has a [`Snapshot`] of all tables, and does not expire from there on. So a member with
+//! the log has the whole state. It restores its tables from there after a start and after it has led,
+//! because its files can be damaged and its own changes can be lost.
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
@@ -18,14 +22,14 @@ use skua_store::{AppendError, Epoch, ReadLimits, ReadStatus, Store, Unconfirmed}
 
 use super::queues::TopicQueues;
 use super::scheduler::{GATHER_MS, Scheduler};
-use super::slave::SlaveState;
 use crate::clock::Clock;
+use crate::delay::DelayLevels;
 use crate::deleted_topics::{DeletedTopics, Deletions};
 use crate::identity::Identity;
-use crate::role::RoleState;
-use crate::table_change::{Change, LoggedTable};
+use crate::role::{LeadError, RoleState};
+use crate::table_change::{Change, LoggedTable, Snapshot};
 use crate::tables::Tables;
-use crate::tables::log::{Step, TableLog};
+use crate::tables::log::{Draft, Lens, Source, Step, TableLog};
 use crate::transaction::WorkError;
 
 pub const QUEUE: QueueId = QueueId(0);
@@ -38,7 +42,13 @@ pub const WAIT_MS: i64 = 2_500;
 const HAND_OVER_MS: i64 = 5_000;
 
 /// Most records in one read.
-const RECORDS_READ: u32 = 32;
+const RECORDS_READ: u64 = 32;
+
+/// The entries of a snapshot that are written at a time. Answers wait meanwhile.
+const SNAPSHOT_ENTRIES: usize = 1000;
+
+/// The shortest time between two restores of a follower that has entries of its own.
+const OWN_ENTRIES_MS: i64 = 5_000;
 
 /// Facts about tables in an answer, beside the changes of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +89,7 @@ pub(crate) struct Agreement<'a> {
     pub(super) tables: &'a Tables,
     pub(super) store: &'a Store,
     pub(super) deleted_topics: &'a DeletedTopics,
-    pub(super) slave_state: &'a SlaveState,
+    pub(super) delay: &'a DelayLevels,
     pub(super) identity: &'a Identity,
     pub(super) role: &'a RoleState,
     pub(super) clock: &'a Clock,
@@ -175,7 +185,8 @@ impl Agreement<'_> {
     fn append_changes(&self, log: &mut TableLog, now: Millis) -> Result<(), NotLogged> {
         let mut is_first = true;
         while std::mem::take(&mut is_first) || self.tables.has_changes() {
-            let change = self.tables.take_changes(log.next());
+            let mut change = self.tables.take_changes(log.next());
+            change.snapshot = log.snapshot_for_record(!self.tables.has_changes());
             let sets_back = change.offsets.sets_back();
             let body = json::to_vec(&change);
             let record = NewRecord {
@@ -192,6 +203,7 @@ impl Agreement<'_> {
                         );
                         return Err(NotLogged::Lost);
                     }
+                    log.wrote(change.snapshot, body.len() as u64);
                     let topics = change.topics.into_iter().flat_map(|topics| topics.entries);
                     let deleted = topics.filter(|(_, config)| config.is_none());
                     let end = receipt.physical_offset.0;
@@ -207,13 +219,8 @@ impl Agreement<'_> {
             }
         }
         log.has_all();
+        self.scheduler.wake_to_save_offsets(now);
         Ok(())
-    }
-
-    /// How many records the tables of this leader include at least.
-    pub(crate) fn tables_written(&self) -> Option<u64> {
-        let log = lock(&self.tables.log);
-        log.leads(self.store.epoch()).then(|| log.next())
     }
 
     /// Whether an offset was set back in a record that a follower has not read, if it has read
@@ -230,30 +237,12 @@ impl Agreement<'_> {
         }
     }
 
-    /// Applies a copy of the master's table. In a group the copy includes `at` records. It is
-    /// ignored if this follower has read more, because it would undo them.
-    pub(crate) fn take_copy<E>(
-        &self,
-        at: Option<u64>,
-        take: impl FnOnce() -> Result<(), E>,
-    ) -> Result<(), E> {
-        if !self.tables.are_logged() {
-            return take();
-        }
-        let mut log = lock(&self.tables.log);
-        log.copied(at.unwrap_or(0));
-        self.slave_state.set_old_queues(log.is_behind_copy());
-        if at.is_some_and(|at| log.takes_copy(at)) && !self.role.is_master() {
-            take()
-        } else {
-            Ok(())
-        }
-    }
-
     /// A record of table changes can be read. Followers apply it at once.
     pub(crate) fn tables_arrived(&self) {
-        if !self.role.is_master() {
-            let now = self.clock.now();
+        let now = self.clock.now();
+        if self.role.is_master() {
+            self.scheduler.wake_to_log_tables(now);
+        } else {
             self.clock.log_tables.set(now);
             self.clock.wake_at(now);
         }
@@ -264,7 +253,34 @@ impl Agreement<'_> {
         if !self.tables.are_logged() {
             return None;
         }
+        if self.role.is_master() {
+            self.tables.progress.sample(self.delay, self.store);
+            if self.tables.has_changes() {
+                self.scheduler.wake_to_log_tables(now);
+            }
+        } else {
+            self.drop_own_entries(self.clock.monotonic(now));
+        }
         self.clock.log_tables.run_due(GATHER_MS, now, || self.write_or_follow_tables(now))
+    }
+
+    /// Clients create groups at a follower, too, and a slow request can end after a change of roles.
+    /// Such entries are dropped unless the leader's records bring them.
+    fn drop_own_entries(&self, now: Millis) {
+        let mut log = lock(&self.tables.log);
+        let since = log.differs_since.take().unwrap_or(now);
+        if log.source != Source::Log
+            || log.leads(self.store.epoch())
+            || !self.tables.has_own_entries()
+        {
+            return;
+        }
+        if now.since(since) < OWN_ENTRIES_MS {
+            log.differs_since = Some(since);
+        } else {
+            log.source = Source::Unchecked;
+            self.tables_arrived();
+        }
     }
 
     fn write_or_follow_tables(&self, now: Millis) {
@@ -273,61 +289,183 @@ impl Agreement<'_> {
             // A master that has lost its leadership must not apply the records of its successor
             // yet.
             if !self.role.is_master() {
-                self.follow_tables(&mut log);
+                self.follow_tables(&mut log, self.tables.in_files);
             }
-        } else {
-            // Read the end first. If this broker still leads after that, the records before the end
-            // are its own or older.
-            let max = self.store.max_offset(TABLES_TOPIC, QUEUE).map_or(0, |max| max.0);
-            if log.leads(self.store.epoch()) {
-                self.keep_deletions(log.agreed_up_to(max));
+            return;
+        }
+        // Read the end first. If this broker still leads after that, the records before the end
+        // are its own or older.
+        let max = self.records();
+        if log.leads(self.store.epoch()) {
+            self.keep_deletions(log.agreed_up_to(max));
+            self.keep_snapshot(&log);
+        }
+        if !self.role.is_master() {
+            return;
+        }
+        let due_at = log.snapshot_due_at(self.store.commit_log_file_size());
+        self.tables.snapshot_due_at.store(due_at, Ordering::Relaxed);
+        if log.draft.is_none() && self.store.appended().0 >= due_at {
+            // The list takes long, and answers need the lock. Later changes are in later records.
+            let (snapshot, epoch) = (self.next_snapshot(&log), self.store.epoch());
+            drop(log);
+            let left = self.tables.entry_names();
+            log = lock(&self.tables.log);
+            if !log.leads(epoch) {
+                return;
             }
-            if self.role.is_master()
-                && self.tables.has_changes()
-                && let Err(cause) = self.append_changes(&mut log, now)
-            {
-                tracing::warn!(%cause, "table changes are not in the log yet");
-                drop(log);
-                self.scheduler.wake_to_log_tables(now);
-            }
+            log.draft = Some(Draft { snapshot, len: 0, left });
+        }
+        if let Some(Draft { left, .. }) = &mut log.draft {
+            let some = left.drain(left.len().saturating_sub(SNAPSHOT_ENTRIES)..);
+            some.for_each(|entry| self.tables.note_entry(entry));
+        }
+        if (self.tables.has_changes() || log.draft.is_some())
+            && let Err(cause) = self.append_changes(&mut log, now)
+        {
+            tracing::warn!(%cause, "table changes are not in the log yet");
+            self.scheduler.wake_to_log_tables(now);
         }
     }
 
-    /// Applies all records that can be read.
-    fn follow_tables(&self, log: &mut TableLog) {
-        let bounds = || {
-            let min = self.store.min_offset(TABLES_TOPIC, QUEUE).map_or(0, |min| min.0);
-            (min, self.store.max_offset(TABLES_TOPIC, QUEUE).map_or(0, |max| max.0))
-        };
-        let (min, max) = bounds();
+    /// A snapshot that begins with the next record.
+    fn next_snapshot(&self, log: &TableLog) -> Snapshot {
+        Snapshot { from: log.next(), position: self.store.appended().0 }
+    }
+
+    /// Keeps the newest snapshot from expiring.
+    fn keep_snapshot(&self, log: &TableLog) {
+        self.store.keep_from(log.needed_from().map_or(self.store.dispatched(), PhysicalOffset));
+    }
+
+    /// The number of records that the group has agreed on, as far as this broker can read them.
+    fn records(&self) -> u64 {
+        self.store.max_offset(TABLES_TOPIC, QUEUE).map_or(0, |max| max.0)
+    }
+
+    /// Takes the tables from the log at a start.
+    pub(super) fn open_tables(&self) {
+        if !self.tables.are_logged() {
+            return;
+        }
+        let mut log = lock(&self.tables.log);
+        self.keep_snapshot(&log);
+        if self.records() >= self.tables.in_files {
+            self.follow_tables(&mut log, 0);
+        }
+    }
+
+    /// Applies all records that can be read. Tables that may differ from the log are then restored,
+    /// unless there are fewer than `least` records, because the files would be newer.
+    fn follow_tables(&self, log: &mut TableLog, least: u64) {
+        let min = self.store.min_offset(TABLES_TOPIC, QUEUE).map_or(0, |min| min.0);
+        let max = self.records();
         if log.bound(min, max) {
             // The missing records may have set offsets back.
             self.tables.offsets.forget_local();
         }
-        let mut took = false;
-        while log.next() < max {
-            let limits = ReadLimits { max_messages: RECORDS_READ };
-            let from = log.next() as i64;
-            let read = self.store.read(TABLES_TOPIC, QUEUE, from, limits, &mut |_| true);
-            let messages = match read.status {
-                ReadStatus::Found => Message::decode_all(&read.body),
-                status => {
-                    tracing::warn!(from, ?status, "records of table changes cannot be read");
-                    break;
-                }
-            };
-            match messages {
-                Ok(messages) => messages.iter().for_each(|message| self.follow_record(message)),
-                Err(cause) => tracing::error!(from, %cause, "records of table changes are skipped"),
-            }
-            took = true;
-            log.took(read.next_offset.max(from + 1) as u64);
+        let (from, mut has_new_topics) = (log.next(), false);
+        let (next, is_intact) = self.read_records(from..max, |change, message| {
+            log.read(change.snapshot, message.body.len() as u64);
+            has_new_topics |= self.follow_record(change, message);
+        });
+        log.took(next);
+        if !is_intact {
+            log.source = Source::Unchecked;
         }
-        self.tables.followed.store(log.next(), Ordering::SeqCst);
-        if took {
-            self.slave_state.set_old_queues(log.is_behind_copy());
+        let restores = log.source == Source::Unchecked && next >= least.max(1);
+        if restores {
+            has_new_topics |= self.restore(log, min);
+        }
+        self.tables.followed.store(next, Ordering::SeqCst);
+        if has_new_topics {
+            if let Err(error) = self.tables.topics.changed() {
+                tracing::error!(%error, "topics from the group's log are not saved");
+            }
+            self.queues.tell_store_topic_kinds();
+            drop(self.scheduler.register_topics());
+        }
+        if log.source == Source::Log {
+            self.tables.progress.publish(self.delay, self.store, self.clock.now());
+        }
+        if restores || next > from {
             self.scheduler.wake_to_save_offsets(self.clock.now());
         }
+    }
+
+    /// Replaces the tables by the newest snapshot and the records after it. The queue begins at `min`.
+    /// Returns true if topics have changed. Does nothing if a record cannot be read yet.
+    fn restore(&self, log: &mut TableLog, min: u64) -> bool {
+        let (next, mut named) = (log.next(), None);
+        // The last records may be void.
+        for at in (min..next).rev() {
+            if self.read_records(at..at + 1, |change, _| named = Some(change.snapshot)).0 == at {
+                return false;
+            }
+            if named.is_some() {
+                break;
+            }
+        }
+        let snapshot = named.flatten().filter(|it| it.position >= self.tables.founded);
+        let (mut whole, mut lens, mut is_read) = (Change::whole(), Lens::default(), false);
+        if let Some(Snapshot { from, .. }) = snapshot.filter(|it| (min..next).contains(&it.from)) {
+            let (end, is_intact) = self.read_records(from..next, |change, message| {
+                lens.replay += message.body.len() as u64;
+                if lens.snapshot == 0 && change.snapshot == snapshot {
+                    lens.snapshot = lens.replay;
+                }
+                whole.add(change);
+            });
+            if end < next {
+                return false;
+            }
+            is_read = is_intact;
+        }
+        let is_first = log.kept_snapshot().is_none();
+        log.restored(snapshot, is_read.then_some(lens));
+        self.keep_snapshot(log);
+        let mut has_new_topics = false;
+        if is_read {
+            self.tables.apply_logged(whole, |_| has_new_topics = true);
+            if is_first {
+                tracing::info!(
+                    bytes = lens.replay,
+                    "the tables are taken from the group's log; changes by hand in config/ do not count"
+                );
+            }
+        }
+        has_new_topics
+    }
+
+    /// Gives the valid records in `range` to `visit`. Returns the offset of the first record that it
+    /// could not reach, and false if it has skipped a damaged one.
+    fn read_records(
+        &self,
+        range: Range<u64>,
+        mut visit: impl FnMut(Change, &Message),
+    ) -> (u64, bool) {
+        let (mut from, mut parsed) = (range.start, 0);
+        while from < range.end {
+            let limits = ReadLimits { max_messages: (range.end - from).min(RECORDS_READ) as u32 };
+            let read = self.store.read(TABLES_TOPIC, QUEUE, from as i64, limits, &mut |_| true);
+            if read.status != ReadStatus::Found && read.next_offset <= from as i64 {
+                tracing::warn!(from, status = ?read.status, "records of table changes cannot be read");
+                break;
+            }
+            for message in Message::decode_all(&read.body).unwrap_or_default() {
+                let Ok(change) = json::from_trusted::<Change>(&message.body) else { continue };
+                parsed += 1;
+                if change.at as i64 == message.queue_offset {
+                    visit(change, &message);
+                }
+            }
+            from = (read.next_offset as u64).clamp(from + 1, range.end);
+        }
+        let skipped = (from - range.start).saturating_sub(parsed);
+        if skipped > 0 {
+            tracing::error!(skipped, before = from, "damaged records of table changes are skipped");
+        }
+        (from, skipped == 0)
     }
 
     /// Saves deletions that the group has agreed on, so that rebuilt queues lack their messages.
@@ -339,24 +477,16 @@ impl Agreement<'_> {
         }
     }
 
-    fn follow_record(&self, message: &Message) {
-        let change = match json::from_trusted::<Change>(&message.body) {
-            Ok(change) => change,
-            Err(cause) => {
-                let at = message.queue_offset;
-                tracing::error!(at, %cause, "a record of table changes is skipped");
-                return;
-            }
-        };
-        if change.at as i64 != message.queue_offset {
-            return;
-        }
+    /// Returns true if topics have changed.
+    fn follow_record(&self, change: Change, message: &Message) -> bool {
         if let Some(loss) = change.loss {
             // The records that this follower waits for may be lost.
             self.tables.must_follow.store(0, Ordering::SeqCst);
             self.tables.old_offsets.follow_loss(loss, self.clock.now());
         }
+        let mut has_new_topics = false;
         self.tables.apply_logged(change, |deleted| {
+            has_new_topics = true;
             let end = PhysicalOffset(message.physical_offset as u64);
             self.keep_deletions(deleted.iter().map(|topic| (topic.clone(), end.0)).collect());
             for topic in deleted {
@@ -366,33 +496,42 @@ impl Agreement<'_> {
                     tracing::error!(%topic, %error, "the queues of a deleted topic are not empty");
                 }
             }
-            if let Err(error) = self.tables.topics.save() {
-                tracing::error!(%error, "topics from the group's log are not saved");
-            }
-            self.queues.tell_store_topic_kinds();
-            drop(self.scheduler.register_topics());
         });
+        has_new_topics
     }
 
     /// This broker becomes leader. Applies the whole log, and records its own changes from now on.
-    pub(crate) fn lead_tables(&self) {
+    pub(crate) fn lead_tables(&self) -> Result<(), LeadError> {
         if !self.tables.are_logged() {
-            return;
+            return Ok(());
         }
         let mut log = lock(&self.tables.log);
         // Read the epoch first. If this broker loses and regains leadership meanwhile, it has not
         // read the records in between.
         let epoch = self.store.epoch();
-        self.follow_tables(&mut log);
+        self.follow_tables(&mut log, 0);
+        if self.tables.has_own_entries() || log.source == Source::Files {
+            log.source = Source::Unchecked;
+            self.follow_tables(&mut log, 0);
+        }
+        if log.next() < self.records() || log.source == Source::Unchecked && log.next() > 0 {
+            return Err(LeadError::Tables);
+        }
         log.lead(epoch);
         self.tables.must_follow.store(0, Ordering::SeqCst);
         self.tables.mastered.store(epoch.map_or(0, |epoch| epoch.0), Ordering::SeqCst);
-        // Write all entries to the log. Some may be in no log, because this broker accepted them
-        // when it led before, or copied them from a leader that is gone. Followers delete entries
-        // that are missing, because the group never agreed on those.
-        self.tables.begin_journals();
+        self.tables.offsets.lead();
+        if self.tables.users.lead() || log.source != Source::Log {
+            tracing::info!("the tables of this broker become those of its group");
+            // All entries are noted at once, so that no answer comes before the group has them.
+            log.draft =
+                Some(Draft { snapshot: self.next_snapshot(&log), len: 0, left: Vec::new() });
+            self.tables.progress.sample(self.delay, self.store);
+            self.tables.entry_names().into_iter().for_each(|entry| self.tables.note_entry(entry));
+        }
         drop(log);
         self.scheduler.wake_to_log_tables(self.clock.now());
+        Ok(())
     }
 
     /// Writes all changes to the log now. Returns false if that fails.
@@ -428,7 +567,10 @@ impl Agreement<'_> {
         let mut log = lock(&self.tables.log);
         log.give_up();
         self.tables.mastered.store(0, Ordering::SeqCst);
-        self.tables.end_journals(self.store.confirmed());
+        self.tables.snapshot_due_at.store(u64::MAX, Ordering::Relaxed);
+        self.tables.followed.store(log.next(), Ordering::SeqCst);
+        self.tables.offsets.follow(self.store.confirmed());
+        self.tables.locks.follow();
         drop(log);
         self.tables_arrived();
     }

@@ -9,7 +9,7 @@ use skua_ha::Replicas;
 use skua_store::{ConfigFiles, DiskError, Store};
 
 use crate::delay::DelayLevelError;
-use crate::files::{ConfigFile, Files, LoadError};
+use crate::files::{ConfigFile, Files, LoadError, SaveError};
 use crate::pop::modes;
 use crate::replica_set::ReplicaSetOptions;
 use crate::runtime::BrokerRuntime;
@@ -41,6 +41,8 @@ pub struct BrokerOptions {
 pub enum OpenError {
     #[error(transparent)]
     File(#[from] LoadError),
+    #[error(transparent)]
+    Save(#[from] SaveError),
     #[error(transparent)]
     DelayLevels(#[from] DelayLevelError),
     #[error(transparent)]

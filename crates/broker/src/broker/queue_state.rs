@@ -85,7 +85,6 @@ pub(crate) fn encode(
             }));
         }
     }
-    // The members of a group read the deletions from its log, in order with the offsets.
-    let deleted_topics = if tables.are_logged() { Deletions::new() } else { deleted.all() };
+    let deleted_topics = deleted.all();
     Ok(json::to_vec(&QueueState { orders, locks, ended, deleted_topics, loss: None }))
 }

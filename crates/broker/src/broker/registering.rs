@@ -29,8 +29,14 @@ impl Broker {
         let broker = &settings.broker;
         let (perm, compressed) = (broker.broker_permission, broker.compressed_register);
         let id = self.role().id();
-        let mut registration =
-            self.identity.registration(id, version, topics, &self.static_topics, perm, compressed);
+        let mut registration = self.identity.registration(
+            id,
+            version,
+            topics,
+            &self.tables.static_topics,
+            perm,
+            compressed,
+        );
         if let Some(timeout_ms) = self.slave_state.acting_timeout_ms {
             registration.header.enable_acting_master = Some(true);
             registration.header.heartbeat_timeout_millis = Some(timeout_ms);

@@ -14,7 +14,6 @@ use super::Broker;
 use super::slave::SlaveView;
 use crate::deleted_topics::EmptyError;
 use crate::files::SaveError;
-use crate::tables::TABLES_AT;
 use crate::tables::Tables;
 
 /// Why a slave did not create the topics of its newest messages.
@@ -26,11 +25,6 @@ pub enum AdoptError {
     Save(#[from] SaveError),
     #[error(transparent)]
     Empty(#[from] EmptyError),
-}
-
-/// How many records of the group's log the table in this answer includes.
-pub fn copied_at(answer: &Command) -> Option<u64> {
-    answer.fields.get(TABLES_AT)?.parse().ok()
 }
 
 /// A field for slaves of Skua that copy a table. The request asks for the end of the master's log,
@@ -46,13 +40,6 @@ pub fn log_end(answer: &Command) -> Option<u64> {
 pub const ENDED_QUEUES: &str = "endedQueues";
 
 impl Broker {
-    /// Whether this broker has dispatched everything before `end` of its master's log. In a group
-    /// that elects its master this is always true, because the leader only reports what the group
-    /// has agreed on, and every new leader has that.
-    pub fn has_log(&self, end: u64) -> bool {
-        self.tables.are_logged() || self.store.dispatched().0 >= end
-    }
-
     /// The names of all topics, including the system's.
     pub fn topic_names(&self) -> Vec<String> {
         self.tables
@@ -71,18 +58,13 @@ impl Broker {
                 .wrapping_add(version.timestamp as u64)
         };
         let Tables { offsets, orders, locks, .. } = &self.tables;
-        let configs = self.pop.modes.changes().wrapping_add(self.users.version() as u64);
-        // Slaves need not copy what is in the log.
-        let (offsets, queues) = if self.tables.are_logged() {
-            (0, 0)
-        } else {
-            let queues = orders.changes().wrapping_add(locks.changes());
-            (offsets.changes(), queues.wrapping_add(self.deleted_topics.changes()))
-        };
+        let configs = self.tables.modes.changes().wrapping_add(self.tables.users.version() as u64);
+        let queues = orders.changes().wrapping_add(locks.changes());
+        let queues = queues.wrapping_add(self.deleted_topics.changes());
         Versions {
             topics: number(self.tables.topics.version()),
             groups: number(self.tables.groups.version()),
-            offsets,
+            offsets: offsets.changes(),
             delays: self.delay.changes(),
             others: configs.wrapping_add(queues),
         }

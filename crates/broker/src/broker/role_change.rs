@@ -104,6 +104,7 @@ impl Broker {
         let _running = lock(&self.clock.running);
         self.store.set_timer_delivers(false);
         self.transactions.shutdown(&self.transaction_context(), now);
+        self.tables.progress.sample(&self.delay, &self.store);
         self.agreement().log_tables(now);
         self.store.become_copy()
     }
@@ -155,7 +156,7 @@ impl Broker {
         if dispatched < appended {
             return Err(LeadError::Behind { appended, dispatched });
         }
-        self.agreement().lead_tables();
+        self.agreement().lead_tables()?;
         // Deletions that the log has not reached are lost with the old master's last records.
         let reached = self.deleted_topics.reached(PhysicalOffset(appended));
         if let Err(error) = self.queues().take_deletions(reached) {
@@ -214,14 +215,15 @@ impl Broker {
             self.role.note_loss();
         }
         self.store.set_timer_delivers(false);
-        if self.replica_set.has_elections && !self.tables.are_logged() {
+        self.agreement().yield_tables();
+        if self.replica_set.has_elections {
             // An operator may have set offsets back at the new master meanwhile.
             self.tables.offsets.keep_local_commits();
         } else {
             self.tables.offsets.become_slave();
         }
         self.role.set(Role::Slave(id), |next| next.holds_epoch = false);
-        self.agreement().yield_tables();
+        self.agreement().tables_arrived();
         drop(self.scheduler().register_all());
         self.runtime.wake(now);
         tracing::info!(id, was_master = was == Role::Master, "this broker is a slave now");

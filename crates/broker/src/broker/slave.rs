@@ -93,8 +93,7 @@ impl Slave<'_> {
             return false;
         }
         // A dead master will not name its deletions any more, and consumers need this slave then.
-        let will_know = self.sees_master() || self.tables.are_logged();
-        will_know && self.slave_state.queues_are_old.load(Ordering::Relaxed)
+        self.sees_master() && self.slave_state.queues_are_old.load(Ordering::Relaxed)
             || self.tables.lacks_records()
             || self.deleted_topics.is_pending(topic, self.store.min_physical_offset())
     }

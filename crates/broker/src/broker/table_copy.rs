@@ -1,11 +1,8 @@
 //! Applies the tables that a slave has copied from its master, and passes its commits back.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
-use skua_protocol::body::{
-    ConsumerOffsets, SubscriptionGroupTable, TimerMetrics, TopicConfigSerializeWrapper,
-};
+use skua_protocol::body::{ConsumerOffsets, TimerMetrics, TopicConfigSerializeWrapper};
 use skua_protocol::json::{self, JsonError};
 use skua_protocol::names::{HALF_TOPIC, SCHEDULE_TOPIC, SystemTopics, TIMER_TOPIC};
 use skua_protocol::properties::{REAL_QID, REAL_TOPIC};
@@ -14,7 +11,6 @@ use skua_protocol::request::UpdateConsumerOffset;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, TopicQueue};
 use skua_store::{DiskError, EndedQueue, Store, TimerCheckpoint};
 
-use super::agreement::Agreement;
 use super::deletion::deleted_by;
 use super::queue_state::QueueState;
 use super::queues::TopicQueues;
@@ -55,24 +51,11 @@ pub(crate) struct TableCopier<'a> {
     pub(super) revive_topic: &'a str,
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
-    pub(super) agreement: Agreement<'a>,
     pub(super) queues: TopicQueues<'a>,
     pub(super) scheduler: Scheduler<'a>,
 }
 
 impl TableCopier<'_> {
-    /// The end of the log here, as far as it is dispatched. `None` in a group that elects its
-    /// master, because a member's log may be longer than its leader's.
-    pub(crate) fn end_of_copy(&self) -> Option<u64> {
-        (!self.tables.are_logged()).then(|| self.store.dispatched().0)
-    }
-
-    /// Whether the first messages of the log are gone, so that queues may exist whose messages were
-    /// all in that part. A group that elects its master copies these queues with the log.
-    pub(crate) fn may_lack_ended_queues(&self) -> bool {
-        !self.tables.are_logged() && self.store.min_physical_offset().0 > 0
-    }
-
     /// Copies the progress and the counters of the master's timer, so that this broker does not
     /// deliver the same messages again if it becomes master.
     pub(crate) fn take_timer(
@@ -87,20 +70,13 @@ impl TableCopier<'_> {
         Ok(())
     }
 
-    /// Copies the master's topics, the body of its answer to request 21. `at` is the result of
-    /// [`copied_at`](crate::copied_at) for the answer.
-    pub(crate) fn take_topics(
-        &self,
-        table: TopicConfigSerializeWrapper,
-        at: Option<u64>,
-    ) -> Result<(), SaveError> {
-        self.agreement.take_copy(at, || {
-            if self.tables.topics.copy_from_master(table)? {
-                self.queues.tell_store_topic_kinds();
-                drop(self.scheduler.register_topics());
-            }
-            Ok(())
-        })
+    /// Copies the master's topics, the body of its answer to request 21.
+    pub(crate) fn take_topics(&self, table: TopicConfigSerializeWrapper) -> Result<(), SaveError> {
+        if self.tables.topics.copy_from_master(table)? {
+            self.queues.tell_store_topic_kinds();
+            drop(self.scheduler.register_topics());
+        }
+        Ok(())
     }
 
     /// Creates topics and queues that were new when the master was lost. This slave has their
@@ -158,22 +134,10 @@ impl TableCopier<'_> {
         Ok(end)
     }
 
-    /// Copies the master's groups, the body of its answer to request 201.
-    pub(crate) fn take_groups(
-        &self,
-        table: SubscriptionGroupTable,
-        at: Option<u64>,
-    ) -> Result<(), SaveError> {
-        self.agreement.take_copy(at, || self.tables.groups.copy_from_master(table))
-    }
-
     /// Copies the master's offsets, the body of its answer to request 43. Larger offsets that were
     /// committed here stay, and are then sent to the master.
-    pub(crate) fn take_offsets(&self, table: ConsumerOffsets, at: Option<u64>, now: Millis) {
-        let Ok(()) = self.agreement.take_copy(at, || {
-            self.tables.offsets.copy_from_master(table, self.tables.are_logged());
-            Ok::<_, Infallible>(())
-        });
+    pub(crate) fn take_offsets(&self, table: ConsumerOffsets, now: Millis) {
+        self.tables.offsets.copy_from_master(table);
         self.scheduler.wake_to_save_offsets(now);
     }
 
@@ -186,20 +150,11 @@ impl TableCopier<'_> {
         queues.iter().try_for_each(go_on)
     }
 
-    /// Copies the state that the master holds, the body of its answer to request 770004. `at` is
-    /// the result of [`copied_at`](crate::copied_at) for the answer.
-    pub(crate) fn take_queue_state(
-        &self,
-        body: &[u8],
-        at: Option<u64>,
-        now: Millis,
-    ) -> Result<(), JsonError> {
+    /// Copies the state that the master holds, the body of its answer to request 770004.
+    pub(crate) fn take_queue_state(&self, body: &[u8], now: Millis) -> Result<(), JsonError> {
         let QueueState { orders, locks, .. } = json::from_trusted::<QueueState>(body)?;
-        let Ok(()) = self.agreement.take_copy(at, || {
-            self.tables.orders.copy_from_master(orders);
-            self.tables.locks.copy_from_master(&locks);
-            Ok::<(), Infallible>(())
-        });
+        self.tables.orders.copy_from_master(orders);
+        self.tables.locks.copy_from_master(&locks);
         self.scheduler.wake_to_save_offsets(now);
         Ok(())
     }

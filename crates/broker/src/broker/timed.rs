@@ -13,7 +13,6 @@ use super::{Broker, deletion};
 use crate::clock::earlier;
 use crate::lite;
 use crate::stats::Traffic;
-use crate::table_change::LoggedTable;
 
 /// Most filters by properties that are evaluated when a message arrives.
 const FILTERS_AT_ARRIVAL: u32 = 64;
@@ -32,6 +31,7 @@ impl Broker {
         self.store.on_timer_delivery(Box::new(move |topic, queue, bytes| {
             if let Some(broker) = broker.upgrade() {
                 broker.stats().count_timer_delivery(topic, queue, bytes);
+                broker.scheduler().wake_to_log_tables(broker.clock.now());
             }
         }));
         let broker = Arc::downgrade(self);
@@ -49,6 +49,10 @@ impl Broker {
         // found here.
         fence(Ordering::SeqCst);
         arrivals.iter().for_each(|arrival| self.message_arrived(arrival));
+        let due_at = self.tables.snapshot_due_at.load(Ordering::Relaxed);
+        if arrivals.iter().any(|arrival| arrival.physical_offset.0 >= due_at) {
+            self.scheduler().wake_to_log_tables(self.clock.now());
+        }
     }
 
     fn message_arrived(&self, arrival: &Arrival<'_>) {
@@ -103,6 +107,8 @@ impl Broker {
             let delivered =
                 |topic: &str, put: Traffic| self.stats().count_delivery(topic, put, now);
             next = earlier(next, self.delay.run_due(&self.store, &delivered, now));
+        } else {
+            next = earlier(next, self.delay.save_due(now));
         }
         next = earlier(next, self.pops().run_pops(now));
         next = earlier(next, self.lite_topics().run_lite(&self.deleter(), now));
@@ -110,9 +116,6 @@ impl Broker {
         let monotonic = self.runtime.monotonic(now);
         let sweep = self.tables.locks.run_due(monotonic);
         next = earlier(next, sweep.map(|at| now.plus(at.since(monotonic))));
-        if self.tables.locks.has_changes() {
-            self.scheduler().wake_to_log_tables(now);
-        }
         let notify = |group: &str| self.clients().notifies_group(group);
         next = earlier(next, self.consumers.run_due(now, notify));
         self.clients().expire_filters(now);

@@ -1,13 +1,14 @@
 //! Changes of consumer offsets that must be written to the group's log, and changes that were read
 //! from it. See [`crate::tables`].
 
+use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use skua_protocol::PhysicalOffset;
 use skua_protocol::sync::lock;
 
-use super::{ConsumerOffsets, GroupOffsets, SEPARATOR};
+use super::{ConsumerOffsets, GroupOffsets, LocalCommit, SEPARATOR};
 use crate::group_queue::GroupQueue;
 use crate::table_change::{Change, LoggedTable, OFFSETS_MAX, OffsetChanges};
 
@@ -21,7 +22,7 @@ pub(super) struct Journal {
 
 #[derive(Default)]
 struct Changes {
-    keys: Vec<GroupQueue<Box<str>>>,
+    keys: VecDeque<GroupQueue<Box<str>>>,
     topics: Vec<String>,
     groups: Vec<String>,
 }
@@ -32,7 +33,7 @@ impl Journal {
     }
 
     pub fn push(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) {
-        lock(&self.changes).keys.push(GroupQueue {
+        lock(&self.changes).keys.push_back(GroupQueue {
             topic: topic.into(),
             group: group.into(),
             queue,
@@ -70,18 +71,22 @@ impl ConsumerOffsets {
             self.journal.push(key);
         }
     }
-}
 
-impl LoggedTable for ConsumerOffsets {
-    fn begin_journal(&self) {
+    /// This broker leads. Its commits go to the log, including those that it got as a follower.
+    pub fn lead(&self) {
         self.journal.is_kept.store(true, Ordering::Release);
+        for LocalCommit { topic, group, queue, .. } in self.local_commits() {
+            self.log_committed(GroupQueue { topic: &topic, group: &group, queue });
+        }
     }
 
-    fn end_journal(&self, confirmed: PhysicalOffset) {
+    /// Another broker leads. The group has agreed on the log up to `confirmed`.
+    pub fn follow(&self, confirmed: PhysicalOffset) {
         self.undo_pops_after(confirmed);
         if !self.journal.is_kept.swap(false, Ordering::AcqRel) {
             return;
         }
+        self.become_slave();
         for shard in &self.shards {
             for progress in lock(shard).values_mut().flat_map(|groups| groups.values_mut()) {
                 for marks in &mut progress.queues {
@@ -90,6 +95,44 @@ impl LoggedTable for ConsumerOffsets {
             }
         }
         *lock(&self.journal.changes) = Changes::default();
+    }
+
+    /// Forgets the offsets that `whole` does not have, unless they were committed at this follower.
+    fn drop_unknown(&self, whole: &OffsetChanges) {
+        for shard in &self.shards {
+            for (topic, groups) in lock(shard).iter_mut() {
+                for (group, progress) in groups.iter_mut() {
+                    let logged = whole.offset_table.get(&format!("{topic}{SEPARATOR}{group}"));
+                    for marks in &mut progress.queues {
+                        marks.reset = None;
+                        if !marks.local && logged.is_none_or(|it| !it.contains_key(&marks.queue)) {
+                            (marks.committed, marks.logged) = (None, false);
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl LoggedTable for ConsumerOffsets {
+    /// Only a [leader](Self::lead) notes changes. A follower sends its commits to the leader.
+    fn begin_journal(&self) {}
+
+    fn entry_names(&self) -> Vec<String> {
+        let pairs = self.committed_pairs().into_iter();
+        let mut names: Vec<_> =
+            pairs.map(|(topic, group)| format!("{topic}{SEPARATOR}{group}")).collect();
+        names.sort();
+        names
+    }
+
+    fn note_entry(&self, name: &str) {
+        let Some((topic, group)) = name.split_once(SEPARATOR) else { return };
+        for (queue, _) in self.committed_queues(group, topic) {
+            // Also if the offset is marked already, because its commit may not have noted it yet.
+            self.journal.push(GroupQueue { topic, group, queue });
+        }
     }
 
     fn has_changes(&self) -> bool {
@@ -152,7 +195,9 @@ impl LoggedTable for ConsumerOffsets {
 
     fn apply_logged(&self, change: &mut Change) {
         let changes = std::mem::take(&mut change.offsets);
-        if changes.is_empty() {
+        if changes.is_whole {
+            self.drop_unknown(&changes);
+        } else if changes.is_empty() {
             return;
         }
         changes.removed_topics.iter().for_each(|topic| self.drop_topic(topic));

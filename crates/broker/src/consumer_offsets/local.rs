@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use skua_protocol::body::ConsumerOffsets as File;
 use skua_protocol::names::SYSTEM_GROUP_PREFIX;
 use skua_protocol::sync::lock;
-use skua_store::is_lmq;
 
 use super::{ConsumerOffsets, LocalCommit, SEPARATOR};
 
@@ -29,12 +28,6 @@ impl ConsumerOffsets {
         }
     }
 
-    /// Offsets from the last run of a group's member may be in no log, so they count as committed
-    /// now.
-    pub fn mark_loaded_local(&self) {
-        self.mark_local(true);
-    }
-
     /// Offsets that were committed here may be older than the master's, so they no longer count as
     /// local.
     pub fn forget_local(&self) {
@@ -51,11 +44,16 @@ impl ConsumerOffsets {
                 }
             }
         }
+        self.may_have_local.fetch_or(local, Ordering::SeqCst);
     }
 
     /// Offsets that were committed here and that the master does not have yet.
     pub fn local_commits(&self) -> Vec<LocalCommit> {
         let mut commits = Vec::new();
+        let _turn = lock(&self.local_search);
+        if !self.may_have_local.swap(false, Ordering::SeqCst) {
+            return commits;
+        }
         for shard in &self.shards {
             for (topic, groups) in lock(shard).iter() {
                 for (group, progress) in groups {
@@ -72,6 +70,8 @@ impl ConsumerOffsets {
                 }
             }
         }
+        self.may_have_local.fetch_or(!commits.is_empty(), Ordering::SeqCst);
+        commits.sort();
         commits
     }
 
@@ -86,12 +86,8 @@ impl ConsumerOffsets {
     }
 
     /// Copies the master's table. Larger offsets that were committed here stay. Java never deletes
-    /// entries (`SlaveSynchronize.syncConsumerOffset`); with `all`, entries that the master does
-    /// not have are deleted.
-    pub fn copy_from_master(&self, file: File, all: bool) {
-        if all {
-            self.drop_others(&file);
-        }
+    /// entries (`SlaveSynchronize.syncConsumerOffset`).
+    pub fn copy_from_master(&self, file: File) {
         for (key, offsets) in file.offset_table {
             let Some((topic, group)) = key.split_once(SEPARATOR) else { continue };
             self.with_mut(group, topic, |progress| {
@@ -107,24 +103,5 @@ impl ConsumerOffsets {
         }
         *lock(&self.version) = file.data_version;
         self.note_change();
-    }
-
-    /// Deletes entries that the master does not have, unless they were committed here.
-    fn drop_others(&self, file: &File) {
-        for shard in &self.shards {
-            for (topic, groups) in lock(shard).iter_mut() {
-                for (group, progress) in groups.iter_mut() {
-                    if group.starts_with(SYSTEM_GROUP_PREFIX) || is_lmq(group) {
-                        continue;
-                    }
-                    let there = file.offset_table.get(&format!("{topic}{SEPARATOR}{group}"));
-                    for marks in progress.queues.iter_mut().filter(|marks| !marks.local) {
-                        if there.is_none_or(|there| !there.contains_key(&marks.queue)) {
-                            (marks.committed, marks.logged) = (None, false);
-                        }
-                    }
-                }
-            }
-        }
     }
 }

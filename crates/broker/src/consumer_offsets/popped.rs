@@ -74,7 +74,6 @@ mod tests {
     use skua_protocol::Millis;
 
     use super::*;
-    use crate::table_change::LoggedTable;
 
     #[test]
     fn a_pop_without_its_check_point_is_undone() {
@@ -88,7 +87,7 @@ mod tests {
         pop(10, 200, 100);
         pop(20, 300, 100);
         assert_eq!(offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }), Some(30));
-        offsets.end_journal(PhysicalOffset(200));
+        offsets.follow(PhysicalOffset(200));
         assert_eq!(offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }), Some(20));
     }
 }

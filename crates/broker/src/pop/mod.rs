@@ -26,10 +26,8 @@ use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 use skua_store::{Epoch, Receipt};
 
-use crate::files::{ConfigFile, LoadError};
 use crate::group_queue::GroupQueue;
 use crate::group_users::GroupUsers;
-use modes::Modes;
 use revive::Revival;
 
 /// Most pending check points. When few are left, pops of the users with the most are refused as
@@ -59,18 +57,13 @@ pub struct PopState {
     /// Counts check points, to choose the revive queue.
     turn: AtomicU32,
     users: GroupUsers,
-    pub modes: Modes,
     stripes: Box<[Mutex<()>]>,
     hasher: RandomState,
 }
 
 impl PopState {
-    pub fn open(
-        revive_topic: String,
-        revive_queues: u32,
-        mode_file: ConfigFile,
-    ) -> Result<Self, LoadError> {
-        Ok(Self {
+    pub fn new(revive_topic: String, revive_queues: u32) -> Self {
+        Self {
             revive_topic,
             revivals: (0..revive_queues.max(1)).map(|_| Mutex::default()).collect(),
             pending: AtomicUsize::new(0),
@@ -79,10 +72,9 @@ impl PopState {
             unconfirmed: Mutex::new(None),
             turn: AtomicU32::new(0),
             users: GroupUsers::default(),
-            modes: Modes::open(mode_file)?,
             stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
             hasher: RandomState::new(),
-        })
+        }
     }
 
     /// The revive queue for a new check point. Each queue gets its turn.

@@ -4,17 +4,20 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use skua_protocol::body::{MessageRequestModeConfig, MessageRequestModes};
+use skua_protocol::body::{DataVersion, MessageRequestModeConfig, MessageRequestModes};
 use skua_protocol::json;
 use skua_protocol::sync::lock;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
+use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
 
 /// Name of the file under `config/`.
 pub const FILE: &str = "messageRequestMode.json";
 
 pub struct Modes {
     modes: Mutex<MessageRequestModes>,
+    /// Locked after `modes`.
+    journal: Mutex<Journal>,
     changes: AtomicU64,
     file: ConfigFile,
 }
@@ -22,7 +25,12 @@ pub struct Modes {
 impl Modes {
     pub fn open(file: ConfigFile) -> Result<Self, LoadError> {
         let modes = file.load(json::from_trusted::<MessageRequestModes>)?.unwrap_or_default();
-        Ok(Self { modes: Mutex::new(modes), changes: AtomicU64::new(0), file })
+        Ok(Self {
+            modes: Mutex::new(modes),
+            journal: Mutex::default(),
+            changes: AtomicU64::new(0),
+            file,
+        })
     }
 
     pub fn get(&self, topic: &str, group: &str) -> Option<MessageRequestModeConfig> {
@@ -33,11 +41,12 @@ impl Modes {
     pub fn set(&self, mode: MessageRequestModeConfig) -> Result<(), SaveError> {
         {
             let mut modes = lock(&self.modes);
+            lock(&self.journal).note(&name(&mode.topic, &mode.consumer_group));
             let groups = modes.message_request_mode_map.entry(mode.topic.clone()).or_default();
             groups.insert(mode.consumer_group.clone(), mode);
         }
         self.changes.fetch_add(1, Ordering::Relaxed);
-        self.file.save(|| self.encode())
+        self.file.changed(|| self.encode())
     }
 
     /// A number that changes with every change of a mode.
@@ -54,11 +63,74 @@ impl Modes {
             }
             *own = modes;
         }
-        self.file.save(|| self.encode())
+        self.file.changed(|| self.encode())
+    }
+
+    /// See [`ConfigFile::export`].
+    pub fn export(&self) -> Result<(), SaveError> {
+        self.file.export(|| self.encode())
     }
 
     /// The content of the file, and of the answer to request 402.
     pub fn encode(&self) -> Vec<u8> {
         json::to_vec(&*lock(&self.modes))
+    }
+}
+
+/// The name of an entry in the log. It is JSON, because clients may send any characters.
+fn name(topic: &str, group: &str) -> String {
+    json::to_string(&[topic, group])
+}
+
+impl LoggedTable for Modes {
+    fn begin_journal(&self) {
+        lock(&self.journal).begin();
+    }
+
+    fn note_entry(&self, name: &str) {
+        lock(&self.journal).note(name);
+    }
+
+    fn has_changes(&self) -> bool {
+        !lock(&self.journal).is_empty()
+    }
+
+    fn entry_names(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for (topic, groups) in &lock(&self.modes).message_request_mode_map {
+            names.extend(groups.keys().map(|group| name(topic, group)));
+        }
+        names
+    }
+
+    fn take_changes(&self, change: &mut Change) {
+        let modes = &lock(&self.modes).message_request_mode_map;
+        change.modes = lock(&self.journal).take(DataVersion::default(), CONFIGS_MAX, |name| {
+            let [topic, group]: [String; 2] = serde_json::from_str(name).ok()?;
+            modes.get(&topic)?.get(&group).cloned()
+        });
+    }
+
+    fn put_back(&self, change: &mut Change) {
+        lock(&self.journal).put_back(change.modes.take());
+    }
+
+    fn apply_logged(&self, change: &mut Change) {
+        let Some(logged) = change.modes.take() else { return };
+        {
+            let modes = &mut lock(&self.modes).message_request_mode_map;
+            lock(&self.journal).replaced_by(&logged);
+            if modes.is_empty() && logged.entries.is_empty() {
+                return;
+            }
+            if logged.is_whole {
+                modes.clear();
+            }
+            for mode in logged.entries.into_values().flatten() {
+                let groups = modes.entry(mode.topic.clone()).or_default();
+                groups.insert(mode.consumer_group.clone(), mode);
+            }
+        }
+        self.file.note_change();
     }
 }

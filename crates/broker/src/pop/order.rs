@@ -10,11 +10,11 @@ use std::sync::Mutex;
 use serde::{Deserialize, Serialize};
 use skua_protocol::body::DataVersion;
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, PhysicalOffset, json};
+use skua_protocol::{Millis, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::group_queue::GroupQueue;
-use crate::table_change::{Change, Journal, LoggedTable, ORDERS_MAX, OrderInfo, TableChanges};
+use crate::table_change::{Change, Journal, LoggedTable, ORDERS_MAX, OrderInfo};
 
 /// Name of the file under `config/`.
 pub const FILE: &str = "consumerOrderInfo.json";
@@ -108,6 +108,16 @@ struct Table {
 }
 
 impl Table {
+    /// The names of all entries in the log, sorted.
+    fn names(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for (key, queues) in &self.infos {
+            names.extend(queues.keys().map(|queue| name(key, *queue)));
+        }
+        names.sort();
+        names
+    }
+
     fn note(&mut self, GroupQueue { topic, group, queue }: GroupQueue<&str>) {
         self.changes += 1;
         if self.journal.is_kept() {
@@ -492,18 +502,15 @@ impl Orders {
 
 impl LoggedTable for Orders {
     fn begin_journal(&self) {
-        let mut table = lock(&self.table);
-        let Table { infos, journal, .. } = &mut *table;
-        *journal = Journal::of_whole_table();
-        for (key, queues) in infos {
-            for queue in queues.keys() {
-                journal.note(&name(key, *queue));
-            }
-        }
+        lock(&self.table).journal.begin();
     }
 
-    fn end_journal(&self, _: PhysicalOffset) {
-        lock(&self.table).journal = Journal::default();
+    fn entry_names(&self) -> Vec<String> {
+        lock(&self.table).names()
+    }
+
+    fn note_entry(&self, name: &str) {
+        lock(&self.table).journal.note(name);
     }
 
     fn has_changes(&self) -> bool {
@@ -513,25 +520,24 @@ impl LoggedTable for Orders {
     fn take_changes(&self, change: &mut Change) {
         let mut table = lock(&self.table);
         let mut journal = std::mem::take(&mut table.journal);
-        let info = |name: &str| table.at(name).map(OrderInfo::logged);
-        let taken = TableChanges::take(DataVersion::default(), &mut journal, ORDERS_MAX, info);
+        let entry = |name: &str| table.at(name).map(OrderInfo::logged);
+        change.orders = journal.take(DataVersion::default(), ORDERS_MAX, entry);
         table.journal = journal;
-        change.orders = taken.if_any();
     }
 
     fn put_back(&self, change: &mut Change) {
-        let Some(taken) = &change.orders else { return };
-        lock(&self.table).journal.put_back(taken);
+        lock(&self.table).journal.put_back(change.orders.take());
     }
 
     fn apply_logged(&self, change: &mut Change) {
         let Some(logged) = change.orders.take() else { return };
         let mut table = lock(&self.table);
-        if logged.all_of.is_some() {
-            table.retain(|key, queue, _| !logged.drops(&name(key, queue)));
+        table.journal.replaced_by(&logged);
+        for name in logged.unknown(|| table.names()) {
+            table.set(&name, None);
         }
-        for (name, info) in logged.entries {
-            table.set(&name, info);
+        for (name, entry) in logged.entries {
+            table.set(&name, entry);
         }
         table.changes += 1;
     }

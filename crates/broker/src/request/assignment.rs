@@ -67,7 +67,7 @@ fn own_queues(broker: &Broker, topic: &str) -> Option<BTreeSet<MessageQueue>> {
 }
 
 fn mode_of(broker: &Broker, asked: &QueryAssignmentBody) -> MessageRequestModeConfig {
-    if let Some(mode) = broker.pop.modes.get(&asked.topic, &asked.consumer_group) {
+    if let Some(mode) = broker.tables.modes.get(&asked.topic, &asked.consumer_group) {
         return mode;
     }
     let settings = broker.settings();
@@ -181,13 +181,13 @@ pub fn set_mode(call: &Call<'_>, request: Command) -> Answer {
     {
         return Err(RequestError::NoGroupForMode);
     }
-    broker.pop.modes.set(mode)?;
+    broker.tables.modes.set(mode)?;
     Ok(Command::success())
 }
 
 pub fn all_modes(call: &Call<'_>, _: Command) -> Answer {
     let broker = call.broker;
-    Ok(Command::success().with_body(broker.pop.modes.encode()))
+    Ok(Command::success().with_body(broker.tables.modes.encode()))
 }
 
 #[cfg(test)]

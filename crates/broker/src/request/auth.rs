@@ -11,8 +11,8 @@ use skua_protocol::request::{
 use skua_protocol::{Command, json};
 
 use super::call::{Answer, Call};
+use crate::broker::Broker;
 use crate::error::RequestError;
-use crate::users::copy::Seal;
 
 fn body<T: DeserializeOwned + Default>(request: &Command) -> Result<T, RequestError> {
     if request.body.is_empty() { Ok(T::default()) } else { Ok(json::from_slice(&request.body)?) }
@@ -22,19 +22,40 @@ fn named(name: Option<&str>) -> Result<&str, RequestError> {
     name.filter(|name| !name.is_empty()).ok_or(RequestError::BlankUser)
 }
 
+/// Whether this slave changes its users without its master.
+pub(super) fn has_own_users(broker: &Broker) -> bool {
+    !broker.replica_set.has_elections
+        || !broker.tables.users.are_shared()
+        || broker.runtime.follows_java()
+}
+
 fn change(
     call: &Call<'_>,
     change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
 ) -> Answer {
-    call.broker.users.change_by_request(call.broker.is_master(), call.now, change)?;
+    let Call { broker, now, .. } = *call;
+    let is_master = broker.is_master();
+    // The master may refuse the change. An older version makes this slave copy the users again.
+    let is_provisional = !is_master && !has_own_users(broker);
+    broker.tables.users.change_by_request(is_master, now, |old| {
+        let mut new = change(old)?;
+        new.version = new.version.saturating_sub(i64::from(is_provisional));
+        Ok(new)
+    })?;
     Ok(Command::success())
+}
+
+/// Tools send a change to each broker, so it may have come from another broker already. Then a
+/// request succeeds if it asks for what is there.
+fn may_come_twice(Call { broker, .. }: &Call<'_>) -> bool {
+    broker.tables.users.are_shared() && (broker.replica_set.has_elections || !broker.is_master())
 }
 
 /// All users and rules for a slave that has older ones (770040).
 pub fn sealed(call: &Call<'_>, request: Command) -> Answer {
     let GetSealedUsers { version } = request.header()?;
-    let acl_table = call.broker.users.acl_table().load();
-    let seal = Seal::of(&call.broker.settings()).filter(|_| acl_table.version > version);
+    let acl_table = call.broker.tables.users.acl_table().load();
+    let seal = call.broker.tables.users.seal().filter(|_| acl_table.version > version);
     Ok(Command::success()
         .with_body(seal.and_then(|seal| seal.close(&acl_table)).unwrap_or_default()))
 }
@@ -43,7 +64,15 @@ pub fn create_user(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthCreateUser = request.header()?;
     let name = named(header.username.as_deref())?;
     let info: UserInfo = body(&request)?;
-    change(call, |acl_table| acl_table.create_user(name, &info, request.fields.get(ACCESS_KEY)))
+    let wanted = AclTable::default().create_user(name, &info, None).unwrap_or_default();
+    change(call, |table| match table.create_user(name, &info, request.fields.get(ACCESS_KEY)) {
+        Err(AclTableError::UserExists)
+            if may_come_twice(call) && table.user(name) == wanted.user(name) =>
+        {
+            Ok(table.clone())
+        }
+        created => created,
+    })
 }
 
 pub fn update_user(call: &Call<'_>, request: Command) -> Answer {
@@ -69,7 +98,7 @@ fn shown(call: &Call<'_>, acl_table: &AclTable, request: &Command) -> impl Fn(&U
 
 /// Java: for an unknown user the answer is a success without a body.
 pub fn get_user(call: &Call<'_>, request: Command) -> Answer {
-    let users = &call.broker.users;
+    let users = &call.broker.tables.users;
     let header: AuthGetUser = request.header()?;
     let name = header.username.as_deref().filter(|name| !name.trim().is_empty());
     let acl_table = users.acl_table().load();
@@ -82,7 +111,7 @@ pub fn get_user(call: &Call<'_>, request: Command) -> Answer {
 }
 
 pub fn list_users(call: &Call<'_>, request: Command) -> Answer {
-    let users = &call.broker.users;
+    let users = &call.broker.tables.users;
     let header: AuthListUser = request.header()?;
     let acl_table = users.acl_table().load();
     let found: Vec<UserInfo> =
@@ -110,11 +139,14 @@ pub fn delete_acl(call: &Call<'_>, request: Command) -> Answer {
     let subject = header.subject.as_deref();
     let kind = header.policy_type.as_deref().and_then(PolicyType::from_name);
     let resource = header.resource.as_deref().and_then(Resource::parse);
-    change(call, |acl_table| acl_table.delete_acl(subject, kind, resource.as_ref()))
+    change(call, |table| match table.delete_acl(subject, kind, resource.as_ref()) {
+        Err(AclTableError::AclNotThere) if may_come_twice(call) => Ok(table.clone()),
+        deleted => deleted,
+    })
 }
 
 pub fn get_acl(call: &Call<'_>, request: Command) -> Answer {
-    let users = &call.broker.users;
+    let users = &call.broker.tables.users;
     let header: AuthGetAcl = request.header()?;
     Ok(match users.acl_table().load().acl(header.subject.as_deref())? {
         Some(acl) => Command::success().with_body(json::to_vec(&acl)),
@@ -123,7 +155,7 @@ pub fn get_acl(call: &Call<'_>, request: Command) -> Answer {
 }
 
 pub fn list_acls(call: &Call<'_>, request: Command) -> Answer {
-    let users = &call.broker.users;
+    let users = &call.broker.tables.users;
     let header: AuthListAcl = request.header()?;
     let acl_table = users.acl_table().load();
     let (subject, resource) = (&header.subject_filter, &header.resource_filter);

@@ -64,6 +64,8 @@ struct RequestKind {
     is_one_way: bool,
     /// This broker serves the request as the master, and the request may change state beside the log.
     changes_tables: bool,
+    /// Its purpose is such a change, even if it also appends records.
+    is_of_tables: bool,
     replication: Replication,
 }
 
@@ -94,7 +96,13 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     };
     let changes_tables =
         call.is_in_flight && row.is_fenced(&request) && !matches!(row.agrees, Agrees::Log);
-    let asked = RequestKind { late, replication, changes_tables, is_one_way: request.is_one_way() };
+    let asked = RequestKind {
+        late,
+        replication,
+        changes_tables,
+        is_of_tables: changes_tables && row.agrees.is_of_tables(),
+        is_one_way: request.is_one_way(),
+    };
     run(call.broker, asked, Done::default(), || handle(call, row, request))
 }
 
@@ -162,7 +170,7 @@ fn when_true(
         return Ok(answer);
     }
     let durability = broker.durability();
-    let safe = match (done.end, asked.replication) {
+    let safe: Result<_, BoxFuture<Command>> = match (done.end, asked.replication) {
         // The request may have waited for the disk or for messages since the first check.
         (_, Replication::SyncStateSet(_))
             if asked.changes_tables && !broker.runtime.has_lease() =>
@@ -177,20 +185,28 @@ fn when_true(
             durability.when_safe(answer, end, durability.of_fixed_master(end, asked.late))
         }
         (Some(end), Replication::SyncStateSet(Some(epoch))) => {
-            durability.when_safe(answer, end, durability.of_sync_state_set(epoch, asked.late))
+            let safe =
+                durability.when_safe(answer, end, durability.of_sync_state_set(epoch, asked.late));
+            if asked.is_of_tables && !broker.settings().store.all_ack_in_sync_state_set {
+                let broker = broker.clone();
+                Err(Box::pin(
+                    async move { when_controller_confirms(&broker, wait(safe).await).await },
+                ))
+            } else {
+                safe
+            }
         }
         (Some(_), Replication::SyncStateSet(None)) => Ok(RequestError::NotAgreed.answer()),
     };
     let Some(known) = known else { return safe };
-    Err(Box::pin(async move {
-        let safe = async {
-            match safe {
-                Ok(answer) => answer,
-                Err(later) => later.await,
-            }
-        };
-        join(known, safe).await.1
-    }))
+    Err(Box::pin(async move { join(known, wait(safe)).await.1 }))
+}
+
+async fn wait(answer: Result<Command, BoxFuture<Command>>) -> Command {
+    match answer {
+        Ok(answer) => answer,
+        Err(later) => later.await,
+    }
 }
 
 pub(super) fn no_lease(broker: &Broker) -> Command {
@@ -198,12 +214,16 @@ pub(super) fn no_lease(broker: &Broker) -> Command {
 }
 
 /// Lets the sync-state set confirm an empty record. The lease is not enough, because an operator can
-/// have another member elected before its end. That member confirms nothing more.
+/// have another member elected before its end. That member confirms nothing more. If the set cannot
+/// confirm a record, the controller is asked.
 fn when_still_master(
     broker: &Broker,
     epoch: Option<Epoch>,
     answer: Command,
 ) -> Result<Command, BoxFuture<Command>> {
+    if !broker.settings().store.all_ack_in_sync_state_set {
+        return Err(when_controller_confirms(broker, answer));
+    }
     let now = broker.clock.now();
     let record = NewRecord::own(TABLES_TOPIC, CONFIRMATIONS, broker.identity.store_host, now);
     match (broker.store.append(&record, now), epoch) {
@@ -213,9 +233,20 @@ fn when_still_master(
             durability.when_safe(answer, receipt.end, safety.without_count_of_slaves())
         }
         // Consumers and operators must be able to make room.
-        (Err(AppendError::NoSpace(_) | AppendError::DiskFull(_)), Some(_)) => Ok(answer),
+        (Err(AppendError::NoSpace(_) | AppendError::DiskFull(_)), Some(_)) => {
+            Err(when_controller_confirms(broker, answer))
+        }
         _ => Ok(RequestError::NotAgreed.answer()),
     }
+}
+
+fn when_controller_confirms(broker: &Broker, answer: Command) -> BoxFuture<Command> {
+    if !broker.settings().broker.enable_master_lease {
+        // The operator wants a master that goes on without a controller.
+        return Box::pin(std::future::ready(answer));
+    }
+    let is_master = broker.runtime.confirm_master();
+    Box::pin(async { if is_master.await { answer } else { RequestError::NotAgreed.answer() } })
 }
 
 /// The queue whose offset a client asks for; `None` if that does not matter.

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use futures_util::future::select;
 use skua_acl::forwarded;
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, Millis, RequestCode};
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 
 use super::call::Call;
 use super::offset;
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::runtime::CallFailed;
-use crate::tables::SET_BACK_AT;
+use crate::tables::{SET_BACK_AT, TABLES_AT};
 
 /// A field of an answer: the broker is not the master and has done nothing.
 pub const NOT_TAKEN: &str = "notTaken";
@@ -25,6 +25,8 @@ pub const NOT_TAKEN: &str = "notTaken";
 const LOOK_MS: i64 = 2_500;
 /// Pause before a broker is asked again that is not reachable, or not master yet.
 const AGAIN_MS: i64 = 50;
+/// Pause between two looks at the records that this follower has read.
+const READ_AGAIN_MS: i64 = 10;
 /// Longest wait for the answer, in addition to the poll time of the request.
 const ANSWER_MS: i64 = 10_000;
 
@@ -45,6 +47,14 @@ pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
                 if let Some(at) = answer.fields.remove(SET_BACK_AT) {
                     broker.agreement().follow_up_to(at.parse().unwrap_or(0));
                 }
+                // A client may use a new user here at once, so this follower reads the change first.
+                let at = answer.fields.remove(TABLES_AT).and_then(|at| at.parse().ok());
+                for _ in 0..LOOK_MS / READ_AGAIN_MS {
+                    if at <= Some(broker.tables.records_read()) || broker.is_master() {
+                        break;
+                    }
+                    broker.clock.sleep(READ_AGAIN_MS).await;
+                }
                 answer
             }
             // Consumers can go on reading while most members of a group are down. The offset that
@@ -53,6 +63,27 @@ pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
             (None, None) => RequestError::NoMaster.answer(),
         }
     }))
+}
+
+/// Forwards a request after it has succeeded `here`. The client gets the master's answer.
+pub(super) fn after(call: &Call<'_>, request: Command, here: Outcome) -> Outcome {
+    match here {
+        Outcome::Reply(answer) if answer.code == ResponseCode::Success as i32 => {
+            serve(call, request)
+        }
+        Outcome::Blocking(work) => {
+            let (broker, peer) = (call.broker.clone(), call.peer.clone());
+            let Call { code, now, is_in_flight, .. } = *call;
+            Outcome::Blocking(Box::new(move || {
+                after(
+                    &Call { broker: &broker, peer: &peer, code, now, is_in_flight },
+                    request,
+                    work(),
+                )
+            }))
+        }
+        refused => refused,
+    }
 }
 
 /// Returns `None` if there is no master.

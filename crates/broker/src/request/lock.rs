@@ -1,10 +1,9 @@
 //! Locks on ordered queues (41 and 42).
 
 use skua_protocol::body::{LockBatch, LockBatchResponse};
-use skua_protocol::{Command, Millis, json};
+use skua_protocol::{Command, json};
 
 use super::call::{Answer, Call};
-use crate::broker::Broker;
 use crate::error::RequestError;
 
 /// The body of a lock request, if it can be read.
@@ -24,7 +23,7 @@ pub fn take(call: &Call<'_>, request: Command) -> Answer {
     let queues = mq_set.into_iter().collect();
     let (holder, at) = (call.peer.holder(), broker.runtime.monotonic(now));
     let locked = broker.tables.locks.take(&holder, &consumer_group, queues, &client_id, at);
-    wake_to_log(broker, now);
+    broker.scheduler().wake_to_log_tables(now);
     let locked = locked.into_iter().collect();
     Ok(Command::success().with_body(json::to_vec(&LockBatchResponse { locked })))
 }
@@ -34,13 +33,6 @@ pub fn give_back(call: &Call<'_>, request: Command) -> Answer {
     let LockBatch { client_id, consumer_group, mq_set, .. } = json::from_slice(&request.body)?;
     let queues: Vec<_> = mq_set.into_iter().collect();
     broker.tables.locks.give_back(&consumer_group, &queues, &client_id);
-    wake_to_log(broker, now);
+    broker.scheduler().wake_to_log_tables(now);
     Ok(Command::success())
-}
-
-/// Writes the change to the group's log soon, because the client may not wait for the answer.
-fn wake_to_log(broker: &Broker, now: Millis) {
-    if broker.tables.are_logged() {
-        broker.scheduler().wake_to_save_offsets(now);
-    }
 }

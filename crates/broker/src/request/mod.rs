@@ -45,6 +45,7 @@ mod transaction;
 
 use std::sync::Arc;
 
+use skua_acl::forwarded;
 use skua_protocol::command::VERSION_WITHOUT_GO_AWAY;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::{Command, Millis, RequestCode};
@@ -103,26 +104,28 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
     if is_fenced && broker.lacks_lease() {
         return Outcome::Reply(durability::no_lease(broker));
     }
-    let is_masters = match row.served_by {
-        ServedBy::Master => true,
-        ServedBy::EachReplica if matches!(broker.role(), Role::Slave(_)) => false,
-        _ => is_fenced && broker.replica_set.has_elections,
-    };
+    let is_masters =
+        row.served_by == ServedBy::Master || is_fenced && broker.replica_set.has_elections;
     let call = &Call { broker, peer, code, now, is_in_flight: false };
     let are_logged = broker.tables.are_logged();
+    if row.served_by == ServedBy::EachReplica && matches!(broker.role(), Role::Slave(_)) {
+        return if auth::has_own_users(broker) && !forwarded::is_forwarded(&request) {
+            run(call, &row, request)
+        } else if are_logged || forwarded::is_forwarded(&request) {
+            forward::serve(call, request)
+        } else {
+            // The master may fail before this slave has copied the change.
+            forward::after(call, request.clone(), run(call, &row, request))
+        };
+    }
     // One-way commits promise nothing, so a follower accepts them and passes them to the leader
     // later.
     let is_leaders = are_logged && row.agrees.is_of_tables() && !request.is_one_way();
     match row.agrees {
         _ if is_masters || is_leaders => serve_as_master(call, &row, request),
         // This broker has lost messages. Slaves must not copy its tables.
-        Agrees::Progress | Agrees::CopiedTable if broker.role.is_incomplete() => {
-            reply(Err(RequestError::NoMaster))
-        }
-        Agrees::Progress | Agrees::CopiedTable if are_logged => {
-            raft_durability::serve(call, &row, request)
-        }
-        Agrees::Progress | Agrees::CopiedTable => copied::serve(call, &row, request),
+        Agrees::CopiedTable if broker.role.is_incomplete() => reply(Err(RequestError::NoMaster)),
+        Agrees::CopiedTable => copied::serve(call, &row, request),
         _ if asks_old_queue(broker, &row, &request) => forward::serve(call, request),
         _ => run(call, &row, request),
     }
@@ -185,7 +188,7 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
 /// Serves a request here or, if its topic is static, on the broker that has the queue.
 fn run(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     match &row.queue {
-        Some(queue) if !call.broker.static_topics.is_empty() => {
+        Some(queue) if !call.broker.tables.static_topics.is_empty() => {
             static_topic::serve(call, row, queue, request)
         }
         _ => durability::serve(call, row, request),

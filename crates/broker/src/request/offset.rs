@@ -103,7 +103,7 @@ fn commit(
     let before = broker.tables.offsets.committed(key.into());
     // A slave sends an offset that was committed there while the master was away.
     if request.fields.get(crate::broker::table_copy::ONLY_FORWARD).is_some() {
-        let read = crate::broker::replication::copied_at(request);
+        let read = request.fields.get(crate::tables::TABLES_AT).and_then(|at| at.parse().ok());
         if read.is_some_and(|read| broker.agreement().offsets_set_back_since(read)) {
             return Err(RequestError::Other("the offset was set back meanwhile".to_owned()));
         }

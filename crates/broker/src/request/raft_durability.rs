@@ -13,7 +13,7 @@ use skua_protocol::{Command, ResponseCode, sync};
 use skua_store::Epoch;
 
 use super::call::Call;
-use super::row::{Agrees, Row};
+use super::row::{Agrees, Row, ServedBy};
 use super::{forward, lock, run};
 use crate::broker::Broker;
 use crate::broker::agreement::{TableAnswer, WAIT_MS};
@@ -40,9 +40,9 @@ enum Promised {
 impl Promised {
     fn of(broker: &Broker, agrees: Agrees, request: &Command) -> Self {
         match agrees {
-            Agrees::Nothing | Agrees::Log | Agrees::Progress => Self::Records,
+            Agrees::Nothing | Agrees::Log | Agrees::CopiedTable => Self::Records,
             Agrees::LogOr(is_of_tables) if !is_of_tables(broker, request) => Self::Records,
-            Agrees::LogOr(_) | Agrees::Tables | Agrees::CopiedTable => Self::Tables,
+            Agrees::LogOr(_) | Agrees::Tables => Self::Tables,
             Agrees::Leader => Self::Leader,
             Agrees::TableEntries => Self::TableEntries,
             Agrees::QueueLocks => Self::QueueLocks(lock::asks(request)),
@@ -57,9 +57,7 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     }
     // Read the epoch before anything is stored. Records that are stored later belong to this epoch,
     // or the request fails.
-    let epoch = broker.store.epoch();
-    let is_copied = matches!(row.agrees, Agrees::CopiedTable);
-    if epoch.is_none() && !is_copied && !matches!(row.agrees, Agrees::Progress) {
+    let Some(epoch) = broker.store.epoch() else {
         // This broker does not lead any more. It might lead again before the handler ends, and then
         // the answer would not wait for the group.
         return if broker.role.forwards_to_master() {
@@ -67,13 +65,11 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
         } else {
             Outcome::Reply(RequestError::NoMaster.answer())
         };
-    }
-    // Read the record count before the tables, so that the copy is never older than the count says.
-    let copied_at = if is_copied { broker.agreement().tables_written() } else { None };
+    };
     let promised = Promised::of(broker, row.agrees, &request);
-    let tells_follower = promised == Promised::TableEntries && forwarded::is_forwarded(&request);
+    let is_forwarded = forwarded::is_forwarded(&request);
     let mut outcome = run(call, row, request);
-    if tells_follower {
+    if is_forwarded && promised == Promised::TableEntries {
         let broker = broker.clone();
         outcome = outcome.map(move |mut answer| {
             let at = sync::lock(&broker.tables.log).set_back_at();
@@ -81,13 +77,15 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
             answer
         });
     }
-    if let (Some(at), Outcome::Reply(answer)) = (copied_at, &mut outcome) {
-        answer.fields.push(TABLES_AT, at.to_string());
+    let outcome = when_agreed(broker, epoch, promised, outcome);
+    if !(is_forwarded && row.served_by == ServedBy::EachReplica) {
+        return outcome;
     }
-    match epoch {
-        Some(epoch) => when_agreed(broker, epoch, promised, outcome),
-        None => outcome,
-    }
+    let broker = broker.clone();
+    outcome.map(move |mut answer| {
+        answer.fields.push(TABLES_AT, sync::lock(&broker.tables.log).next().to_string());
+        answer
+    })
 }
 
 fn when_agreed(

@@ -42,8 +42,8 @@ pub enum ServedBy {
     /// The request changes state that all brokers of the name share. If the master is elected, this is
     /// like `Master`. Otherwise a slave changes its own copy.
     Replica,
-    /// Like `Replica`, but a slave always changes its own copy, because tools send the request to each
-    /// broker.
+    /// Like `Replica`, but tools send the request to each broker. A slave whose users do not follow
+    /// its master's changes only its own.
     EachReplica,
     Anyone,
 }
@@ -82,9 +82,7 @@ pub enum Agrees {
     TableEntries,
     /// The queue locks of the client: no newer leader may have given them to another client.
     QueueLocks,
-    /// The leader's progress. Followers must not get progress that the group may still roll back.
-    Progress,
-    /// A table that followers copy from the leader.
+    /// Nothing. The answer is a table that slaves copy.
     CopiedTable,
 }
 

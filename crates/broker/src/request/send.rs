@@ -283,7 +283,7 @@ impl Send<'_> {
         let mut message = Message::read(given, dead.is_some())?;
         // The mapping of a static topic has chosen the queue, and consumers read no other.
         if let Some(priority) = message.priority
-            && self.broker.static_topics.get(header.topic).is_none()
+            && self.broker.tables.static_topics.get(header.topic).is_none()
         {
             target.queue = priority.min(topic.config.write_queue_nums.get() - 1).max(0);
         }

@@ -32,7 +32,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
     if broker.system_topics.contains(topic) || topic.starts_with(names::RETRY_PREFIX) {
         return Err(RequestError::SystemTopic(topic.to_owned()));
     }
-    broker.static_topics.check(topic, &mapping, header.force == Some(true))?;
+    broker.tables.static_topics.check(topic, &mapping, header.force == Some(true))?;
     let config = TopicConfig {
         topic_filter_type: TopicFilterType::from_name(&header.topic_filter_type)
             .unwrap_or(TopicFilterType::SingleTag),
@@ -43,7 +43,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
     };
     broker.tables.topics.update(vec![config], now)?;
     broker.queues().tell_store_topic_kinds();
-    broker.static_topics.set(mapping, now)?;
+    broker.tables.static_topics.set(mapping, now)?;
     Ok(Command::success())
 }
 
@@ -55,7 +55,7 @@ pub(super) fn serve(
     request: Command,
 ) -> Outcome {
     let name = request.fields.get(fields.topic);
-    let Some(mapping) = name.and_then(|name| call.broker.static_topics.get(name)) else {
+    let Some(mapping) = name.and_then(|name| call.broker.tables.static_topics.get(name)) else {
         return durability::serve(call, row, request);
     };
     // Another broker has already mapped the queue.

@@ -97,14 +97,14 @@ table! {
     PeekMessage => notification::peek, Blocking, Anyone, Nothing, Consumes;
     PopRollback => pop::rollback, Here, Anyone, Nothing, Counted;
     QueryAssignment => assignment::query, Here, Anyone, Nothing, Counted;
-    SetMessageRequestMode => assignment::set_mode, Blocking, Replica, Leader, Counted [RequestMode];
-    GetAllMessageRequestMode => assignment::all_modes, Here, Anyone, Progress, Counted;
+    SetMessageRequestMode => assignment::set_mode, Blocking, Replica, Tables, Counted [RequestMode];
+    GetAllMessageRequestMode => assignment::all_modes, Here, Anyone, CopiedTable, Counted;
 
     ConsumerSendMsgBack => send_back::send_back, Blocking, Master, Log, Counted;
     RecallMessage => recall::recall, Here, Master, Log, Counted;
 
-    GetTimerCheckPoint => timer::check_point, Blocking, Anyone, Progress, Counted;
-    GetTimerMetrics => timer::metrics, Here, Anyone, Progress, Counted;
+    GetTimerCheckPoint => timer::check_point, Blocking, Anyone, CopiedTable, Counted;
+    GetTimerMetrics => timer::metrics, Here, Anyone, CopiedTable, Counted;
     SwitchTimerEngine => timer::switch_engine, Here, Anyone, Nothing, Counted;
 
     EndTransaction => transaction::end, Here, Master, Log, Vital;
@@ -125,7 +125,7 @@ table! {
     SearchOffsetByTimestamp => offset::by_time, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", ByTime);
     GetEarliestMsgStoreTime => offset::earliest_time, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", FirstTime);
     GetAllConsumerOffset => offset::all, Here, Anyone, CopiedTable, Counted;
-    GetAllDelayOffset => offset::all_delay, Here, Anyone, Progress, Counted;
+    GetAllDelayOffset => offset::all_delay, Here, Anyone, CopiedTable, Counted;
     InvokeBrokerToResetOffset => offset::reset, Blocking, Replica, Tables, Counted [Offsets];
     CloneGroupOffset => offset::clone_group, Blocking, Replica, Tables, Counted [ClonedOffsets];
     QueryCorrectionOffset => offset::correction, Blocking, Anyone, Nothing, Counted;
@@ -148,7 +148,7 @@ table! {
 
     UpdateAndCreateTopic => topic::update, Blocking, Master, Tables, Counted [Topic];
     UpdateAndCreateTopicList => topic::update_list, Blocking, Master, Tables, Counted [TopicList];
-    UpdateAndCreateStaticTopic => static_topic::update, Blocking, Replica, Leader, Counted [Topic];
+    UpdateAndCreateStaticTopic => static_topic::update, Blocking, Replica, Tables, Counted [Topic];
     DeleteTopicInBroker => topic::delete, Blocking, Master, Tables, Counted [Topic];
     DeleteTopicInBrokerList => topic::delete_list, Blocking, Master, Tables, Counted [DeletedTopics];
     GetTopicConfig => topic::get, Here, Anyone, Nothing, Counted;
@@ -206,12 +206,12 @@ table! {
     QueryMessage => query::by_key, Blocking, Anyone, Nothing, Counted;
     ViewMessageById => query::view, Blocking, Anyone, Nothing, Counted;
 
-    AuthCreateUser => auth::create_user, Blocking, EachReplica, Leader, Counted [User];
-    AuthUpdateUser => auth::update_user, Blocking, EachReplica, Leader, Counted [User];
-    AuthDeleteUser => auth::delete_user, Blocking, EachReplica, Leader, Counted [User];
-    AuthCreateAcl => auth::create_acl, Blocking, EachReplica, Leader, Counted [Rules];
-    AuthUpdateAcl => auth::update_acl, Blocking, EachReplica, Leader, Counted [Rules];
-    AuthDeleteAcl => auth::delete_acl, Blocking, EachReplica, Leader, Counted [Rules];
+    AuthCreateUser => auth::create_user, Blocking, EachReplica, Tables, Counted [User];
+    AuthUpdateUser => auth::update_user, Blocking, EachReplica, Tables, Counted [User];
+    AuthDeleteUser => auth::delete_user, Blocking, EachReplica, Tables, Counted [User];
+    AuthCreateAcl => auth::create_acl, Blocking, EachReplica, Tables, Counted [Rules];
+    AuthUpdateAcl => auth::update_acl, Blocking, EachReplica, Tables, Counted [Rules];
+    AuthDeleteAcl => auth::delete_acl, Blocking, EachReplica, Tables, Counted [Rules];
     GetSealedUsers => auth::sealed, Blocking, Anyone, Nothing, Counted;
     AuthGetUser => auth::get_user, Here, Anyone, Nothing, Counted;
     AuthListUser => auth::list_users, Here, Anyone, Nothing, Counted;

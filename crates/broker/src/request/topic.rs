@@ -172,7 +172,7 @@ pub fn get(call: &Call<'_>, request: Command) -> Answer {
         return Err(RequestError::NoTopicConfig(names::shown(&header.topic)));
     };
     let logical = request.fields.get("lo") != Some("false");
-    let mapping = broker.static_topics.get(&header.topic).filter(|_| logical);
+    let mapping = broker.tables.static_topics.get(&header.topic).filter(|_| logical);
     let body = ConfigAndMapping { config: &topic.config, mapping_detail: mapping.as_deref() };
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
@@ -183,9 +183,9 @@ pub fn get_all(call: &Call<'_>, request: Command) -> Answer {
     let header: GetAllTopicConfig = request.header()?;
     let settings = &broker.settings();
     let mut table = broker.tables.topics.snapshot();
-    table.mapping_data_version = broker.static_topics.version();
-    if !broker.static_topics.is_empty() {
-        let mappings = broker.static_topics.all().into_iter();
+    table.mapping_data_version = broker.tables.static_topics.version();
+    if !broker.tables.static_topics.is_empty() {
+        let mappings = broker.tables.static_topics.all().into_iter();
         let shown = |mapping: &Mapping| json::from_slice(&json::to_vec(mapping)).ok();
         table.topic_queue_mapping_detail_map =
             mappings.filter_map(|(topic, mapping)| Some((topic, shown(&mapping)?))).collect();

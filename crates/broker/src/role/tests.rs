@@ -11,7 +11,7 @@ fn pair() -> (TestBroker, TestBroker) {
     let (a, b) = (TestBroker::new(), TestBroker::with("brokerRole=SLAVE\nbrokerId=1\n"));
     a.create_topic(TopicConfig::new("T", 1, 6));
     let topics = a.broker.tables.topics.snapshot();
-    b.broker.table_copier().take_topics(topics, None).expect("saved");
+    b.broker.table_copier().take_topics(topics).expect("saved");
     lock(&a.asked.others).insert("b".to_owned(), (b.broker.clone(), b.peer.clone()));
     lock(&b.asked.others).insert("a".to_owned(), (a.broker.clone(), a.peer.clone()));
     (a, b)
@@ -37,7 +37,6 @@ fn switch(a: &TestBroker, b: &TestBroker, name_of_b: &str) {
     b.broker.table_copier().take_offsets(
         skua_protocol::json::from_slice(&a.broker.tables.offsets.encode_for_slaves())
             .expect("its own"),
-        None,
         b.now,
     );
     b.broker.delay.copy_from_master(&a.broker.delay.encode()).expect("its own");
@@ -187,7 +186,7 @@ fn offsets_do_not_go_back_when_the_new_master_has_older_ones() {
     drop(b.broker.lead(0, crate::Succession::MayLackRecords, b.now).expect("it has the whole log"));
     let table = skua_protocol::json::from_slice(&b.broker.tables.offsets.encode_for_slaves())
         .expect("its own");
-    a.broker.table_copier().take_offsets(table, None, a.now);
+    a.broker.table_copier().take_offsets(table, a.now);
     assert_eq!(
         a.broker.tables.offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }),
         Some(9)

@@ -5,6 +5,12 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Epoch;
 
 use crate::deleted_topics::Deletions;
+use crate::table_change::Snapshot;
+
+/// A snapshot is written again only after this many times its bytes, which bounds its share of the log.
+const SNAPSHOT_SPACING: u64 = 3;
+/// So many bytes of records are read quickly, however small the tables are.
+const REPLAY_MIN: u64 = 1 << 20;
 
 #[derive(Debug, Default)]
 pub struct TableLog {
@@ -15,8 +21,6 @@ pub struct TableLog {
     next: u64,
     /// The group has agreed on the records before this one, and the tables include them.
     kept: u64,
-    /// The number of records that the tables include which this follower copied from the leader.
-    copied: u64,
     /// The end of this leader's newest record in the commit log.
     end: PhysicalOffset,
     /// How often all changes have been written.
@@ -27,6 +31,52 @@ pub struct TableLog {
     full_since: Option<Millis>,
     /// The deleted topics in this leader's records from `kept` on, with the offset of each record.
     deleted: Vec<(u64, Deletions)>,
+    /// The newest snapshot that is complete before `next`, and before `kept`.
+    snapshot: Option<Snapshot>,
+    kept_snapshot: Option<Snapshot>,
+    /// The record with which this leader has completed `snapshot`.
+    completed_at: u64,
+    lens: Lens,
+    /// Since when this follower has entries that are in no record, by the monotonic clock.
+    pub differs_since: Option<Millis>,
+    /// The snapshot that this leader is writing.
+    pub draft: Option<Draft>,
+    pub source: Source,
+}
+
+/// The bytes of the records of the newest snapshot, and of all records from its start on.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Lens {
+    pub snapshot: u64,
+    pub replay: u64,
+}
+
+/// Where the tables in memory come from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Source {
+    /// They may differ from the log, so they must be restored from its snapshot.
+    #[default]
+    Unchecked,
+    Log,
+    /// The log has no snapshot that can be read, so the files count.
+    Files,
+}
+
+/// A snapshot that is not complete.
+#[derive(Debug)]
+pub struct Draft {
+    pub snapshot: Snapshot,
+    /// The bytes of its records so far.
+    pub len: u64,
+    /// The entries that must still be noted.
+    pub left: Vec<EntryName>,
+}
+
+/// An entry, and the index of its table among the logged tables.
+#[derive(Debug)]
+pub struct EntryName {
+    pub table: usize,
+    pub name: String,
 }
 
 /// The work that an answer waits for. With a number, all changes must be written once more after that round.
@@ -66,22 +116,68 @@ impl TableLog {
         let is_torn = self.next < min;
         self.next = self.next.clamp(min.min(max), max);
         self.kept = self.kept.min(self.next);
+        if is_torn {
+            self.source = Source::Unchecked;
+        }
         is_torn
     }
 
-    /// Whether a copy that includes `at` records is not older than this broker's table.
-    pub fn takes_copy(&self, at: u64) -> bool {
-        self.leads.is_none() && self.next <= at
+    /// The newest snapshot that the group has agreed on.
+    pub fn kept_snapshot(&self) -> Option<Snapshot> {
+        self.kept_snapshot
     }
 
-    /// This follower was offered a copy that includes `at` records.
-    pub fn copied(&mut self, at: u64) {
-        self.copied = at;
+    /// From where the commit log must stay. `None` if it has no snapshot.
+    pub fn needed_from(&self) -> Option<u64> {
+        let first =
+            self.kept_snapshot.or(self.snapshot).or(self.draft.as_ref().map(|it| it.snapshot));
+        let is_unknown = self.source == Source::Unchecked && self.next > 0;
+        first.map(|snapshot| snapshot.position).or(is_unknown.then_some(0))
     }
 
-    /// Whether the copied tables include records that this follower has not read.
-    pub fn is_behind_copy(&self) -> bool {
-        self.next < self.copied
+    /// The snapshot that the next record names. `has_all`: no change is left for a later record.
+    pub fn snapshot_for_record(&self, has_all: bool) -> Option<Snapshot> {
+        let complete = self.draft.as_ref().filter(|draft| has_all && draft.left.is_empty());
+        complete.map(|draft| draft.snapshot).or(self.snapshot)
+    }
+
+    /// This leader has appended a record of `len` bytes that names `snapshot`.
+    pub fn wrote(&mut self, snapshot: Option<Snapshot>, len: u64) {
+        self.lens.replay += len;
+        let Some(draft) = &mut self.draft else { return };
+        draft.len += len;
+        if snapshot != self.snapshot {
+            self.lens = Lens { snapshot: draft.len, replay: draft.len };
+            self.completed_at = self.next - 1;
+            (self.snapshot, self.draft) = (snapshot, None);
+        }
+    }
+
+    /// This follower has applied a record of `len` bytes that names `snapshot`.
+    pub fn read(&mut self, snapshot: Option<Snapshot>, len: u64) {
+        self.lens.replay += len;
+        if snapshot != self.snapshot {
+            self.source = Source::Unchecked;
+        }
+    }
+
+    /// The tables were restored from `snapshot`, by reading `lens`. `None`: that has failed.
+    pub fn restored(&mut self, snapshot: Option<Snapshot>, lens: Option<Lens>) {
+        (self.snapshot, self.kept_snapshot) = (snapshot, snapshot);
+        self.lens = lens.unwrap_or_default();
+        self.source = if lens.is_some() { Source::Log } else { Source::Files };
+    }
+
+    /// The end of the commit log from which a new snapshot is due. A snapshot keeps its file from
+    /// expiring, and a restore reads all records after it.
+    pub fn snapshot_due_at(&self, file_len: u64) -> u64 {
+        let Some(Snapshot { position, .. }) = self.snapshot else { return 0 };
+        let spacing = self.lens.snapshot.saturating_mul(SNAPSHOT_SPACING);
+        if self.lens.replay > spacing.max(REPLAY_MIN) {
+            return 0;
+        }
+        let next_file = (position - position % file_len).saturating_add(file_len);
+        next_file.max(position.saturating_add(spacing))
     }
 
     /// The newest record sets an offset back or deletes a topic.
@@ -112,7 +208,10 @@ impl TableLog {
 
     /// This broker does not write any more. Records may be gone that the group has not agreed on.
     pub fn give_up(&mut self) {
-        self.leads = None;
+        if self.leads.take().is_some() {
+            self.source = Source::Unchecked;
+        }
+        self.draft = None;
         self.deleted.clear();
         self.next = self.kept;
     }
@@ -129,6 +228,9 @@ impl TableLog {
     /// newly agreed records delete.
     pub fn agreed_up_to(&mut self, max: u64) -> Deletions {
         self.kept = self.kept.max(max.min(self.next));
+        if self.completed_at < self.kept {
+            self.kept_snapshot = self.snapshot;
+        }
         self.deleted.extract_if(.., |(at, _)| *at < max).flat_map(|(_, topics)| topics).collect()
     }
 

@@ -20,7 +20,7 @@ use skua_protocol::request::{
 use skua_protocol::{Command, RequestCode, ResponseCode, json};
 use skua_seeds::each;
 
-use world::{COPIED, Expected, Key, QUEUES, World};
+use world::{Expected, Key, QUEUES, World};
 
 const SEEDS: u64 = 200;
 const STEPS: usize = 120;
@@ -200,10 +200,7 @@ impl World {
                 self.group.due(a);
             }
             27 | 28 => self.group.due(a),
-            29 | 30 => {
-                let of = *self.dice.pick(&COPIED);
-                self.copy(a, of);
-            }
+            29 | 30 => self.forward_commits(a),
             _ if self.dice.one_in(2) => self.end_or_start(a),
             _ => {}
         }

@@ -319,28 +319,13 @@ fn changes_from_a_lost_term_are_agreed_on_before_they_are_answered() {
     lead_again(&leader, 3);
     assert_ne!(ready(made).code, 0);
     assert_ne!(ready(gone).code, 0);
-    assert!(leader.broker.tables.topics.contains("Again"));
+    assert!(!leader.broker.tables.topics.contains("Again"), "only the log counts");
     for request in [make_topic("Again", 1), delete()] {
         assert_eq!(agreed(&leader, request).code, 0);
     }
     replicate(&leader, &mut follower);
     assert!(follower.broker.tables.topics.contains("Again"));
     assert!(!follower.broker.tables.topics.contains("Kept"));
-}
-
-#[test]
-fn a_copy_of_an_earlier_leaders_table_is_ignored() {
-    let leader = leader();
-    let mut follower = TestBroker::with(MEMBER);
-    let old = leader.broker.tables.topics.snapshot();
-    lead_again(&leader, 7);
-    let waiting = leader.start(&leader.peer, make_topic("New", 1)).expect_err("not agreed on yet");
-    agree(&leader.store);
-    ready(waiting);
-    replicate(&leader, &mut follower);
-    assert!(follower.broker.tables.topics.contains("New"));
-    follower.broker.table_copier().take_topics(old, Some(0)).expect("nothing fails on this disk");
-    assert!(follower.broker.tables.topics.contains("New"), "the copy is from an earlier leader");
 }
 
 fn lock_body(client: &str, queue_id: i32) -> Vec<u8> {
@@ -520,7 +505,7 @@ fn a_slave_that_becomes_master_goes_on_with_locks_and_ordered_pops() {
     let log = master.store.log_bytes(from, end).expect("readable");
     slave.store.append_copy(from, &log).expect("the log is empty");
     slave.dispatch();
-    slave.broker.table_copier().take_queue_state(&held.body, None, slave.now).expect("a table");
+    slave.broker.table_copier().take_queue_state(&held.body, slave.now).expect("a table");
     drop(
         slave
             .broker

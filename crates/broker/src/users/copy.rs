@@ -5,57 +5,27 @@
 //! configuration, so that the brokers' account alone can neither read nor forge a copy. A slave takes
 //! only later versions of its own ACL table, so a master that has lost its files takes no users away.
 
-use std::sync::Arc;
-
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
-use skua_acl::{AclTable, AclTableError, User};
+use skua_acl::{AclTable, AclTableError};
 use skua_config::Settings;
+use skua_protocol::Millis;
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, json};
 
 use super::{ChangeError, Users, configured_users, given};
 
-/// Tools send a change to each broker in turn. These are the usual and the longest time for that.
+/// Tools send a change to each broker in turn. This is the usual time for that.
 const TOOL_MS: i64 = 2_000;
-const SLOW_TOOL_MS: i64 = 30_000;
 
 /// The last changes at a slave.
 #[derive(Default)]
 pub(super) struct Recent {
     changed_at: Option<Millis>,
-    /// The time of the last copy, and the ACL table from before that series of copies.
-    replaced: Option<(Millis, Arc<AclTable>)>,
     has_warned: bool,
 }
 
 impl Recent {
-    fn replaced(&self, now: Millis) -> Option<&Arc<AclTable>> {
-        self.replaced
-            .as_ref()
-            .filter(|(at, _)| now.since(*at) < SLOW_TOOL_MS)
-            .map(|(_, acl_table)| acl_table)
-    }
-
-    /// True if a copy has just brought this change, so that it was faster than the tool.
-    fn has_copied(
-        &self,
-        change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
-        current: &AclTable,
-        now: Millis,
-    ) -> bool {
-        let Some(before) = self.replaced(now) else { return false };
-        let info = |user: &User| json::to_vec(&user.info_with_password());
-        let is_done = |after: AclTable| {
-            let mut new = after.users(None).filter(|user| before.user(&user.name).is_none());
-            new.all(|user| current.user(&user.name).map(info) == Some(info(user)))
-        };
-        // Rules may have come and gone within one series of copies.
-        matches!(change(current), Err(AclTableError::AclNotThere))
-            || change(before).is_ok_and(is_done)
-    }
-
-    fn warn(&mut self, master_has: &str) {
+    pub(super) fn warn(&mut self, master_has: &str) {
         if !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!("users and rules are not copied, because the master has {master_has}");
         }
@@ -102,7 +72,7 @@ impl Seal {
         Some([&nonce[..], &content].concat())
     }
 
-    fn open(&self, sealed: &[u8]) -> Option<AclTable> {
+    pub(super) fn open(&self, sealed: &[u8]) -> Option<AclTable> {
         let (nonce, content) = sealed.split_first_chunk()?;
         let (nonce, mut content) = (Nonce::assume_unique_for_key(*nonce), content.to_vec());
         AclTable::from_json(self.cipher.open_in_place(nonce, Aad::empty(), &mut content).ok()?).ok()
@@ -133,24 +103,27 @@ impl Users {
         change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
     ) -> Result<(), ChangeError> {
         let mut recent = lock(&self.changing);
+        if self.seal.is_some() && !lock(&self.logged).unreadable.is_empty() {
+            return Err(ChangeError::OtherKey);
+        }
         let current = self.acl_table.load_full();
-        let mut acl_table = match change(&current) {
-            Err(AclTableError::UserExists | AclTableError::AclNotThere)
-                if !is_master && recent.has_copied(&change, &current, now) =>
-            {
-                return Ok(());
-            }
-            changed => changed?,
-        };
+        let mut acl_table = change(&current)?;
         if is_master {
             acl_table.version = now.0.max(acl_table.version.saturating_add(1));
         } else {
             recent.changed_at = Some(now);
         }
-        if acl_table.origin == 0 {
+        if acl_table.origin == 0 && is_master {
             acl_table.origin = acl_table.version;
         }
-        self.keep(acl_table)
+        self.keep(acl_table)?;
+        let journal = &mut lock(&self.logged).journal;
+        // An answer needs the group's agreement even if nothing has changed.
+        journal.touch();
+        for name in current.differences(&self.acl_table.load()).filter(|_| self.seal.is_some()) {
+            journal.note(name);
+        }
+        Ok(())
     }
 
     /// Takes the master's answer to request 770040. Writes to the disk.
@@ -178,9 +151,7 @@ impl Users {
         {
             return Ok(());
         }
-        let replaced = recent.replaced(now).cloned().unwrap_or(own);
         self.keep(acl_table)?;
-        recent.replaced = Some((now, replaced));
         tracing::info!("the master's users and rules are copied");
         Ok(())
     }
@@ -196,7 +167,7 @@ mod tests {
     #[test]
     fn a_slave_takes_only_later_copies_with_its_key_and_does_not_disturb_tools() {
         let brokers = [TestBroker::new(), TestBroker::new()];
-        let [master, slave] = brokers.each_ref().map(|test| &test.broker.users);
+        let [master, slave] = brokers.each_ref().map(|test| &test.broker.tables.users);
         let [seal, other] = ["right", "guessed"].map(|password| {
             let mut settings = Settings::clone(&brokers[0].broker.settings());
             let auth = &mut settings.auth;
@@ -231,14 +202,6 @@ mod tests {
         assert!(!String::from_utf8_lossy(&old).contains("secret"));
         assert_eq!(users_after(&sealed(&other), 0), "ai");
         assert_eq!(users_after(&old, 0), "A");
-        assert_eq!([create(slave, "A"), create(slave, "A")], [true; 2]);
-        let guess = UserInfo { password: Some("other".into()), ..UserInfo::default() };
-        assert!(
-            slave
-                .change_by_request(false, Millis(0), |acl_table| acl_table
-                    .create_user("A", &guess, None))
-                .is_err()
-        );
         assert!(create(master, "B") && create(slave, "C"));
         assert_eq!(users_after(&sealed(&seal), 1), "AC");
         assert_eq!(users_after(&sealed(&seal), TOOL_MS), "AB");

@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use anyhow::Context;
 use skua_config::Settings;
@@ -13,9 +14,12 @@ use skua_ha::{EpochRules, Epochs, MasterLink, SlaveLink, SyncSet};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Store;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::runtime::{Instant, Runtime};
+
+/// How long an answer waits for the controller. Clients give up after 3 s.
+const CONFIRM: Duration = Duration::from_millis(2_500);
 
 pub struct EpochLog {
     runtime: Runtime,
@@ -37,6 +41,8 @@ pub struct EpochLog {
     /// When the lease of the last epoch that this broker has led ends, by [`now`](Self::now).
     lease_ends: AtomicI64,
     started: Instant,
+    /// Counts the calls of [`confirm_master`](Self::confirm_master).
+    questions: AtomicU64,
 }
 
 /// The state of a master.
@@ -45,6 +51,8 @@ struct Leading {
     set: SyncSet,
     /// The number of the newest link, by broker id.
     links: BTreeMap<i64, u64>,
+    /// The controller has named this master after so many questions.
+    answered: watch::Sender<u64>,
 }
 
 impl EpochLog {
@@ -77,6 +85,7 @@ impl EpochLog {
             advanced: Notify::new(),
             links: AtomicU64::new(0),
             lease_ends: AtomicI64::new(0),
+            questions: AtomicU64::new(0),
             started: runtime.instant(),
         };
         log.save(log.epochs()).with_context(|| log.path.display().to_string())?;
@@ -119,6 +128,33 @@ impl EpochLog {
         self.now().0 < self.lease_ends.load(Ordering::Relaxed)
     }
 
+    /// True if the controller names this master in its answer to a request that is sent from now on.
+    pub fn confirm_master(self: Arc<Self>) -> impl Future<Output = bool> {
+        let question = self.questions.fetch_add(1, Ordering::SeqCst) + 1;
+        let answered = lock(&self.leading).as_ref().map(|leading| leading.answered.subscribe());
+        self.ask_controller.notify_one();
+        async move {
+            let Some(mut answered) = answered else { return false };
+            let named = async { answered.wait_for(|answered| *answered >= question).await.is_ok() };
+            self.runtime.timeout(CONFIRM, named).await.unwrap_or(false)
+        }
+    }
+
+    pub fn questions(&self) -> u64 {
+        self.questions.load(Ordering::SeqCst)
+    }
+
+    /// The controller names this master. `questions` was read before the request was sent.
+    pub fn answer(&self, questions: u64) {
+        if let Some(leading) = &*lock(&self.leading) {
+            leading.answered.send_replace(questions);
+        }
+    }
+
+    pub fn follows_java(&self) -> bool {
+        self.master_is_java.load(Ordering::SeqCst)
+    }
+
     pub fn is_complete(&self) -> bool {
         self.is_complete.load(Ordering::Relaxed)
     }
@@ -126,7 +162,8 @@ impl EpochLog {
     /// From now on, `set` decides which records are confirmed.
     pub fn lead(&self, epoch: i32, set: SyncSet) {
         self.is_complete.store(true, Ordering::Relaxed);
-        *lock(&self.leading) = Some(Leading { epoch, set, links: BTreeMap::new() });
+        *lock(&self.leading) =
+            Some(Leading { epoch, set, links: BTreeMap::new(), answered: watch::Sender::new(0) });
     }
 
     /// Confirms no more records as master, and ends the links to slaves.

@@ -393,7 +393,7 @@ impl LogCompletion {
             // The tables were lost with the store, or are as old as the restored copy.
             store.flushed(to).await?;
             let broker = &self.shared.broker;
-            while !broker.has_log(to.0) {
+            while store.dispatched() < to {
                 runtime.sleep(LOOK).await;
             }
             tables::copy_once(runtime, broker.clone(), addr).await?;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use skua_broker::{Broker, CopiedProgress, MasterAddresses, Role, SlaveTables};
+use skua_broker::{Broker, CopiedProgress, MasterAddresses, SlaveTables};
 use tokio::sync::watch;
 
-use super::{MasterNews, until_role};
+use super::MasterNews;
 use crate::known_master::KnownMaster;
 use crate::runtime::Runtime;
 
@@ -25,23 +25,6 @@ const TICK: Duration = Duration::from_millis(500);
 const LOG_LOOK: Duration = Duration::from_millis(5);
 /// How long a broker that is about to become master waits for those messages.
 const ONCE: Duration = Duration::from_secs(1);
-
-/// Copies the master's tables whenever the broker is a slave.
-pub(crate) async fn copy_while_slave(
-    runtime: Runtime,
-    broker: Arc<Broker>,
-    addresses: KnownMaster,
-    news: watch::Receiver<MasterNews>,
-) {
-    loop {
-        until_role(&broker, |role| matches!(role, Role::Slave(_))).await;
-        tokio::select! {
-            biased;
-            () = until_role(&broker, |role| !matches!(role, Role::Slave(_))) => {}
-            () = copy(runtime.clone(), broker.clone(), addresses.clone(), news.clone()) => return,
-        }
-    }
-}
 
 pub(super) async fn copy(
     runtime: Runtime,

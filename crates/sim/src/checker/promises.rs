@@ -28,8 +28,8 @@ pub struct Promises {
     /// lost, and earlier ones if the disk waited in between. `None` means that no message is lost.
     pub lost_before_power_cut_ms: Option<i64>,
     pub copies: Copies,
-    /// Users, and the progress of delays and consumers, are as safe as messages. No mode keeps this
-    /// promise yet, because that state is copied beside the log.
+    /// Users, and the progress of delays and consumers, are as safe as messages. No mode keeps all
+    /// of this promise yet. A Raft group lacks only the part about consumers that are sent back.
     pub has_state_in_log: bool,
     /// The tables whose changes are as safe as messages already.
     pub tables_kept: Vec<Table>,

@@ -1,7 +1,7 @@
-//! Faults that were found with real power cuts, each in the smallest history that shows it. They
+//! Faults that were found with real processes, each in the smallest history that shows it. They
 //! must not come back.
 
-use skua_sim::history::Kind;
+use skua_sim::history::{Kind, Table};
 use skua_sim::plan::{Brokers, ConsumeMode, Fault, Flush, Plan};
 use skua_sim::run::run;
 
@@ -182,4 +182,33 @@ fn a_master_that_is_cut_off_grants_no_lock_after_an_election() {
         fault_every_ms: 1000,
         ..Plan::plain(seed, Flush::Sync)
     });
+}
+
+/// A group in which one member leads whenever it can.
+fn group_with(seed: u64, fault: Fault) -> Plan {
+    let (conf, faults) = ("preferredLeaderId=n2\n".to_owned(), vec![fault]);
+    let mut plan = Plan { brokers: Brokers::Group, conf, faults, ..Plan::plain(seed, Flush::Sync) };
+    plan.promises.has_state_in_log = true;
+    plan
+}
+
+#[test]
+fn a_member_leads_with_the_newest_users() {
+    check(|seed| Plan { tables: vec![Table::Users], ..group_with(seed, Fault::LongOutage) });
+}
+
+#[test]
+fn a_member_that_was_filled_again_repeats_no_old_delayed_message_or_timer() {
+    check(|seed| Plan {
+        // The preferred member takes over in the first seconds, which may repeat a delivery.
+        kinds: vec![Kind::Delayed(5000), Kind::Timer(5000)],
+        fault_every_ms: 20_000,
+        faulty_ms: 50_000,
+        ..group_with(seed, Fault::CopyLost)
+    });
+}
+
+#[test]
+fn a_damaged_offset_at_a_follower_does_not_make_the_group_skip_messages() {
+    check(|seed| Plan { conf: String::new(), ..group_with(seed, Fault::OffsetFlips) });
 }

@@ -3,14 +3,11 @@
 //! When one is mended, its test fails. Move its plan to `known_faults.rs` then.
 
 use skua_sim::checker::Violation;
-use skua_sim::history::{Kind, Table};
 use skua_sim::plan::{Brokers, ConsumeMode, Fault, Flush, Plan};
 use skua_sim::run::run;
 
 /// Each fault must be found within this many histories.
 const WITHIN: u64 = 60;
-
-const PREFERS_ONE: &str = "preferredLeaderId=n2\n";
 
 fn find(plan: impl Fn(u64) -> Plan, is_wanted: impl Fn(&Violation) -> bool) {
     let shows = |seed: &u64| {
@@ -24,40 +21,6 @@ fn find(plan: impl Fn(u64) -> Plan, is_wanted: impl Fn(&Violation) -> bool) {
 
 fn plan(seed: u64, brokers: Brokers, fault: Fault) -> Plan {
     Plan { brokers, faults: vec![fault], ..Plan::plain(seed, Flush::Sync) }
-}
-
-#[test]
-fn a_member_leads_without_the_newest_users() {
-    find(
-        |seed| Plan {
-            conf: PREFERS_ONE.to_owned(),
-            tables: vec![Table::Users],
-            ..plan(seed, Brokers::Group, Fault::LongOutage)
-        },
-        |violation| matches!(violation, Violation::Undone { .. }),
-    );
-}
-
-#[test]
-fn a_member_that_was_filled_again_repeats_old_delayed_messages() {
-    find(
-        |seed| Plan {
-            conf: PREFERS_ONE.to_owned(),
-            kinds: vec![Kind::Delayed(1000)],
-            fault_every_ms: 20_000,
-            faulty_ms: 50_000,
-            ..plan(seed, Brokers::Group, Fault::CopyLost)
-        },
-        |violation| matches!(violation, Violation::StoredAgain { .. }),
-    );
-}
-
-#[test]
-fn a_damaged_offset_at_a_follower_makes_the_group_skip_messages() {
-    find(
-        |seed| plan(seed, Brokers::Group, Fault::OffsetFlips),
-        |violation| matches!(violation, Violation::Missing { .. }),
-    );
 }
 
 #[test]

@@ -133,9 +133,8 @@ impl Store {
         now: Millis,
         stored: &mut dyn FnMut(Receipt),
     ) -> Result<(), AppendError> {
-        // An operator must be able to delete topics and groups when the disk is nearly full.
-        let is_deletion = self.is_controlled() && records.iter().all(|it| it.topic == TABLES_TOPIC);
-        if !is_deletion {
+        // A nearly full disk needs these records: deletions, and a snapshot that lets files expire.
+        if records.iter().any(|it| it.topic != TABLES_TOPIC) {
             self.check_space()?;
         }
         Self::with_buffer(|buffer| self.append_encoded(records, now, buffer, stored))

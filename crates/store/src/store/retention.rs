@@ -1,7 +1,7 @@
 //! Deletes expired files on the files thread.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwap;
@@ -53,6 +53,8 @@ pub(crate) struct Retention {
     full: AtomicU32,
     lacks_space: AtomicBool,
     needed_from: OnceLock<NeededFrom>,
+    /// See [`Store::keep_from`].
+    kept_from: AtomicU64,
     progress: Mutex<Progress>,
 }
 
@@ -104,6 +106,7 @@ impl Retention {
             full: AtomicU32::new(0),
             lacks_space: AtomicBool::new(false),
             needed_from: OnceLock::new(),
+            kept_from: AtomicU64::new(u64::MAX),
             progress: Mutex::new(progress),
         }
     }
@@ -135,6 +138,11 @@ impl Store {
     /// that were not consumed. Only the first call has an effect.
     pub fn keep_needed(&self, needed: NeededFrom) {
         let _ = self.retention.needed_from.set(needed);
+    }
+
+    /// Keeps the log from `position` on, whatever the rules say, because it has the broker's state.
+    pub fn keep_from(&self, position: PhysicalOffset) {
+        self.retention.kept_from.store(position.0, Ordering::SeqCst);
     }
 
     /// Returns the disk usage at the last check, about a second ago.
@@ -247,7 +255,8 @@ impl Store {
         }
         let left = std::mem::take(&mut progress.left);
         let Some((base, file)) = self.oldest_file(verdict)? else { return Ok(()) };
-        if !deletes(rules, verdict, file, now) {
+        let kept_from = self.retention.kept_from.load(Ordering::SeqCst);
+        if file.end > kept_from || !deletes(rules, verdict, file, now) {
             if begins {
                 self.warn_of_space(progress, rules, verdict, now);
             }
@@ -258,6 +267,9 @@ impl Store {
         let durable = lock(&self.checkpoint).own.map_or(0, |marks| marks.dispatched);
         if file.end > durable.min(self.flushed_offset().0) {
             self.flush_all()?;
+        } else if kept_from != u64::MAX {
+            // The newer state must be durable before the older one is deleted.
+            self.flush_now()?;
         }
         self.compact_before(file.end)?;
         self.log.remove_first(base)?;

@@ -113,6 +113,12 @@ impl Store {
         self.timer.as_ref().map(|timer| timer.checkpoint(self, now)).transpose()
     }
 
+    /// Returns how far the timer is, and the number of messages in its wheel. `None` if there is no
+    /// timer, or if it has not reached the state of the last master yet. Waits for no sync.
+    pub fn timer_progress(&self) -> Option<(TimerCheckpoint, i64)> {
+        self.timer.as_ref()?.progress()
+    }
+
     /// Returns the number of waiting messages by topic; `None` if there is no timer.
     pub fn timer_metrics(&self) -> Option<TimerMetrics> {
         self.timer.as_ref().map(Timer::metrics)

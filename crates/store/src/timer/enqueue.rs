@@ -125,7 +125,7 @@ impl Timer {
             return Ok(Taken::Done);
         }
         let bytes = std::mem::take(&mut work.record);
-        let taken = self.take_record(work, messages, &bytes, offset, now);
+        let taken = self.take_record(work, messages, &bytes, &entry, now);
         work.record = bytes;
         taken
     }
@@ -135,9 +135,10 @@ impl Timer {
         work: &mut Work,
         messages: &dyn Messages,
         bytes: &[u8],
-        offset: u64,
+        entry: &Entry,
         now: Millis,
     ) -> DiskResult<Taken> {
+        let offset = entry.physical_offset.0;
         let passed_over = |cause: &dyn std::fmt::Display| {
             tracing::error!(offset, %cause, "a timer message is skipped");
             Ok(Taken::Done)
@@ -154,10 +155,15 @@ impl Timer {
         let real_topic = given.get(REAL_TOPIC);
         let deletes = given.get(TIMER_DEL_UNIQKEY).is_some();
         let options = &self.options;
-        let (now_tick, read, delivers) = {
+        let (now_tick, read, delivers, master) = {
             let shared = lock(&self.shared);
-            (options.tick(now.0), shared.read, shared.delivers)
+            (options.tick(now.0), shared.read, shared.delivers, shared.master)
         };
+        // A master has counted such a message, and has delivered it if its slot was over.
+        let handled_by = master.filter(|master| entry.queue_offset.0 < master.queue_offset);
+        if handled_by.is_some_and(|master| options.tick(out) < master.read) {
+            return Ok(Taken::Done);
+        }
         // A slave's clock may be behind that of its master.
         let write_tick = now_tick.max(read);
         let out_tick = options.tick(out);
@@ -221,7 +227,7 @@ impl Timer {
         let mut shared = lock(&self.shared);
         shared.wheel.add(slot, position, counts);
         shared.metrics.enqueued.add(1, now);
-        if let Some(topic) = real_topic {
+        if let Some(topic) = real_topic.filter(|_| handled_by.is_none()) {
             shared.metrics.add(topic, i64::from(counts), now);
         }
         Ok(Taken::Done)

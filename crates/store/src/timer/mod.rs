@@ -184,6 +184,8 @@ struct Shared {
     delivers: bool,
     /// On a slave, the queue offset up to which the master has handled messages.
     master_queue_offset: u64,
+    /// The last state of a master. It stays after a promotion, because the wheel may lag.
+    master: Option<MasterState>,
 }
 
 impl Shared {
@@ -363,6 +365,12 @@ impl Timer {
         Ok(shared.checkpoint(self.options.precision_ms))
     }
 
+    pub(crate) fn progress(&self) -> Option<(TimerCheckpoint, i64)> {
+        let shared = lock(&self.shared);
+        let lags = shared.master.is_some_and(|master| shared.queue_offset < master.queue_offset);
+        (!lags).then(|| (shared.checkpoint(self.options.precision_ms), shared.wheel.waiting()))
+    }
+
     pub(crate) fn state(&self, messages: &dyn Messages, now: Millis) -> DiskResult<TimerState> {
         let (_, max) = messages.queue()?;
         let work = lock(&self.work);
@@ -437,6 +445,7 @@ impl Timer {
                 shared.wheel.mark_delivered(tick)?;
             }
             let queue_offset = u64::try_from(master.master_queue_offset).unwrap_or(0);
+            shared.master = Some(MasterState { read, queue_offset });
             let is_earlier = (1..shared.read).contains(&read);
             work.rewind_to = is_earlier.then_some(MasterState { read, queue_offset });
             if !is_earlier {

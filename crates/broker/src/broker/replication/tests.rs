@@ -212,17 +212,17 @@ fn table(offset: i64) -> ConsumerOffsets {
 #[test]
 fn an_offset_committed_at_the_slave_stays_until_the_master_has_it() {
     let test = with_topic(SLAVE);
-    test.broker.table_copier().take_offsets(table(5), None, test.now);
+    test.broker.table_copier().take_offsets(table(5), test.now);
     assert!(test.broker.tables.offsets.local_commits().is_empty());
     test.request(&commit(9));
-    test.broker.table_copier().take_offsets(table(6), None, test.now);
+    test.broker.table_copier().take_offsets(table(6), test.now);
     assert_eq!(committed(&test), Some(9), "the master is behind");
     let local = test.broker.tables.offsets.local_commits();
     assert_eq!(local.iter().map(|commit| commit.offset).collect::<Vec<_>>(), [9]);
     test.broker.tables.offsets.mark_commit_known(&local[0]);
     assert!(test.broker.tables.offsets.local_commits().is_empty());
     // From now on the master's offsets replace the slave's, even smaller ones.
-    test.broker.table_copier().take_offsets(table(2), None, test.now);
+    test.broker.table_copier().take_offsets(table(2), test.now);
     assert_eq!(committed(&test), Some(2));
 }
 

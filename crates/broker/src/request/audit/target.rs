@@ -128,7 +128,7 @@ impl Target {
                     "",
                     broker.tables.topics.get(name).as_ref().map(|topic| &topic.config),
                 );
-                add(&mut values, "mapping", broker.static_topics.get(name).as_deref());
+                add(&mut values, "mapping", broker.tables.static_topics.get(name).as_deref());
                 values.remove("topicName");
             }
             Self::Group(name) => {
@@ -142,7 +142,7 @@ impl Target {
             }
             Self::Subscription(group, topic) => {
                 add(&mut values, "readable", broker.tables.groups.may_read(group, topic));
-                add(&mut values, "", broker.pop.modes.get(topic, group));
+                add(&mut values, "", broker.tables.modes.get(topic, group));
             }
             Self::User(name) => {
                 let acl_table = broker.acl_table().load();

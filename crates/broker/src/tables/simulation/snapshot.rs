@@ -23,8 +23,6 @@ pub struct Tables {
     pub orders: BTreeMap<String, OrderInfo>,
     pub locks: Holders,
     pub topics_at: DataVersion,
-    /// The term of the last leader that has written all its entries.
-    pub term: i64,
 }
 
 /// The first difference between two tables.
@@ -72,7 +70,6 @@ impl Tables {
             self.offsets.extend(queues.map(|(queue, offset)| ((key.clone(), queue), offset)));
         }
         if let Some(topics) = change.topics {
-            self.topics.retain(|name, _| !topics.drops(name));
             for (name, config) in topics.entries {
                 match config {
                     Some(config) => self.topics.insert(name, config.read_queue_nums.get()),
@@ -80,26 +77,21 @@ impl Tables {
                 };
             }
             self.topics_at = topics.version;
-            if topics.all_of.is_some() {
-                self.term = topics.version.state_version;
-            }
         }
         if let Some(groups) = change.groups {
-            self.groups.retain(|name, _| !groups.drops(name));
             for (name, config) in groups.entries {
+                self.forbidden.remove(&name);
                 match config {
                     Some(config) => self.groups.insert(name, config.retry_max_times),
                     None => self.groups.remove(&name),
                 };
             }
-            self.forbidden = change.forbidden;
+            self.forbidden.extend(change.forbidden);
         }
         if let Some(orders) = change.orders {
-            self.orders.retain(|name, _| !orders.drops(name));
             take(&mut self.orders, orders.entries);
         }
         if let Some(locks) = change.locks {
-            self.locks.retain(|name, _| !locks.drops(name));
             take(&mut self.locks, locks.entries);
         }
     }

@@ -1,15 +1,13 @@
-//! The state of the simulation: members, running requests, table copies, and the checks.
+//! The state of the simulation: members, running requests, and the checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-use skua_protocol::body::{ConsumerOffsets, SubscriptionGroupTable, TopicConfigSerializeWrapper};
-use skua_protocol::header::Fields;
 use skua_protocol::names::TABLES_TOPIC;
 use skua_protocol::record::Message;
 use skua_protocol::service::{BoxFuture, Outcome};
 use skua_protocol::sync::lock;
-use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
+use skua_protocol::{Command, Millis, ResponseCode, json};
 use skua_seeds::Random;
 use skua_store::ReadLimits;
 
@@ -17,22 +15,14 @@ use super::held::{self, Held};
 use super::snapshot::Tables;
 use super::{FREE_GROUP, GROUP, TOPIC, is_success, make_group, make_topic};
 use crate::broker::agreement::QUEUE;
-use crate::broker::replication::copied_at;
 use crate::consumer_offsets::LocalCommit;
 use crate::group_queue::GroupQueue;
 use crate::role::Role;
 use crate::table_change::Change;
+use crate::tables::log::Source;
 use crate::test_broker::poll;
 use crate::test_group::TestGroup;
 
-/// Requests of a follower to its leader. The last one is for commits that it forwards.
-pub const COPIED: [RequestCode; 5] = [
-    RequestCode::GetAllTopicConfig,
-    RequestCode::GetAllSubscriptionGroupConfig,
-    RequestCode::GetAllConsumerOffset,
-    RequestCode::GetAllHeld,
-    RequestCode::UpdateConsumerOffset,
-];
 pub const QUEUES: usize = 3;
 /// A member that finds no leader answers from its own table after this time.
 const LOOK_MS: i64 = 2_500;
@@ -74,11 +64,6 @@ pub enum Expected {
         of: usize,
         commit: LocalCommit,
     },
-    /// A member asks for a table to copy.
-    Copy {
-        to: usize,
-        of: RequestCode,
-    },
 }
 
 pub struct Call {
@@ -100,14 +85,6 @@ pub struct World {
     pub calls: Vec<Call>,
     /// The tables after each record that was agreed on.
     tables: Vec<Tables>,
-    /// By member: its tables may include more than its records, until it has read this many.
-    ahead: Vec<u64>,
-    /// By member: the last term in which it was master, until it has read the first record of a
-    /// later leader.
-    has_led: Vec<Option<i64>>,
-    /// By member: it may have offsets that are in no record, from clients or from its time as
-    /// leader.
-    has_others: Vec<bool>,
     /// By member: the number of records after which its tables were last compared.
     compared: Vec<Option<u64>>,
     /// By queue: the offset that the consumer has reached, and the largest offset that was
@@ -131,16 +108,13 @@ impl World {
         let mut dice = Random(seed);
         let group = TestGroup::new(if dice.one_in(4) { 5 } else { 3 }, "timerWheelEnable=false\n");
         group.connect();
-        let ahead = vec![1; group.len()];
+        let compared = vec![None; group.len()];
         let mut world = Self {
             dice,
             group,
             calls: Vec::new(),
             tables: vec![Tables::default()],
-            has_others: vec![false; ahead.len()],
-            has_led: vec![None; ahead.len()],
-            compared: vec![None; ahead.len()],
-            ahead,
+            compared,
             done: [0; QUEUES],
             told: [-1; QUEUES],
             known: BTreeMap::new(),
@@ -272,7 +246,6 @@ impl World {
             Expected::HandedOn { of, commit } if self.group.is_up(of) => {
                 self.group.at(of).broker.table_copier().commit_answered(&commit, answer);
             }
-            Expected::Copy { to, of } if success => self.take(to, of, answer),
             Expected::Held(asked) => self.held_answered(began, asked, answer),
             _ => {}
         }
@@ -282,10 +255,6 @@ impl World {
     pub fn records_known(&mut self) -> u64 {
         for nth in 0..self.group.len() {
             self.newest = self.newest.max(self.next_of(nth));
-            if self.group.at(nth).broker.is_master() {
-                // Changes that were not agreed on stay at this member until another one leads.
-                self.has_led[nth] = Some(self.group.master_term(nth));
-            }
         }
         self.newest
     }
@@ -294,15 +263,11 @@ impl World {
         lock(&self.group.at(nth).broker.tables.log).next()
     }
 
-    /// A follower asks its leader for a table, or forwards its commits.
-    pub fn copy(&mut self, to: usize, of: RequestCode) {
+    /// A follower forwards its commits.
+    pub fn forward_commits(&mut self, to: usize) {
         let Some(from) = self.group.leader().filter(|from| *from != to) else { return };
         if !self.group.is_up(to) || self.group.is_master(to) {
             return;
-        }
-        if of != RequestCode::UpdateConsumerOffset {
-            let request = Command::raw_request(of, Fields::new());
-            return self.begin(from, request, Expected::Copy { to, of });
         }
         for commit in self.group.at(to).broker.tables.offsets.local_commits() {
             let request = self.group.at(to).broker.table_copier().commit_request(&commit);
@@ -310,46 +275,8 @@ impl World {
         }
     }
 
-    fn take(&mut self, to: usize, of: RequestCode, answer: &Command) {
-        if !self.group.is_up(to) {
-            return;
-        }
-        let broker = self.group.at(to).broker.clone();
-        let at = copied_at(answer);
-        self.ahead[to] = self.ahead[to].max(self.records_known());
-        self.compared[to] = None;
-        match of {
-            RequestCode::GetAllTopicConfig => {
-                let table = json::from_slice::<TopicConfigSerializeWrapper>(&answer.body);
-                broker
-                    .table_copier()
-                    .take_topics(table.expect("a table"), at)
-                    .expect("nothing fails on this disk");
-            }
-            RequestCode::GetAllSubscriptionGroupConfig => {
-                let table = json::from_slice::<SubscriptionGroupTable>(&answer.body);
-                broker
-                    .table_copier()
-                    .take_groups(table.expect("a table"), at)
-                    .expect("nothing fails on this disk");
-            }
-            RequestCode::GetAllHeld => {
-                broker
-                    .table_copier()
-                    .take_queue_state(&answer.body, at, self.group.now)
-                    .expect("a table");
-            }
-            _ => {
-                self.has_others[to] = true;
-                let table = json::from_slice::<ConsumerOffsets>(&answer.body);
-                broker.table_copier().take_offsets(table.expect("a table"), at, self.group.now);
-            }
-        }
-    }
-
     pub fn end_or_start(&mut self, nth: usize) {
         let in_order = self.group.is_up(nth) && self.dice.one_in(4);
-        self.ahead[nth] = self.ahead[nth].max(self.next_of(nth));
         if self.group.is_up(nth) {
             // Clients of this member get no answer.
             for call in self.calls.extract_if(.., |call| call.at == nth) {
@@ -424,19 +351,12 @@ impl World {
         for (topic, _) in self.sent.iter().filter(|(_, records)| !behind(*records)) {
             assert!(broker.tables.topics.contains(topic), "{topic} is not at {nth}");
         }
-        let follows = matches!(broker.role(), Role::Slave(_)) && self.ahead[nth] <= next;
-        let has_led = &mut self.has_led[nth];
-        if follows && has_led.is_some_and(|term| self.tables[next as usize].term > term) {
-            *has_led = None;
-            self.has_others[nth] = true;
-        }
-        let follows = follows && has_led.is_none();
+        let follows = matches!(broker.role(), Role::Slave(_))
+            && lock(&broker.tables.log).source == Source::Log
+            && !broker.tables.has_changes();
         if follows && self.compared[nth].replace(next) != Some(next) {
             let mut tables = Tables::of(&self.group, nth);
             let mut said = self.tables[next as usize].clone();
-            if self.has_others[nth] {
-                (tables.offsets, said.offsets) = Default::default();
-            }
             for commit in broker.tables.offsets.local_commits() {
                 let key = (format!("{}@{}", commit.topic, commit.group), commit.queue);
                 tables.offsets.remove(&key);
@@ -492,9 +412,7 @@ impl World {
         }
         self.settle_all(leader);
         for _ in 0..2 {
-            for of in COPIED {
-                (0..self.group.len()).for_each(|nth| self.copy(nth, of));
-            }
+            (0..self.group.len()).for_each(|nth| self.forward_commits(nth));
             self.settle_all(leader);
         }
         let all = Tables::of(&self.group, leader);

@@ -57,18 +57,6 @@ fn hides_old_messages_after(learn: impl FnOnce(&TestBroker, &TestBroker)) {
 }
 
 #[test]
-fn a_follower_that_has_copied_the_new_topic_hides_the_old_messages() {
-    hides_old_messages_after(|leader, follower| {
-        let copy = leader.broker.tables.topics.snapshot();
-        follower
-            .broker
-            .table_copier()
-            .take_topics(copy, leader.broker.agreement().tables_written())
-            .expect("the disk works");
-    });
-}
-
-#[test]
 fn a_follower_that_has_forwarded_an_offset_of_the_new_topic_hides_the_old_messages() {
     hides_old_messages_after(|leader, follower| {
         follower.broker.follow(1, follower.now);

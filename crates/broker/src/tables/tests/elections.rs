@@ -53,7 +53,7 @@ fn pair(conf: &str) -> (TestBroker, TestBroker) {
     if b.store.is_controlled() {
         b.broker
             .table_copier()
-            .take_topics(a.broker.tables.topics.snapshot(), None)
+            .take_topics(a.broker.tables.topics.snapshot())
             .expect("the disk works");
         b.broker.controlled.note_topics_known(b.store.dispatched().0);
         b.broker.tables.offsets.commit(GroupQueue { topic: "T", group: GROUP, queue: 0 }, 2, b.now);
@@ -280,15 +280,17 @@ fn a_topic_stays_if_a_java_master_has_kept_it_in_its_table() {
 
 #[test]
 fn a_master_with_a_nearly_full_disk_deletes() {
-    let (a, _) = pair(CONTROLLED);
-    a.store.set_retention(crate::retention::retention_rules(&a.broker.settings().store));
-    let available = Some((1 << 40) / 20);
-    a.disk.set_faults(skua_store::disk::Faults { available, ..Default::default() });
-    a.store.files_due(a.now);
-    assert_ne!(agreed(&a, message(&a, "T", 0, "")).code, 0);
-    let group = DeleteSubscriptionGroup { group_name: GROUP.into(), clean_offset: Some(true) };
-    ok(&a, Command::request(&group));
-    ok(&a, delete());
+    for conf in [MEMBER, CONTROLLED] {
+        let (a, _) = pair(conf);
+        a.store.set_retention(crate::retention::retention_rules(&a.broker.settings().store));
+        let available = Some((1 << 40) / 20);
+        a.disk.set_faults(skua_store::disk::Faults { available, ..Default::default() });
+        a.store.files_due(a.now);
+        assert_ne!(agreed(&a, message(&a, "T", 0, "")).code, 0);
+        let group = DeleteSubscriptionGroup { group_name: GROUP.into(), clean_offset: Some(true) };
+        ok(&a, Command::request(&group));
+        ok(&a, delete());
+    }
 }
 
 #[test]

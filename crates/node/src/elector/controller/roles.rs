@@ -66,6 +66,7 @@ impl Roles {
             self.power_loss.rule_out()?;
         }
         let proposed = self.propose(id).await;
+        let questions = shared.parts.log.questions();
         let view = shared.view().await;
         let is_forgotten = match &view {
             Ok(view) => view.epoch == 0 && self.epoch.0 > 0,
@@ -100,6 +101,7 @@ impl Roles {
             return shared.elect(Election::EndEpoch).await.map(|_| false);
         }
         if is_elected {
+            shared.parts.log.answer(questions);
             let is_settled = self.lead(id, view).await?;
             return proposed.map(|()| is_settled);
         }

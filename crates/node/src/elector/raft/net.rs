@@ -5,8 +5,7 @@
 //! first, once, after the check in `entry.rs`:
 //!               | 8 "SKUAPEER" | 8 member | 2 length | address for clients |
 //!               | 2 length | address for members |
-//! then frames:  of the group (`skua_raft::frame_len`), or
-//!               | 4 "SKNW" | 5 x 8 versions of the leader's tables |
+//! then frames:  of the group (`skua_raft::frame_len`)
 //! ```
 //! Frames go in one direction only. A frame that cannot be sent now is dropped, because the group
 //! repeats it. `keepalive.rs` adds pings, and acknowledgements in the other direction.
@@ -28,12 +27,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use skua_ha::Versions;
 use skua_protocol::sync::lock;
 use skua_raft::{FRAME_HEAD, PeerId, Sender, Status, frame_len};
 use skua_remoting::canonical;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
-use tokio::sync::watch;
 
 use super::entry::{self, Listening};
 use super::keepalive::{AckReader, PING};
@@ -43,8 +40,6 @@ use crate::peer_connections::{PeerConnections, PeerPermit};
 use crate::runtime::{Accepted, Listener, Runtime, Task};
 
 const MAGIC: &[u8; 8] = b"SKUAPEER";
-const NEWS: &[u8; 4] = b"SKNW";
-const NEWS_LEN: usize = 4 + 5 * 8;
 const ADDRESS_MAX: usize = 255;
 /// The most bytes of a frame. The entries of one message have 4 MiB, or a single longer record.
 const FRAME_LEN_MAX: usize = 64 << 20;
@@ -95,8 +90,6 @@ pub struct Connection {
     pub from: PeerId,
     address: String,
     client_address: String,
-    /// The group has followed a leader on this connection.
-    has_led: AtomicBool,
     has_ended: AtomicBool,
 }
 
@@ -114,8 +107,6 @@ pub struct PeerNetwork {
     guests: Mutex<BTreeMap<PeerId, Arc<Connection>>>,
     /// The addresses for clients that leaders have named.
     clients: Mutex<BTreeMap<PeerId, String>>,
-    /// Changes when a leader has named its address for clients, or sends the versions of its tables.
-    pub news: watch::Sender<Option<(PeerId, Versions)>>,
     held: Arc<AtomicUsize>,
     permits: Arc<PeerConnections>,
     /// The hash of the group's name.
@@ -141,7 +132,6 @@ impl PeerNetwork {
             members: Mutex::default(),
             guests: Mutex::default(),
             clients: Mutex::default(),
-            news: watch::Sender::new(None),
             held: Arc::default(),
             permits: Arc::default(),
             group,
@@ -221,19 +211,6 @@ impl PeerNetwork {
         }
     }
 
-    /// Sends the versions of this leader's tables to all members.
-    pub fn tell_versions(&self, versions: &Versions) {
-        let Versions { topics, groups, offsets, delays, others } = *versions;
-        let mut frame = NEWS.to_vec();
-        for number in [topics, groups, offsets, delays, others] {
-            frame.extend(number.to_be_bytes());
-        }
-        let ids: Vec<PeerId> = lock(&self.peers).keys().copied().collect();
-        for id in ids {
-            self.send(id, frame.clone());
-        }
-    }
-
     /// Accepts connections until the task ends. `member` gets the events.
     pub async fn listen(self: Arc<Self>, listener: Box<dyn Listener>, member: impl Inbox) {
         let runtime = &self.runtime;
@@ -290,11 +267,9 @@ impl PeerNetwork {
     pub fn note_sender(self: &Arc<Self>, connection: &Arc<Connection>, sender: Sender) {
         let from = connection.from;
         if sender == Sender::Leader {
-            connection.has_led.store(true, Ordering::Relaxed);
             let mut clients = lock(&self.clients);
             if clients.get(&from) != Some(&connection.client_address) {
                 clients.insert(from, connection.client_address.clone());
-                self.news.send_modify(|_| {});
             }
         }
         let mut guests = lock(&self.guests);
@@ -368,14 +343,6 @@ impl PeerNetwork {
         let mut head = [0; FRAME_HEAD];
         loop {
             stream.read_exact(&mut head[..4]).await?;
-            if &head[..4] == NEWS {
-                let mut numbers = [0; NEWS_LEN - 4];
-                stream.read_exact(&mut numbers).await?;
-                if connection.has_led.load(Ordering::Relaxed) {
-                    self.news.send_replace(Some((connection.from, versions(&numbers))));
-                }
-                continue;
-            }
             if &head[..4] == PING {
                 continue;
             }
@@ -419,8 +386,7 @@ impl PeerNetwork {
         if guests.len() >= GUESTS_MAX && !guests.contains_key(&from) {
             return Err(io::Error::other("too many brokers are connected"));
         }
-        let (has_led, has_ended) = Default::default();
-        Ok(Connection { from, address, client_address, has_led, has_ended })
+        Ok(Connection { from, address, client_address, has_ended: AtomicBool::new(false) })
     }
 }
 
@@ -446,18 +412,6 @@ async fn read_address(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Strin
     let mut address = vec![0; len];
     stream.read_exact(&mut address).await?;
     String::from_utf8(address).map_err(io::Error::other)
-}
-
-fn versions(bytes: &[u8; NEWS_LEN - 4]) -> Versions {
-    let (words, _) = bytes.as_chunks::<8>();
-    let word = |nth: usize| u64::from_be_bytes(words[nth]);
-    Versions {
-        topics: word(0),
-        groups: word(1),
-        offsets: word(2),
-        delays: word(3),
-        others: word(4),
-    }
 }
 
 /// Logs the end of a connection: as a warning only if the other side breaks the members' protocol.

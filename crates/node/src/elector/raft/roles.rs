@@ -1,21 +1,18 @@
-//! Applies the group's decisions to the broker's role. Followers also copy the leader's tables that
-//! are not in the log.
+//! Applies the group's decisions to the broker's role.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use skua_broker::{Broker, MasterAddresses, SlaveView, Succession};
+use skua_broker::{Broker, MasterAddresses, SlaveTables, SlaveView, Succession};
 use skua_raft::{PeerId, Role};
 use tokio::sync::watch;
 
 use super::net::PeerNetwork;
-use crate::known_master::KnownMaster;
-use crate::replication::{MasterNews, tables};
 use crate::role::{Promotion, RoleChanger};
 use crate::runtime::{Runtime, Task};
 
-/// How often followers are told about changed tables.
-const VERSIONS: Duration = Duration::from_millis(100);
+/// How often a follower sends the commits that it has got to the leader.
+const COMMITS: Duration = Duration::from_millis(500);
 /// The pause after a leader's failed attempt to become master.
 const AGAIN: Duration = Duration::from_millis(20);
 
@@ -26,21 +23,10 @@ pub fn follow_group(
     net: &Arc<PeerNetwork>,
     changes: watch::Receiver<Role>,
 ) -> Vec<Task> {
-    let news = Arc::new(watch::Sender::new(MasterNews::default()));
-    let applier = Applier {
-        id,
-        role: role.clone(),
-        runtime: runtime.clone(),
-        net: net.clone(),
-        news: news.clone(),
-    };
-    let (copying, addresses) = (role.broker.clone(), KnownMaster::of(role.broker.clone()));
-    let copy = tables::copy_while_slave(runtime.clone(), copying, addresses, news.subscribe());
+    let applier = Applier { id, role: role.clone(), runtime: runtime.clone(), net: net.clone() };
     vec![
-        runtime.spawn(applier.run(changes.clone())),
-        runtime.spawn(hear(net.clone(), changes, news)),
-        runtime.spawn(tell(runtime.clone(), role.broker.clone(), net.clone())),
-        runtime.spawn(copy),
+        runtime.spawn(applier.run(changes)),
+        runtime.spawn(forward_commits(runtime.clone(), role.broker.clone())),
     ]
 }
 
@@ -49,36 +35,18 @@ struct Applier {
     role: Arc<RoleChanger>,
     runtime: Runtime,
     net: Arc<PeerNetwork>,
-    news: Arc<watch::Sender<MasterNews>>,
 }
 
 impl Applier {
     async fn run(self, mut changes: watch::Receiver<Role>) {
         let runtime = &self.runtime;
-        let mut heard = self.net.news.subscribe();
-        let mut leader = None;
         loop {
             let role = *changes.borrow_and_update();
-            heard.mark_unchanged();
             let done = self.apply(role).await;
-            if let Role::Follower { leader: Some(of) } = role
-                && leader != Some(of)
-            {
-                // All tables are copied from the new leader.
-                self.news.send_modify(|news| {
-                    let connection = news.connection + 1;
-                    *news = MasterNews { connection, versions: None, follows: true };
-                });
-            }
-            leader = match role {
-                Role::Follower { leader } => leader,
-                _ => None,
-            };
             tokio::select! {
                 biased;
                 changed = changes.changed() => if changed.is_err() { return },
                 // The leader may have named its address for clients in the meantime.
-                _ = heard.changed(), if !done => {}
                 () = runtime.sleep(AGAIN), if !done => {}
             }
         }
@@ -117,40 +85,13 @@ impl Applier {
     }
 }
 
-/// Receives the versions of the leader's tables.
-async fn hear(
-    net: Arc<PeerNetwork>,
-    roles: watch::Receiver<Role>,
-    news: Arc<watch::Sender<MasterNews>>,
-) {
-    let mut heard = net.news.subscribe();
-    while heard.changed().await.is_ok() {
-        let told = *heard.borrow_and_update();
-        let Some((from, versions)) = told else { continue };
-        if *roles.borrow() == (Role::Follower { leader: Some(from) }) {
-            news.send_if_modified(|news| {
-                let changes = news.versions != Some(versions);
-                news.versions = Some(versions);
-                changes
-            });
-        }
-    }
-}
-
-async fn tell(runtime: Runtime, broker: Arc<Broker>, net: Arc<PeerNetwork>) {
-    let mut told = None;
-    let mut resend_at = runtime.instant();
+async fn forward_commits(runtime: Runtime, broker: Arc<Broker>) {
     loop {
-        runtime.sleep(VERSIONS).await;
-        if !broker.is_master() {
-            told = None;
-            continue;
-        }
-        let versions = broker.table_versions();
-        if told != Some(versions) || runtime.instant() >= resend_at {
-            told = Some(versions);
-            resend_at = runtime.instant() + Duration::from_secs(1);
-            net.tell_versions(&versions);
+        runtime.sleep(COMMITS).await;
+        if let Some(leader) = broker.master_address().filter(|_| !broker.is_master())
+            && let Err(error) = SlaveTables::new(broker.clone()).send_back(&leader).await
+        {
+            tracing::debug!(leader, %error, "commits are sent to the leader later");
         }
     }
 }

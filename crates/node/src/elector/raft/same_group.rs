@@ -1,4 +1,4 @@
-//! A follower copies tables from its leader, and forwards requests of clients to it. The leader's
+//! A follower forwards commits and other requests of clients to its leader. The leader's
 //! address can be a name that leads to a broker of another installation for a while. So the follower
 //! asks for the group's origin first, on each new connection.
 
@@ -39,7 +39,7 @@ impl ServerCheck for SameGroup {
 
 fn judge(own: &str, answer: &Command) -> Result<(), String> {
     let remark = answer.remark.as_deref().unwrap_or_default();
-    // Such a broker gives no tables either, and checks each client itself. ACL 1.0 has no code for this.
+    // Such a broker checks each client itself. ACL 1.0 has no code for this.
     if answer.code == ResponseCode::NoPermission as i32 || remark.contains("AclException") {
         return Ok(());
     }

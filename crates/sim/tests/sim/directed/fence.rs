@@ -1,25 +1,16 @@
 //! A broker that may have lost its role acknowledges no change, and gives no queue to a second client.
 
 use serde_json::json;
+use skua_protocol::RequestCode as Code;
 use skua_protocol::ResponseCode::{PullNotFound, ServiceNotAvailable, Success};
-use skua_protocol::{Command, RequestCode as Code};
 use skua_sim::scenario::{Server, message, pull, request, scenario};
 
-use super::{TOPIC, lock_request, locks};
-
-fn pop_mode() -> Command {
-    let body = json!({ "topic": TOPIC, "consumerGroup": "readers", "mode": "POP" });
-    request(Code::SetMessageRequestMode, "").with_body(body.to_string())
-}
-
-fn has_pop_mode(broker: &Server) -> bool {
-    broker.table(Code::GetAllMessageRequestMode).to_string().contains("POP")
-}
+use super::{ACCOUNTS, TOPIC, create_user, has_pop_mode, has_user, lock_request, locks, pop_mode};
 
 #[test]
 fn a_deposed_master_passes_changes_to_its_successor() {
     scenario(|sim| {
-        let cluster = sim.controlled(2, "");
+        let cluster = sim.controlled(2, ACCOUNTS);
         let [old, new] = &cluster.brokers[..] else { unreachable!() };
         old.send_many(TOPIC, 3, 10);
         old.create_group("readers");
@@ -27,22 +18,26 @@ fn a_deposed_master_passes_changes_to_its_successor() {
         sim.until("the new master", || cluster.wait_in_sync(2) == *new);
         old.must(pop_mode());
         old.commit("readers", TOPIC, 2);
-        assert!(has_pop_mode(new));
+        old.must(create_user("new"));
+        assert!(has_pop_mode(new) && has_user(new, "new") && has_user(old, "new"));
+        // Tools send the change to each broker.
+        new.must(create_user("new"));
         assert_eq!(new.committed("readers", TOPIC), Some(2));
     });
 }
 
 #[test]
 fn a_leader_that_is_cut_off_acknowledges_no_user_and_no_request_mode() {
-    let user = json!({ "username": "new", "password": "a long secret", "userType": "Normal" });
-    let user = request(Code::AuthCreateUser, "username=new").with_body(user.to_string());
-    for change in [pop_mode(), user] {
+    for change in [pop_mode(), create_user("new"), request(Code::AuthDeleteUser, "username=new")] {
         scenario(|sim| {
-            let group = sim.raft_group(3, "");
+            let group = sim.raft_group(3, ACCOUNTS);
             let leader = group.leader();
             leader.wait_send(TOPIC);
             group.others(&leader).iter().for_each(|other| sim.cut(&leader, other));
             assert_ne!(leader.code(change.clone()), Success);
+            // It knows by now that it does not lead.
+            assert_ne!(leader.code(change.clone()), Success);
+            assert!(!has_user(&leader, "new") && !has_pop_mode(&leader));
         });
     }
 }
@@ -62,17 +57,31 @@ fn a_change_is_not_acknowledged_if_the_lease_has_ended_while_it_waited() {
 
 #[test]
 fn a_master_with_a_lease_acknowledges_nothing_after_another_one_was_elected() {
-    scenario(|sim| {
-        let cluster = sim.controlled(2, "controllerHeartBeatTimeoutMills=60000");
-        let [old, new] = &cluster.brokers[..] else { unreachable!() };
-        old.wait_send(TOPIC);
-        sim.cut(old, &cluster.controller);
-        cluster.elect(2);
-        new.wait_send(TOPIC);
-        for change in [lock_request(Code::LockBatchMq, "one"), pop_mode()] {
-            assert_ne!(old.code(change), Success);
-        }
-    });
+    for (all_ack, is_full) in [(true, false), (false, false), (true, true)] {
+        scenario(|sim| {
+            let keys =
+                format!("controllerHeartBeatTimeoutMills=60000 allAckInSyncStateSet={all_ack}");
+            let cluster = sim.controlled(2, &keys);
+            let [old, new] = &cluster.brokers[..] else { unreachable!() };
+            old.wait_send(TOPIC);
+            assert!(locks(old, "one"));
+            sim.cut(old, &cluster.controller);
+            if is_full {
+                old.fill_disk();
+                for len in [5000, 1] {
+                    sim.until("a full log", || {
+                        old.code(message(TOPIC, 0, vec![1; len], "")) != Success
+                    });
+                }
+            }
+            cluster.elect(2);
+            new.wait_send(TOPIC);
+            let deletion = request(Code::DeleteTopicInBroker, "topic=orders");
+            for change in [lock_request(Code::LockBatchMq, "one"), pop_mode(), deletion] {
+                assert_ne!(old.code(change), Success);
+            }
+        });
+    }
 }
 
 /// The controller counts heartbeats, and they have a connection of their own.

@@ -5,6 +5,7 @@ mod controller_mode;
 mod fence;
 mod healing;
 mod lost_records;
+mod one_log;
 mod pair;
 mod proxy;
 mod raft;
@@ -50,4 +51,28 @@ fn locks(leader: &Server, client: &str) -> bool {
     let answer = leader.must(lock_request(Code::LockBatchMq, client));
     let granted: Value = serde_json::from_slice(&answer.body).expect("JSON");
     granted["lockOKMQSet"].as_array().is_some_and(|queues| !queues.is_empty())
+}
+
+/// With these keys, users travel between brokers.
+const ACCOUNTS: &str = r#"authenticationEnabled=true
+    initAuthenticationUser={"username":"admin","password":"the-first-one"}
+    innerClientAuthenticationCredentials={"accessKey":"brokers","secretKey":"their-own"}"#;
+const PASSWORD: &str = "a long secret";
+
+fn create_user(name: &str) -> Command {
+    let user = json!({ "username": name, "password": PASSWORD, "userType": "Normal" });
+    request(Code::AuthCreateUser, &format!("username={name}")).with_body(user.to_string())
+}
+
+fn has_user(broker: &Server, name: &str) -> bool {
+    !broker.must(request(Code::AuthGetUser, &format!("username={name}"))).body.is_empty()
+}
+
+fn pop_mode() -> Command {
+    let body = json!({ "topic": TOPIC, "consumerGroup": "readers", "mode": "POP" });
+    request(Code::SetMessageRequestMode, "").with_body(body.to_string())
+}
+
+fn has_pop_mode(broker: &Server) -> bool {
+    broker.table(Code::GetAllMessageRequestMode).to_string().contains("POP")
 }

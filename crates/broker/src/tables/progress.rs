@@ -1,0 +1,162 @@
+//! The progress of delay levels and of the timer, as named numbers in the log.
+//!
+//! A leader copies the numbers from their owners, and a follower gives them to their owners. Both
+//! owners count only deliveries that the group has agreed on.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use skua_protocol::Millis;
+use skua_protocol::body::{DataVersion, TimerMetric, TimerMetrics};
+use skua_protocol::sync::lock;
+use skua_store::{Store, TimerCheckpoint};
+
+use crate::delay::DelayLevels;
+use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
+
+// These two names sort first, so they are always in the same record.
+/// The timer has delivered the slots before this time.
+const DELIVERED_UNTIL: &str = "deliveredUntil";
+/// The timer has handled the messages before this queue offset.
+const ENQUEUED: &str = "enqueued";
+/// Before the number of a level: the queue offset of its next message.
+const LEVEL: &str = "level/";
+/// Before a topic: the number of its timer messages that wait.
+const WAITING: &str = "waiting/";
+
+#[derive(Default)]
+pub struct Progress(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    numbers: BTreeMap<String, i64>,
+    journal: Journal,
+    /// The number of messages in the wheel at the last sample.
+    in_wheel: Option<i64>,
+    /// The owners have not got these numbers yet.
+    is_new: bool,
+}
+
+impl State {
+    fn get(&self, name: &str) -> i64 {
+        self.numbers.get(name).copied().unwrap_or(0)
+    }
+
+    fn set(&mut self, name: &str, number: i64) {
+        if self.get(name) != number {
+            self.journal.note(name);
+            self.put(name.to_owned(), number);
+        }
+    }
+
+    /// Zero needs no entry.
+    fn put(&mut self, name: String, number: i64) {
+        if number == 0 {
+            self.numbers.remove(&name);
+        } else {
+            self.numbers.insert(name, number);
+        }
+    }
+
+    fn waiting(&self) -> impl Iterator<Item = (&str, i64)> {
+        self.numbers.iter().filter_map(|(name, count)| Some((name.strip_prefix(WAITING)?, *count)))
+    }
+}
+
+impl Progress {
+    /// Notes the progress of this leader.
+    pub fn sample(&self, delay: &DelayLevels, store: &Store) {
+        let timer = store.timer_progress().filter(|(timer, _)| timer.queue_offset > 0);
+        let mut state = lock(&self.0);
+        for (level, next) in delay.offsets() {
+            state.set(&format!("{LEVEL}{level}"), next);
+        }
+        let Some((timer, in_wheel)) = timer else { return };
+        // Time also passes empty slots. That is not noted, so that an idle log does not grow.
+        if state.in_wheel.replace(in_wheel) == Some(in_wheel)
+            && timer.queue_offset == state.get(ENQUEUED)
+            && timer.last_read_time >= state.get(DELIVERED_UNTIL)
+        {
+            return;
+        }
+        state.set(DELIVERED_UNTIL, timer.last_read_time);
+        state.set(ENQUEUED, timer.queue_offset);
+        let mut counts: BTreeMap<_, _> =
+            state.waiting().map(|(topic, _)| (topic.to_owned(), 0)).collect();
+        // Requests need this lock, and the timer may wait for the disk.
+        drop(state);
+        let metrics = store.timer_metrics().unwrap_or_default().timing_count;
+        counts.extend(metrics.into_iter().map(|(topic, metric)| (topic, metric.count)));
+        let mut state = lock(&self.0);
+        for (topic, count) in counts {
+            state.set(&format!("{WAITING}{topic}"), count);
+        }
+    }
+
+    /// Gives the numbers from the log to their owners. May wait for the disk.
+    pub fn publish(&self, delay: &DelayLevels, store: &Store, now: Millis) {
+        let mut state = lock(&self.0);
+        if !std::mem::take(&mut state.is_new) {
+            return;
+        }
+        delay.follow(|level| state.get(&format!("{LEVEL}{level}")), now);
+        let (last_read_time, master_queue_offset) =
+            (state.get(DELIVERED_UNTIL), state.get(ENQUEUED));
+        let metric = |count| TimerMetric { count, time_stamp: now.0 };
+        let timing_count =
+            state.waiting().map(|(topic, count)| (topic.to_owned(), metric(count))).collect();
+        drop(state);
+        if master_queue_offset > 0 {
+            let timer = TimerCheckpoint { last_read_time, master_queue_offset, ..<_>::default() };
+            if let Err(error) = store.follow_timer(timer, now) {
+                tracing::warn!(%error, "the timer does not have the leader's progress yet");
+                lock(&self.0).is_new = true;
+            }
+            store.follow_timer_metrics(TimerMetrics {
+                data_version: DataVersion::new(now),
+                timing_count,
+            });
+        }
+    }
+}
+
+impl LoggedTable for Progress {
+    fn begin_journal(&self) {
+        lock(&self.0).journal.begin();
+    }
+
+    fn note_entry(&self, name: &str) {
+        lock(&self.0).journal.note(name);
+    }
+
+    fn has_changes(&self) -> bool {
+        !lock(&self.0).journal.is_empty()
+    }
+
+    fn entry_names(&self) -> Vec<String> {
+        lock(&self.0).numbers.keys().cloned().collect()
+    }
+
+    fn take_changes(&self, change: &mut Change) {
+        let State { numbers, journal, .. } = &mut *lock(&self.0);
+        let number = |name: &str| numbers.get(name).copied();
+        change.progress = journal.take(DataVersion::default(), CONFIGS_MAX, number);
+    }
+
+    fn put_back(&self, change: &mut Change) {
+        lock(&self.0).journal.put_back(change.progress.take());
+    }
+
+    fn apply_logged(&self, change: &mut Change) {
+        let Some(logged) = change.progress.take() else { return };
+        let mut state = lock(&self.0);
+        state.journal.replaced_by(&logged);
+        if logged.is_whole {
+            state.numbers.clear();
+        }
+        for (name, number) in logged.entries {
+            state.put(name, number.unwrap_or(0));
+        }
+        (state.is_new, state.in_wheel) = (true, None);
+    }
+}

@@ -1,0 +1,208 @@
+//! The log of a Raft group has its whole state. No file and no copy beside the log counts.
+
+use skua_protocol::RequestCode as Code;
+use skua_protocol::ResponseCode::Success;
+use skua_sim::scenario::{RaftGroup, Scenario, Server, message, request, scenario};
+
+use super::{
+    ACCOUNTS, PASSWORD, TOPIC, count_in, create_user, has_pop_mode, has_user, locks, log_file,
+    pop_mode,
+};
+
+/// Puts something into each table, and waits until a delayed message and a timer are delivered.
+fn fill_tables(sim: &Scenario, leader: &Server) {
+    leader.send_many(TOPIC, 9, 10);
+    leader.create_group("readers");
+    leader.commit("readers", TOPIC, 2);
+    for change in [pop_mode(), create_user("hired"), create_user("fired")] {
+        leader.must(change);
+    }
+    leader.must(request(Code::AuthDeleteUser, "username=fired"));
+    for delay in ["DELAY=1", "TIMER_DELAY_SEC=1"] {
+        leader.must(message("later", 0, "due", delay));
+    }
+    sim.until("both deliveries", || leader.max_offset("later") == Some(2));
+    sim.sleep(1500);
+    assert!(locks(leader, "one"));
+}
+
+#[track_caller]
+fn assert_tables(sim: &Scenario, leader: &Server) {
+    assert!(leader.has_topic(TOPIC) && leader.has_group("readers") && has_pop_mode(leader));
+    assert!(has_user(leader, "hired") && !has_user(leader, "fired"));
+    assert_eq!(leader.committed("readers", TOPIC), Some(2));
+    assert!(!locks(leader, "other"));
+    sim.sleep(3000);
+    assert_eq!(leader.max_offset("later"), Some(2));
+}
+
+fn make_leader(sim: &Scenario, group: &RaftGroup, member: &Server) {
+    let end = log_end(&group.leader());
+    sim.until("the whole log", || log_end(member) >= end);
+    group.change("transfer", member);
+    sim.until("the new leader", || group.leader() == *member);
+}
+
+fn log_end(member: &Server) -> u64 {
+    member.inside().store.appended().0
+}
+
+#[test]
+fn an_empty_member_gets_all_tables_although_their_records_have_expired() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, &format!("{ACCOUNTS} fileReservedTime=0"));
+        let leader = group.leader();
+        let [empty, _] = group.others(&leader);
+        fill_tables(sim, &leader);
+        assert_eq!(count_in(&leader, "/store/commitlog", PASSWORD), 0);
+        empty.stop();
+        empty.remove("/store");
+        leader.send_many("filler", 50, 10_000);
+        leader.must(request(Code::DeleteExpiredCommitLog, ""));
+        sim.until("the expiry", || !leader.exists(&log_file(2)));
+        empty.start();
+        make_leader(sim, &group, &empty);
+        assert_tables(sim, &empty);
+    });
+}
+
+#[test]
+fn old_and_damaged_files_at_all_members_do_not_overrule_the_log() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, ACCOUNTS);
+        fill_tables(sim, &group.leader());
+        group.members.iter().for_each(Server::stop);
+        for member in &group.members {
+            for (file, right, wrong) in [
+                ("consumerOffset", ":2}", ":6}"),
+                ("topics", TOPIC, "orderz"),
+                ("subscriptionGroup", "readers", "readerz"),
+                ("auth", "hired", "fired"),
+                ("messageRequestMode", "POP", "PULL"),
+                ("delayOffset", ":1}", ":0}"),
+            ] {
+                let path = format!("/store/config/{file}.json");
+                let text = member.read_text(&path);
+                assert!(text.contains(right), "{file} is current after a stop: {text}");
+                member.write(path, text.replace(right, wrong));
+            }
+            member.launch();
+        }
+        assert_tables(sim, &group.leader());
+        assert!(!group.leader().has_topic("orderz"));
+    });
+}
+
+#[test]
+fn neither_idle_time_nor_an_election_writes_the_tables_again() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, ACCOUNTS);
+        let leader = group.leader();
+        fill_tables(sim, &leader);
+        leader.must(message("later", 0, "waits", "TIMER_DELAY_SEC=3600"));
+        sim.sleep(3000);
+        let end = log_end(&leader);
+        sim.sleep(20_000);
+        assert_eq!(log_end(&leader), end);
+        leader.kill();
+        assert_tables(sim, &group.leader());
+        assert!(log_end(&group.leader()) < end + 1000);
+    });
+}
+
+#[test]
+fn a_user_can_be_created_at_each_member_in_any_order() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, ACCOUNTS);
+        let leader = group.leader();
+        let [first, last] = group.others(&leader);
+        for member in [&first, &leader, &last] {
+            member.must(create_user("new"));
+            assert!(has_user(member, "new") && has_user(&leader, "new"));
+        }
+        assert_ne!(first.code(create_user("new").with_body(r#"{"password":"other"}"#)), Success);
+    });
+}
+
+#[test]
+fn users_stay_when_the_passwords_in_the_configuration_change() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, ACCOUNTS);
+        fill_tables(sim, &group.leader());
+        for member in &group.members {
+            member.stop();
+            member.set(&ACCOUNTS.replace("the-first-one", "the-second-one"));
+            member.start();
+            sim.wait_same_logs(&group.members);
+        }
+        let leader = group.leader();
+        leader.must(create_user("later"));
+        sim.until("the user at all members", || {
+            group.members.iter().all(|it| has_user(it, "later"))
+        });
+        assert_tables(sim, &leader);
+    });
+}
+
+#[test]
+fn the_files_count_if_the_store_has_run_without_its_group() {
+    scenario(|sim| {
+        let group = sim.raft_group(1, "");
+        let broker = group.leader();
+        broker.create_topic("before", 1);
+        broker.stop();
+        broker.remove("/store/raft");
+        broker.set("enableDLegerCommitLog=false");
+        broker.start();
+        broker.create_topic("meanwhile", 1);
+        broker.set("enableDLegerCommitLog=true");
+        for _ in 0..2 {
+            broker.stop();
+            broker.start();
+            broker.wait_send(TOPIC);
+            assert!(broker.has_topic("before") && broker.has_topic("meanwhile"));
+        }
+    });
+}
+
+#[test]
+fn a_leader_with_another_key_keeps_the_users_that_it_cannot_read() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, ACCOUNTS);
+        let leader = group.leader();
+        let [other, _] = group.others(&leader);
+        leader.must(create_user("ann"));
+        other.stop();
+        other.remove("/store");
+        other.set(&ACCOUNTS.replace("the-first-one", "the-second-one"));
+        other.start();
+        make_leader(sim, &group, &other);
+        assert_ne!(other.code(create_user("bob")), Success);
+        // This causes new snapshots.
+        other.send_many("filler", 30, 10_000);
+        sim.sleep(1000);
+        other.stop();
+        other.set(ACCOUNTS);
+        other.start();
+        sim.until("the user at all members", || group.members.iter().all(|it| has_user(it, "ann")));
+    });
+}
+
+#[test]
+fn a_snapshot_that_fills_most_of_a_file_does_not_cause_the_next_one() {
+    scenario(|sim| {
+        let leader = sim.raft_group(1, "").leader();
+        let queues: Vec<_> = (0..90)
+            .map(
+                |id| serde_json::json!({ "topic": TOPIC, "brokerName": "broker-a", "queueId": id }),
+            )
+            .collect();
+        let body = serde_json::json!({ "clientId": "c".repeat(1000), "consumerGroup": "g", "mqSet": queues });
+        leader.must(request(Code::LockBatchMq, "").with_body(body.to_string()));
+        leader.send_many("filler", 10, 10_000);
+        sim.sleep(1000);
+        let end = log_end(&leader);
+        sim.sleep(2000);
+        assert_eq!(log_end(&leader), end);
+    });
+}
