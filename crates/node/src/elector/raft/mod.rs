@@ -164,7 +164,12 @@ impl Raft {
     /// without an account for brokers, because the leader would refuse the question.
     pub fn leader_check(&self, auth: &PeerAuth) -> Option<Arc<dyn ServerCheck>> {
         let (member, runtime) = (self.handle.clone(), self.runtime.clone());
-        let check = SameGroup { member, account: auth.account.clone(), runtime };
+        let check = SameGroup {
+            member,
+            account: auth.account.clone(),
+            runtime,
+            has_failed: <_>::default(),
+        };
         auth.may_ask().then(|| Arc::new(check) as _)
     }
 

@@ -3,6 +3,7 @@
 //! asks for the group's origin first, on each new connection.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use skua_acl::Credentials;
 use skua_broker::GROUP_ORIGIN;
@@ -19,6 +20,8 @@ pub(super) struct SameGroup {
     /// The account of brokers.
     pub account: Option<Credentials>,
     pub runtime: Runtime,
+    /// The last check has failed, so the log has the cause already.
+    pub has_failed: AtomicBool,
 }
 
 impl std::fmt::Debug for SameGroup {
@@ -33,7 +36,13 @@ impl ServerCheck for SameGroup {
     }
 
     fn judge(&self, answer: &Command) -> Result<(), String> {
-        judge(&origin_text(&self.member.status()), answer)
+        let verdict = judge(&origin_text(&self.member.status()), answer);
+        if !self.has_failed.swap(verdict.is_err(), Ordering::Relaxed)
+            && let Err(cause) = &verdict
+        {
+            tracing::warn!(cause, "no request is forwarded to the leader's address");
+        }
+        verdict
     }
 }
 

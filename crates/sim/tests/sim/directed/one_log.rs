@@ -1,5 +1,6 @@
 //! The log of a Raft group has its whole state. No file and no copy beside the log counts.
 
+use serde_json::json;
 use skua_protocol::RequestCode as Code;
 use skua_protocol::ResponseCode::Success;
 use skua_sim::scenario::{RaftGroup, Scenario, Server, message, request, scenario};
@@ -18,6 +19,11 @@ fn fill_tables(sim: &Scenario, leader: &Server) {
         leader.must(change);
     }
     leader.must(request(Code::AuthDeleteUser, "username=fired"));
+    let mapping =
+        json!({ "topic": "fixed", "bname": "broker-a", "totalQueues": 1, "scope": "mapped" });
+    let fields = "topic=fixed defaultTopic=TBW102 readQueueNums=1 writeQueueNums=1 perm=6 \
+                  topicFilterType=SINGLE_TAG order=false";
+    leader.must(request(Code::UpdateAndCreateStaticTopic, fields).with_body(mapping.to_string()));
     for delay in ["DELAY=1", "TIMER_DELAY_SEC=1"] {
         leader.must(message("later", 0, "due", delay));
     }
@@ -31,6 +37,7 @@ fn assert_tables(sim: &Scenario, leader: &Server) {
     assert!(leader.has_topic(TOPIC) && leader.has_group("readers") && has_pop_mode(leader));
     assert!(has_user(leader, "hired") && !has_user(leader, "fired"));
     assert_eq!(leader.committed("readers", TOPIC), Some(2));
+    assert!(leader.table(Code::GetAllTopicConfig).to_string().contains("mapped"));
     assert!(!locks(leader, "other"));
     sim.sleep(3000);
     assert_eq!(leader.max_offset("later"), Some(2));
@@ -193,11 +200,9 @@ fn a_snapshot_that_fills_most_of_a_file_does_not_cause_the_next_one() {
     scenario(|sim| {
         let leader = sim.raft_group(1, "").leader();
         let queues: Vec<_> = (0..90)
-            .map(
-                |id| serde_json::json!({ "topic": TOPIC, "brokerName": "broker-a", "queueId": id }),
-            )
+            .map(|id| json!({ "topic": TOPIC, "brokerName": "broker-a", "queueId": id }))
             .collect();
-        let body = serde_json::json!({ "clientId": "c".repeat(1000), "consumerGroup": "g", "mqSet": queues });
+        let body = json!({ "clientId": "c".repeat(1000), "consumerGroup": "g", "mqSet": queues });
         leader.must(request(Code::LockBatchMq, "").with_body(body.to_string()));
         leader.send_many("filler", 10, 10_000);
         sim.sleep(1000);
