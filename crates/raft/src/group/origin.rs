@@ -4,7 +4,7 @@
 //! The first leader of a new group draws the origin at random. A member takes it over with that
 //! leader's first frame. The origin is *settled* when the member knows of a committed entry, because
 //! every later leader has this entry, and so the origin. Until then another leader may draw another
-//! origin, and only a leader names one in its frames.
+//! origin, only a leader names one in its frames, and entries are synced also with `ASYNC_FLUSH`.
 //!
 //! A member without a settled origin cannot tell its own leader from a stranger by comparing. But its
 //! questions go only to its own addresses. So it trusts the origins in the answers.
@@ -17,7 +17,7 @@ use crate::frame::{Body, Head, NO_ORIGIN};
 use crate::options::hash;
 
 impl Group {
-    fn settled_origin(&self) -> Option<u64> {
+    pub(super) fn settled_origin(&self) -> Option<u64> {
         let log = self.log.lock();
         (log.applied > 0).then_some(log.state.origin)
     }

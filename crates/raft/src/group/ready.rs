@@ -68,6 +68,8 @@ impl Group {
             pending.entries.pop_front();
         }
         let PendingReady { mut ready, wrote, installed, .. } = pending;
+        // The first entry settles the origin, so no power cut may take it from a majority.
+        let must_sync = self.options.sync || self.settled_origin().is_none();
         let committed = ready.take_committed_entries();
         let answers = ready.take_read_states();
         // Answers to heartbeats acknowledge nothing, so they do not wait for a slow disk.
@@ -81,7 +83,7 @@ impl Group {
         self.apply(&committed)?;
         self.take_answers(&answers);
         // An acknowledgement or vote must not overtake a sync in progress.
-        if self.options.sync && (wrote || !self.awaited_syncs.is_empty()) {
+        if (wrote && must_sync) || !self.awaited_syncs.is_empty() {
             let write = AwaitedSync { number: self.next_sync, ready: number, messages: persisted };
             self.effects.push_back(Effect::Sync { number: self.next_sync });
             self.next_sync += 1;

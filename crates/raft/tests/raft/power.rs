@@ -50,3 +50,25 @@ fn a_member_with_messages_that_the_majority_has_lost_joins_again() {
     }
     assert!(new_stores >= 2, "only {new_stores} majorities lost a message");
 }
+
+/// A majority without any entry would found another group, and the third member would be a stranger.
+#[test]
+fn a_group_keeps_its_origin_if_the_power_fails_just_after_its_first_election() {
+    for seed in 1300..1320 {
+        let mut cluster = Cluster::new(seed, 3, false);
+        cluster.checkpoints = false;
+        cluster.start_all();
+        let old = elected(&mut cluster);
+        let origin_at = |cluster: &Cluster, id| {
+            cluster.nodes[&id].incarnation.as_ref().expect("it lives").group.status().origin
+        };
+        let origin = origin_at(&cluster, old);
+        let node = cluster.nodes.get_mut(&old).expect("a member");
+        node.run(|incarnation| incarnation.group.close());
+        node.is_wanted = false;
+        cluster.crash_all();
+        let new = elected_within(&mut cluster, 150_000);
+        assert_eq!(origin_at(&cluster, new), origin, "seed {seed}");
+        cluster.heal_and_check(&[1, 2, 3]);
+    }
+}
