@@ -22,9 +22,10 @@ fn named(name: Option<&str>) -> Result<&str, RequestError> {
     name.filter(|name| !name.is_empty()).ok_or(RequestError::BlankUser)
 }
 
-/// Whether this slave changes its users without its master.
+/// Whether this broker changes its users without its master. A broker that clients may take for the
+/// master does not, because the master would undo the change.
 pub(super) fn has_own_users(broker: &Broker) -> bool {
-    !broker.replica_set.has_elections
+    !broker.role.forwards_to_master()
         || !broker.tables.users.are_shared()
         || broker.runtime.follows_java()
 }
@@ -48,7 +49,9 @@ fn change(
 /// Tools send a change to each broker, so it may have come from another broker already. Then a
 /// request succeeds if it asks for what is there.
 fn may_come_twice(Call { broker, .. }: &Call<'_>) -> bool {
-    broker.tables.users.are_shared() && (broker.replica_set.has_elections || !broker.is_master())
+    let has_slaves = || broker.replicas.in_sync(broker.store.appended().0) > 0;
+    broker.tables.users.are_shared()
+        && (broker.replica_set.has_elections || !broker.is_master() || has_slaves())
 }
 
 /// All users and rules for a slave that has older ones (770040).

@@ -104,8 +104,11 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
     if is_fenced && broker.lacks_lease() {
         return Outcome::Reply(durability::no_lease(broker));
     }
-    let is_masters =
-        row.served_by == ServedBy::Master || is_fenced && broker.replica_set.has_elections;
+    let is_masters = match row.served_by {
+        ServedBy::Master => true,
+        ServedBy::EachReplica if !auth::has_own_users(broker) => is_fenced,
+        _ => is_fenced && broker.replica_set.has_elections,
+    };
     let call = &Call { broker, peer, code, now, is_in_flight: false };
     let are_logged = broker.tables.are_logged();
     if row.served_by == ServedBy::EachReplica && matches!(broker.role(), Role::Slave(_)) {

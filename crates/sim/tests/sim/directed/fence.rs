@@ -27,6 +27,24 @@ fn a_deposed_master_passes_changes_to_its_successor() {
 }
 
 #[test]
+fn the_old_master_of_a_pair_passes_changes_of_users_to_its_successor() {
+    scenario(|sim| {
+        let [old, new] = sim.pair("SYNC_MASTER", ACCOUNTS);
+        old.wait_send(TOPIC);
+        old.switch_to(&new);
+        new.wait_followed();
+        old.must(create_user("first"));
+        assert!(has_user(&new, "first") && has_user(&old, "first"));
+        // Tools send the change to each broker, in any order.
+        new.must(create_user("first"));
+        new.must(create_user("second"));
+        old.must(create_user("second"));
+        new.kill();
+        assert_ne!(old.code(create_user("lost")), Success);
+    });
+}
+
+#[test]
 fn a_leader_that_is_cut_off_acknowledges_no_user_and_no_request_mode() {
     for change in [pop_mode(), create_user("new"), request(Code::AuthDeleteUser, "username=new")] {
         scenario(|sim| {
