@@ -134,7 +134,7 @@ impl Broker {
         users.add_configured(&settings.auth)?;
         let mut tables = Tables::open(&settings, trace_topic, tables_are_logged, users, file, now)?;
         if is_new {
-            tables.found_group(store.appended())?;
+            tables.found_group(&store)?;
         }
         let role = role_at_start(&settings, &store);
         if role != Role::Master {

@@ -8,12 +8,15 @@ use skua_protocol::body::{
     DataVersion, MessageRequestModeConfig, SubscriptionGroupConfig, TopicConfig,
     TopicQueueMappingDetail,
 };
+use skua_protocol::json;
 
 /// Most entries in one record, for each table.
 pub const OFFSETS_MAX: usize = 500;
 pub const CONFIGS_MAX: usize = 50;
 pub const ORDERS_MAX: usize = 200;
 pub const HOLDERS_MAX: usize = 500;
+/// A table adds no further entry to a record after so many bytes, because a record must fit into a file.
+const TABLE_LEN_MAX: usize = 16 << 10;
 
 /// A table that a group agrees on. It reads and writes only its own part of a [`Change`].
 pub trait LoggedTable {
@@ -269,7 +272,7 @@ impl Journal {
     }
 
     /// Takes at most `most` of the changes. `entry` gives the present value of a name.
-    pub fn take<C>(
+    pub fn take<C: Serialize>(
         &mut self,
         version: DataVersion,
         most: usize,
@@ -279,9 +282,16 @@ impl Journal {
             return None;
         }
         self.is_touched = false;
-        let names = std::iter::from_fn(|| self.names.pop_first()).take(most);
-        let entries = names.map(|name| (entry(&name), name)).map(|(entry, name)| (name, entry));
-        Some(TableChanges { version, entries: entries.collect(), is_whole: false })
+        let (mut entries, mut len) = (BTreeMap::new(), 0);
+        while entries.len() < most
+            && len < TABLE_LEN_MAX
+            && let Some(name) = self.names.pop_first()
+        {
+            let entry = entry(&name);
+            len += name.len() + json::to_vec(&entry).len();
+            entries.insert(name, entry);
+        }
+        Some(TableChanges { version, entries, is_whole: false })
     }
 
     /// Notes changes again that could not be written to the log.

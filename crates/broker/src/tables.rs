@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 use skua_config::Settings;
-use skua_protocol::names::RETRY_PREFIX;
+use skua_protocol::names::{RETRY_PREFIX, TABLES_TOPIC};
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, PhysicalOffset, json};
+use skua_protocol::{Millis, QueueId, json};
 use skua_store::Store;
 
 use crate::after_loss::sent_back::{self, SentBack};
@@ -46,6 +46,14 @@ pub(crate) const TABLES_AT: &str = "tablesAt";
 /// follower must have read before it serves pulls. The offset may be of a topic that was deleted
 /// and created again.
 pub(crate) const SET_BACK_AT: &str = "setBackAt";
+
+/// The queue of [`TABLES_TOPIC`] that has the changes.
+pub const QUEUE: QueueId = QueueId(0);
+
+/// The number of records that the group has agreed on, as far as this broker can read them.
+pub fn records_in(store: &Store) -> u64 {
+    store.max_offset(TABLES_TOPIC, QUEUE).map_or(0, |max| max.0)
+}
 
 /// The content of [`FILE`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -174,12 +182,15 @@ impl Tables {
         Ok(tables)
     }
 
-    /// A new group begins with this store, whose log ends at `end`. The files count then, because
-    /// RocketMQ or a broker without a group may have changed them.
-    pub fn found_group(&mut self, end: PhysicalOffset) -> Result<(), SaveError> {
+    /// A new group begins with this store. The files count then, because RocketMQ or a broker without
+    /// a group may have changed them. Their position may be from another log.
+    pub fn found_group(&mut self, store: &Store) -> Result<(), SaveError> {
         let mut saved = lock(&self.saved);
-        if saved.founded != end.0 {
-            (self.founded, saved.founded) = (end.0, end.0);
+        let (end, next) = (store.appended().0, saved.next.min(records_in(store)));
+        if (saved.founded, saved.next) != (end, next) {
+            (saved.founded, saved.next) = (end, next);
+            (self.founded, self.in_files) = (end, next);
+            self.log = Mutex::new(TableLog::from(next));
             self.file.save(|| json::to_vec(&*saved))?;
         }
         Ok(())

@@ -56,9 +56,9 @@ pub enum ChangeError {
     #[error("users and rules would take {len} bytes, the limit is {FILE_LEN_MAX}")]
     TooLong { len: usize },
     #[error(
-        "this member cannot read the newest users of its group, because it has other passwords in \
-         initAuthenticationUser or innerClientAuthenticationCredentials; set the earlier ones again, or \
-         let a member lead that has the newest users"
+        "this member cannot read the newest users of its group. It needs authenticationEnabled=true, \
+         and the earlier passwords in initAuthenticationUser and innerClientAuthenticationCredentials. \
+         Set these keys again, or let a member lead that has the newest users"
     )]
     OtherKey,
 }

@@ -17,7 +17,7 @@ use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use skua_protocol::names::TABLES_TOPIC;
 use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
+use skua_protocol::{Millis, PhysicalOffset, json};
 use skua_store::{AppendError, Epoch, ReadLimits, ReadStatus, Store, Unconfirmed};
 
 use super::queues::TopicQueues;
@@ -28,11 +28,9 @@ use crate::deleted_topics::{DeletedTopics, Deletions};
 use crate::identity::Identity;
 use crate::role::{LeadError, RoleState};
 use crate::table_change::{Change, LoggedTable, Snapshot};
-use crate::tables::Tables;
 use crate::tables::log::{Draft, Lens, Source, Step, TableLog};
+use crate::tables::{QUEUE, Tables, records_in};
 use crate::transaction::WorkError;
-
-pub const QUEUE: QueueId = QueueId(0);
 
 /// How long an answer waits for the others. Java: `maxWaitAckTimeMs` of DLedger.
 pub const WAIT_MS: i64 = 2_500;
@@ -295,7 +293,7 @@ impl Agreement<'_> {
         }
         // Read the end first. If this broker still leads after that, the records before the end
         // are its own or older.
-        let max = self.records();
+        let max = records_in(self.store);
         if log.leads(self.store.epoch()) {
             self.keep_deletions(log.agreed_up_to(max));
             self.keep_snapshot(&log);
@@ -338,11 +336,6 @@ impl Agreement<'_> {
         self.store.keep_from(log.needed_from().map_or(self.store.dispatched(), PhysicalOffset));
     }
 
-    /// The number of records that the group has agreed on, as far as this broker can read them.
-    fn records(&self) -> u64 {
-        self.store.max_offset(TABLES_TOPIC, QUEUE).map_or(0, |max| max.0)
-    }
-
     /// Takes the tables from the log at a start.
     pub(super) fn open_tables(&self) {
         if !self.tables.are_logged() {
@@ -350,7 +343,7 @@ impl Agreement<'_> {
         }
         let mut log = lock(&self.tables.log);
         self.keep_snapshot(&log);
-        if self.records() >= self.tables.in_files {
+        if records_in(self.store) >= self.tables.in_files {
             self.follow_tables(&mut log, 0);
         }
     }
@@ -359,7 +352,7 @@ impl Agreement<'_> {
     /// unless there are fewer than `least` records, because the files would be newer.
     fn follow_tables(&self, log: &mut TableLog, least: u64) {
         let min = self.store.min_offset(TABLES_TOPIC, QUEUE).map_or(0, |min| min.0);
-        let max = self.records();
+        let max = records_in(self.store);
         if log.bound(min, max) {
             // The missing records may have set offsets back.
             self.tables.offsets.forget_local();
@@ -514,7 +507,8 @@ impl Agreement<'_> {
             log.source = Source::Unchecked;
             self.follow_tables(&mut log, 0);
         }
-        if log.next() < self.records() || log.source == Source::Unchecked && log.next() > 0 {
+        if log.next() < records_in(self.store) || log.source == Source::Unchecked && log.next() > 0
+        {
             return Err(LeadError::Tables);
         }
         log.lead(epoch);

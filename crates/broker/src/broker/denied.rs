@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use skua_acl::{ACCESS_KEY, Authorizer, Refusal, forwarded};
+use skua_protocol::names::TABLES_TOPIC;
 use skua_protocol::service::Peer;
 use skua_protocol::{Command, Millis, RequestCode};
 use skua_store::{Store, UncheckedRecord};
@@ -45,16 +46,20 @@ pub(crate) fn open_record(
     if !store.has_written(&found)? {
         return Ok(None);
     }
-    if !authorizer.is_enabled() {
-        return Ok(Some(found.for_broker()));
-    }
-    let from = sender(peer, request);
-    found.for_sender(|record| {
+    let mut is_message = false;
+    let bytes = found.for_sender(|record| {
+        // Records of tables have encrypted passwords, which a client could try to guess.
+        is_message = record.topic() != TABLES_TOPIC;
+        if !authorizer.is_enabled() {
+            return Ok(());
+        }
+        let from = sender(peer, request);
         authorizer.check_record(request, from.ip(), record).map_err(|refusal| {
             deny(authorizer, request, from, &refusal, now);
             RequestError::Denied(refusal)
         })
-    })
+    })?;
+    Ok(bytes.filter(|_| is_message))
 }
 
 #[cfg(test)]

@@ -2,12 +2,10 @@
 
 use skua_config::FlushDiskType;
 use skua_protocol::body::{ConsumeType, MessageModel};
-use skua_protocol::names::TABLES_TOPIC;
 use skua_protocol::service::ConnectionId;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{DiskError, ReadStatus, Store};
 
-use super::agreement;
 use super::scheduler::Scheduler;
 use crate::after_loss::KEPT_MS;
 use crate::client::Consumers;
@@ -16,7 +14,7 @@ use crate::delay::DelayLevels;
 use crate::group_queue::GroupQueue;
 use crate::role::RoleState;
 use crate::settings::LiveSettings;
-use crate::tables::Tables;
+use crate::tables::{Tables, records_in};
 
 /// How long a client may commit offsets from before the loss. A client that is silent for longer
 /// has lost its queues to other clients (`channelExpiredTimeout`).
@@ -68,12 +66,10 @@ impl LostOffsets<'_> {
         connection: ConnectionId,
         key: GroupQueue<&str, QueueId>,
     ) -> bool {
-        let logged =
-            || self.store.max_offset(TABLES_TOPIC, agreement::QUEUE).map_or(0, |max| max.0);
         self.role.is_slave()
             && self.may_have_lost()
             && self.tables.offsets.last_puller(key.into()) != Some(connection)
-            && logged() > self.tables.records_read()
+            && records_in(self.store) > self.tables.records_read()
     }
 
     /// Whether this is a slave that lacks the message before `offset`. It may be late, or lost.

@@ -82,7 +82,7 @@ impl Broker {
         if arrival.topic == TABLES_TOPIC {
             match arrival.queue_id {
                 deletion::QUEUE => self.clock.wake_at(self.clock.now()),
-                super::agreement::QUEUE => self.agreement().tables_arrived(),
+                crate::tables::QUEUE => self.agreement().tables_arrived(),
                 _ => {}
             }
         }

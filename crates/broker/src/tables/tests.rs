@@ -17,10 +17,10 @@ use skua_store::Store;
 
 use super::simulation::make_topic;
 use super::*;
-use crate::broker::agreement::QUEUE;
 use crate::broker::scheduler::GATHER_MS;
 use crate::group_queue::GroupQueue;
 use crate::role::Role;
+use crate::tables::QUEUE;
 use crate::test_broker::{TestBroker, poll, ready};
 
 const MEMBER: &str = "enableDLegerCommitLog=true\ndLegerPeers=n0-h:1\ndLegerSelfId=n0\n";

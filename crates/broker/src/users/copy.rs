@@ -103,7 +103,8 @@ impl Users {
         change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
     ) -> Result<(), ChangeError> {
         let mut recent = lock(&self.changing);
-        if self.seal.is_some() && !lock(&self.logged).unreadable.is_empty() {
+        // The users in the log would undo the change later.
+        if !lock(&self.logged).unreadable.is_empty() {
             return Err(ChangeError::OtherKey);
         }
         let current = self.acl_table.load_full();

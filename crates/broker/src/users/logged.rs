@@ -34,7 +34,8 @@ pub(super) struct State {
 impl Users {
     /// Whether the users of this broker follow those of its master.
     pub fn are_shared(&self) -> bool {
-        self.seal.is_some() && !lock(&self.logged).is_apart
+        let state = lock(&self.logged);
+        self.seal.is_some() && !state.is_apart && state.unreadable.is_empty()
     }
 
     /// This broker leads. Returns true if the log needs a new snapshot with its users.

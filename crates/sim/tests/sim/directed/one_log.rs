@@ -211,3 +211,79 @@ fn a_snapshot_that_fills_most_of_a_file_does_not_cause_the_next_one() {
         assert_eq!(log_end(&leader), end);
     });
 }
+
+#[test]
+fn a_member_that_cannot_read_the_users_acknowledges_no_change_of_them() {
+    let other_key = ACCOUNTS.replace("the-first-one", "the-second-one");
+    for keys in ["authenticationEnabled=false", &other_key] {
+        scenario(|sim| {
+            let group = sim.raft_group(3, ACCOUNTS);
+            let leader = group.leader();
+            let [other, third] = group.others(&leader);
+            other.stop();
+            leader.must(create_user("fired"));
+            other.set(keys);
+            other.start();
+            sim.wait_same_logs(&group.members);
+            sim.sleep(1000);
+            let deletion = request(Code::AuthDeleteUser, "username=fired");
+            assert_ne!(other.code(deletion.clone()), Success);
+            make_leader(sim, &group, &other);
+            for member in [&other, &third] {
+                let remark = member.call(deletion.clone()).remark.unwrap_or_default();
+                assert!(remark.contains("initAuthenticationUser"), "{remark}");
+            }
+        });
+    }
+}
+
+#[test]
+fn no_client_reads_a_record_of_the_tables() {
+    scenario(|sim| {
+        let leader = sim.raft_group(1, ACCOUNTS).leader();
+        leader.wait_send(TOPIC);
+        let offset = log_end(&leader);
+        leader.must(create_user("new"));
+        assert!(log_end(&leader) > offset);
+        let view = request(Code::ViewMessageById, &format!("offset={offset}"));
+        assert_ne!(leader.code(view), Success);
+    });
+}
+
+#[test]
+fn a_snapshot_of_large_entries_may_be_longer_than_a_file() {
+    scenario(|sim| {
+        let leader = sim.raft_group(1, ACCOUNTS).leader();
+        let rule = |n| json!({ "resource": format!("Topic:t{n}"), "actions": ["Pub"], "decision": "Allow" });
+        let rules: Vec<_> = (0..100).map(rule).collect();
+        for name in (0..40).map(|n| format!("user{n}")) {
+            leader.must(create_user(&name));
+            let subject = format!("User:{name}");
+            let acl = json!({ "subject": subject, "policies": [{ "entries": rules }] });
+            let fields = format!("subject={subject}");
+            leader.must(request(Code::AuthCreateAcl, &fields).with_body(acl.to_string()));
+        }
+        leader.send_many("filler", 150, 10_000);
+        sim.sleep(1000);
+        leader.must(request(Code::AuthDeleteUser, "username=user0"));
+    });
+}
+
+#[test]
+fn files_of_an_earlier_group_do_not_keep_the_log_from_expiring() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, "fileReservedTime=0");
+        let leader = group.leader();
+        let [follower, _] = group.others(&leader);
+        leader.wait_send(TOPIC);
+        follower.stop();
+        follower.remove("/store");
+        follower.write("/store/config/groupTables.json", r#"{"next":300}"#);
+        follower.start();
+        sim.wait_same_logs(&group.members);
+        leader.send_many("filler", 50, 10_000);
+        sim.wait_same_logs(&group.members);
+        follower.must(request(Code::DeleteExpiredCommitLog, ""));
+        sim.until("the expiry", || !follower.exists(&log_file(0)));
+    });
+}
