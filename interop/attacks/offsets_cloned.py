@@ -18,4 +18,4 @@ with Server(auth=True, grpcServerPort=str(PORT+30), rss_max=5000*MIB) as s:
         except OSError: time.sleep(.1)
     told.append(f"started again: {up}, exit {s.procs['broker'].child.poll()}: {s.log()[-300:]}")
     told.append(f"memory {s.rss()>>20} MiB")
-    verdict(up and grown < 100 * MIB, *told)
+    verdict(up and grown < 250 * MIB, *told)

@@ -34,6 +34,7 @@ s, alice, mallory, sent = tenants()
 if "strict" in sys.argv:
     s.stop("namesrv"); s.start_namesrv(**CREDENTIALS)
     s.stop("broker"); s.start_broker(); time.sleep(1)
+assert until(lambda: "checks the signatures" in s.log("namesrv"), 20)
 keep = []
 
 

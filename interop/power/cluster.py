@@ -203,6 +203,7 @@ class Cluster:
             leader = self.leader()
         except RuntimeError as why:
             return verdict.say(False, f"{what}: sends go on", why)
+        self.brokers[leader].client().wait_for_pause()
         took = self.whole()
         verdict.say(
             took,

@@ -157,6 +157,7 @@ for thread in threads:
     thread.join(20)
 
 client, there = broker.client(), defaultdict(set)
+client.wait_for_pause()
 for queue in range(QUEUES):
     found = client.drain("Pull", queue)
     offsets = [m.offset for m in found]

@@ -33,9 +33,10 @@ def consume(seconds, wanted=()):
                 # must come, too.
                 if at >= 0 and m.offset > at + 1:
                     wrong.append((at, m.offset))
+                # An acknowledgement may count although the cut takes its answer.
+                acked.add(m.body.decode())
                 client.ack(m, "Fifo")
                 at = m.offset
-                acked.add(m.body.decode())
             if not found:
                 time.sleep(0.02)
         except (Gone, Refused):

@@ -150,6 +150,7 @@ class Broker(Server):
             mappedFileSizeCommitLog=16 << 20,
             diskMaxUsedSpaceRatio=95,
             flushDiskType=FLUSH,
+            pauseAfterLossMillis=1500,
         )
         super().__init__("broker", name, port, env, **{**given, **conf})
 

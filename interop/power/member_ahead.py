@@ -29,8 +29,7 @@ client.make_group("G")
 verdict.say(lost[-1] not in client.bodies("T"), "the majority has lost messages")
 for body in later:
     client.send("T", body)
-# After a loss, a commit counts only if the group has pulled again.
-client.pull("T", 0, 0)
+client.wait_for_pause()
 client.commit("T", 1)
 old.launch()
 verdict.say(group.whole(30), "the third member follows again", group.ends())

@@ -24,6 +24,7 @@ broker = Broker(
     flushCommitLogLeastPages=0,
     flushConsumerOffsetInterval=200,
     syncFlushTimeout=2000,
+    pauseAfterLossMillis=4000,
     enableLmq="true",
     enableMultiDispatch="true",
 ).start()
@@ -44,6 +45,13 @@ def unanswered(topic):
         pass
 
 
+def commit(topic, offset):
+    try:
+        broker.client(timeout=60).commit(topic, offset)
+    except (Gone, Refused):
+        pass
+
+
 client = broker.client()
 for topic in ("Parent", *TOPICS):
     if topic != LIGHT:
@@ -60,15 +68,14 @@ for topic in TOPICS:
         else:
             threading.Thread(target=unanswered, args=(topic,), daemon=True).start()
 time.sleep(1)
-# New topics and users must not wait for the log. Nor must the group, which its first pull creates.
-client.make_topic("New")
-client.make_user("new")
+# The group, which its first pull creates, must not wait for the log.
 remembered = {}
 for topic in TOPICS:
     offset = 0
     for _ in range(OLD + 5):
         offset = client.pull(topic, 0, offset)[1]
-    client.commit(topic, offset)
+    # With SYNC_FLUSH the commit gets no success, because the log cannot be flushed.
+    threading.Thread(target=commit, args=(topic, offset), daemon=True).start()
     remembered[topic] = offset
 if MODE == "sync":
     verdict.say(
@@ -89,7 +96,7 @@ time.sleep(1)  # Time for the broker to save the offsets, if it does.
 if MODE == "sync":
     code = 0
     try:
-        client.send("New", "late")
+        client.send("Parent", "late")
     except Refused as refusal:
         code = refusal.code
     verdict.say(code == 10, "a send gets FLUSH_DISK_TIMEOUT while saving offsets hangs", code)
@@ -108,18 +115,17 @@ online_at = online.pull("Online", 0, online.committed("Online") or 0)[1]
 for topic in ("Offline", LIGHT, "Online", "Passed"):
     send(client, topic, *new)
 send(client, "Moved", *new[:2])
-got = {topic: client.consume(topic, new, seconds=3) for topic in ("Offline", LIGHT)}
-got["Online"] = online.consume("Online", new, seconds=3, offset=online_at)
+got, offsets = {topic: [] for topic in TOPICS}, {"Online": online_at}
 for topic in ("Moved", "Passed"):
     # The client uses the next offset that the broker returns.
-    _, offset, _, found = client.pull(topic, 0, remembered[topic])
-    if topic == "Moved":
-        send(client, topic, *new[2:])
+    _, offsets[topic], _, found = client.pull(topic, 0, remembered[topic])
     got[topic] = [m.body.decode() for m in found]
-    got[topic] += client.consume(topic, new, seconds=3, offset=offset)
+send(client, "Moved", *new[2:])
 client.commit("Said", remembered["Said"], good=None)
 send(client, "Said", *new)
-got["Said"] = client.consume("Said", new, seconds=3)
+for topic in TOPICS:
+    reader = online if topic == "Online" else client
+    got[topic] += reader.consume(topic, new, seconds=10, offset=offsets.get(topic))
 for topic in TOPICS:
     verdict.all_there(
         new, got[topic], f"what is acknowledged after the cut reaches the group: {topic}"

@@ -63,6 +63,15 @@ class Client:
         found = records(got.body) if got.code == OK else []
         return got.code, int(got.fields["nextBeginOffset"]), int(got.fields["maxOffset"]), found
 
+    def wait_for_pause(self):
+        """Returns when a pause after a possible loss is over, so that pulls get all messages."""
+        self.make_topic("Pause")
+        offset, deadline = self.send("Pause", "over?")[1], time.time() + 60
+        while self.max_offset("Pause") <= offset:
+            if time.time() > deadline:
+                raise RuntimeError("the pause does not end")
+            time.sleep(0.05)
+
     def drain(self, topic, queue=0, offset=0, group="DRAIN"):
         """Returns all messages of a queue from an offset on."""
         out, end = [], self.max_offset(topic, queue)

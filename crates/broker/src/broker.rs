@@ -11,11 +11,10 @@ pub mod deletion;
 pub mod denied;
 pub mod durability;
 mod lite_topics;
-pub mod lost_offsets;
+mod loss;
 pub mod metrics;
 mod options;
 mod owners;
-pub mod queue_state;
 mod queues;
 mod registering;
 pub mod replication;
@@ -24,7 +23,6 @@ mod role_change;
 pub mod scheduler;
 pub mod slave;
 mod statistics;
-pub mod table_copy;
 mod timed;
 pub mod transactions;
 
@@ -53,7 +51,7 @@ use crate::identity::Identity;
 use crate::limits::Limits;
 use crate::lite::Lite;
 use crate::pop::PopState;
-use crate::replica_set::{ReplicaSetOptions, ReplicaSetRules};
+use crate::replica_set::ReplicaSetRules;
 use crate::role::{Role, RoleState, role_at_start};
 use crate::runtime::BrokerRuntime;
 use crate::settings::LiveSettings;
@@ -61,7 +59,7 @@ use crate::sql92::bloom::Bloom;
 use crate::sql92::consumer_filters;
 use crate::stats::Counters;
 use crate::tables::Tables;
-use crate::users::copy::Seal;
+use crate::users::seal::Seal;
 use crate::users::{self, ChangeError, Users};
 use crate::waiting::Waiting;
 use controlled::ControlledState;
@@ -120,21 +118,23 @@ impl Broker {
             runtime,
             address,
             broker_addr,
-            replica_set: ReplicaSetOptions { rules: replica_set, tables_are_logged, is_new },
+            replica_set,
+            takes_files,
+            succession,
             replicas,
             ha_address,
             process_id,
             salt,
         } = options;
-        let file = |name| options::config_file(&store, tables_are_logged, name);
+        let file = |name| options::config_file(&store, name);
         let (broker, stored) = (&settings.broker, &settings.store);
 
         let trace_topic = broker.trace_topic_enable.then_some(broker.msg_trace_topic_name.as_str());
         let users = Users::open(file(users::FILE).private(), &settings.auth, Seal::of(&settings))?;
         users.add_configured(&settings.auth)?;
-        let mut tables = Tables::open(&settings, trace_topic, tables_are_logged, users, file, now)?;
-        if is_new {
-            tables.found_group(&store)?;
+        let tables = Tables::open(&settings, trace_topic, users, file, now)?;
+        if takes_files {
+            tables.take_files(&store);
         }
         let role = role_at_start(&settings, &store);
         if role != Role::Master {
@@ -235,17 +235,11 @@ impl Broker {
             };
             broker.store.calculate_bit_maps(Box::new(bits));
         }
-        let was_killed = broker.store.recovered().was_killed;
-        broker.pops().recover_pops(was_killed, now);
         if broker.is_master() {
-            broker.lost_offsets().correct_offsets(&broker.delay, broker.scheduler(), now)?;
-            if was_killed {
-                broker.tables.old_offsets.begin(broker.store.appended(), now);
-            } else {
-                broker.tables.old_offsets.go_on(now);
-            }
+            broker.take_over_state(None, succession, now)?;
+            broker.durability().update_high_watermark();
         } else {
-            broker.tables.old_offsets.go_on(now);
+            broker.pops().recover_pops(broker.store.recovered().was_killed, now);
         }
         Ok(Arc::new(broker))
     }

@@ -41,8 +41,10 @@ pub struct Clock {
     pub next_run: Alarm,
     /// When consumer offsets are written next.
     pub save_offsets: Alarm,
-    /// When table changes are written to the group's log, or read from it.
+    /// When table changes are written to the log, or read from it.
     pub log_tables: Alarm,
+    /// When the files of topics and groups are written next.
+    pub export_tables: Alarm,
     /// The next sample of the counters; [`NO_TICK`] if none is due.
     pub next_tick: AtomicU64,
     /// The time of sample 0. It moves back with the clock.
@@ -65,6 +67,7 @@ impl Clock {
             next_run: Alarm::off(),
             save_offsets: Alarm::off(),
             log_tables: Alarm::off(),
+            export_tables: Alarm::off(),
             next_tick: AtomicU64::new(NO_TICK),
             ticks_from: AtomicI64::new(now.0),
             last_counted: AtomicI64::new(now.0),

@@ -16,7 +16,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use skua_protocol::body::{ConsumerOffsets as File, DataVersion};
-use skua_protocol::service::ConnectionId;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, json};
 use skua_store::is_lmq;
@@ -43,8 +42,6 @@ struct Marks {
     queue: i32,
     committed: Option<i64>,
     pulled: Option<i64>,
-    /// The connection that pulled last.
-    puller: Option<ConnectionId>,
     reset: Option<i64>,
     /// Committed at this slave, and not known to the master.
     local: bool,
@@ -79,16 +76,6 @@ pub struct LocalCommit {
     pub group: String,
     pub queue: i32,
     pub offset: i64,
-}
-
-/// A pull's answer.
-#[derive(Clone, Copy, Debug)]
-pub struct Pulled {
-    pub queue: i32,
-    /// The first offset of the next pull.
-    pub next: i64,
-    /// The connection that reads there; `None` if the consumer was only told where to go on.
-    pub by: Option<ConnectionId>,
 }
 
 #[derive(Default)]
@@ -139,7 +126,6 @@ pub struct ConsumerOffsets {
     /// Commits between two changes of the data version (`consumerOffsetUpdateVersionStep`).
     version_step: u64,
     changed: AtomicBool,
-    changes: AtomicU64,
     keeps_local: AtomicBool,
     /// Saves an idle slave the search for local commits.
     may_have_local: AtomicBool,
@@ -160,7 +146,6 @@ impl ConsumerOffsets {
             commits: AtomicU64::new(0),
             version_step: version_step.max(1),
             changed: AtomicBool::new(false),
-            changes: AtomicU64::new(0),
             keeps_local: AtomicBool::new(false),
             may_have_local: AtomicBool::new(false),
             local_search: Mutex::default(),
@@ -262,13 +247,7 @@ impl ConsumerOffsets {
     }
 
     fn note_change(&self) {
-        self.changes.fetch_add(1, Ordering::Relaxed);
         self.changed.store(true, Ordering::Release);
-    }
-
-    /// A number that changes with every change of an offset.
-    pub fn changes(&self) -> u64 {
-        self.changes.load(Ordering::Relaxed)
     }
 
     /// Commits the offset if it is larger than the committed one.
@@ -353,36 +332,25 @@ impl ConsumerOffsets {
         pulled.or_else(|| self.committed(key))
     }
 
-    /// The connection of the group that pulled the queue last since the start or
-    /// [`forget_pulls`](Self::forget_pulls).
-    pub fn last_puller(
-        &self,
-        GroupQueue { topic, group, queue }: GroupQueue<&str>,
-    ) -> Option<ConnectionId> {
-        self.with(group, topic, |progress| progress.marks(queue).puller).flatten()
-    }
-
     /// Forgets pulls from the time as a slave, because they say nothing about this master's
     /// messages.
     pub fn forget_pulls(&self) {
         for shard in &self.shards {
             for progress in lock(shard).values_mut().flat_map(|groups| groups.values_mut()) {
-                progress.queues.iter_mut().for_each(|marks| {
-                    (marks.pulled, marks.puller) = (None, None);
-                });
+                progress.queues.iter_mut().for_each(|marks| marks.pulled = None);
             }
         }
     }
 
-    /// Notes a pull's answer, if there is an entry for the queue ([`make_room`](Self::make_room)).
-    pub fn note_pull(&self, group: &str, topic: &str, pull: Pulled) {
+    /// Notes the first offset of the next pull, if there is an entry for the queue
+    /// ([`make_room`](Self::make_room)).
+    pub fn note_pull(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>, next: i64) {
         let mut shard = lock(self.shard(group, topic));
         let progress = shard.get_mut(topic).and_then(|groups| groups.get_mut(group));
         if let Some(progress) = progress
-            && let Ok(at) = progress.find(pull.queue)
+            && let Ok(at) = progress.find(queue)
         {
-            let marks = &mut progress.queues[at];
-            (marks.pulled, marks.puller) = (Some(pull.next), pull.by);
+            progress.queues[at].pulled = Some(next);
         }
     }
 

@@ -382,11 +382,6 @@ impl DelayLevels {
         }
     }
 
-    /// A number that changes with each delivery.
-    pub fn changes(&self) -> u64 {
-        self.levels.iter().map(|level| level.next.load(Ordering::Relaxed) as u64).sum()
-    }
-
     /// Copies the master's progress, the content of its file, and writes it.
     pub fn copy_from_master(&self, content: &[u8]) -> Result<(), TakeError> {
         let offsets = json::from_trusted::<DelayOffsets>(content)?;

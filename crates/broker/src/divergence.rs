@@ -1,8 +1,8 @@
 //! Finds the point where the log of a slave starts to differ from its master's.
 
 use skua_ha::{Divergence, DivergenceSearch, ProbeResult, Span, TAIL_LEN};
+use skua_protocol::PhysicalOffset;
 use skua_protocol::record::{MAGIC_END_OF_FILE, Peek, Record, RecordError, next};
-use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{ReadError, Store};
 
 const NOTHING_COMMON: &str = "the logs have no record in common";
@@ -142,17 +142,4 @@ fn starts(store: &Store, min: u64, until: u64) -> Result<Vec<u64>, ReadError> {
     })?;
     starts.extend(last.filter(|last| starts.last() != Some(last)));
     Ok(starts)
-}
-
-/// Milliseconds between the first and the last record of a range.
-pub fn log_age_ms(store: &Store, from: u64, to: u64) -> Result<i64, ReadError> {
-    let mut times: Option<(Millis, Millis)> = None;
-    walk_log(store, from, to, &mut |_, record| {
-        if let Ok(record) = Record::parse_with(record, false) {
-            let at = record.store_timestamp();
-            times = Some((times.map_or(at, |(first, _)| first), at));
-        }
-        Ok::<(), ReadError>(())
-    })?;
-    Ok(times.map_or(0, |(first, last)| last.since(first)))
 }

@@ -19,7 +19,6 @@ use skua_protocol::{Command, Millis, ResponseCode};
 use skua_store::{AppendError, DiskError, ReadError};
 
 use crate::consumer_offsets::OffsetsFull;
-use crate::deleted_topics::EmptyError;
 use crate::files::SaveError;
 use crate::filter::SubscriptionLength;
 use crate::group_table::GroupError;
@@ -176,6 +175,11 @@ pub enum RequestError {
          the message may be stored or not"
     )]
     NotAgreed,
+    #[error(
+        "offset {offset} is of a message that may have been lost, because the queue ends at {end}; \
+         the consumer's next pull gets the right offset"
+    )]
+    OffsetOfLostMessage { offset: i64, end: i64 },
     #[error("service not available now: {0} is being deleted; try again")]
     BeingDeleted(String),
     #[error("{0}")]
@@ -382,8 +386,6 @@ pub enum RequestError {
     Read(#[from] ReadError),
     #[error(transparent)]
     Disk(#[from] DiskError),
-    #[error(transparent)]
-    EmptyQueues(#[from] EmptyError),
 
     #[error("Group {0} not exist!")]
     NoGroupToCommit(String),

@@ -28,6 +28,12 @@ pub struct SaveError {
     source: io::Error,
 }
 
+impl SaveError {
+    pub(crate) fn new(name: &'static str, source: io::Error) -> Self {
+        Self { name, source }
+    }
+}
+
 /// A file and its backup cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {

@@ -1,6 +1,6 @@
 //! Subscription groups (Java: `SubscriptionGroupManager`). The file is `subscriptionGroup.json`.
 //!
-//! Readers take no lock. A change is in the file or in the log before its request is answered.
+//! Readers take no lock. A change is in the log before its request is answered.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -106,6 +106,10 @@ impl GroupTable {
     /// Names of all groups, sorted.
     pub fn names(&self) -> Vec<Arc<str>> {
         self.groups.entries().into_iter().map(|(name, _)| name).collect()
+    }
+
+    pub fn count(&self) -> usize {
+        self.groups.len()
     }
 
     pub fn contains(&self, group: &str) -> bool {
@@ -291,10 +295,6 @@ impl GroupTable {
             self.forbidden.store(Arc::new(table.forbidden_table));
         }
         self.changed()
-    }
-
-    pub fn version(&self) -> DataVersion {
-        *lock(&self.version)
     }
 
     /// The content of the file, and of the answer to request 201.

@@ -2,7 +2,7 @@
 //! consume such a queue. A lock that is not renewed expires. All times here are from the
 //! monotonic clock, so that a jump of the wall clock gives no queue to a second client.
 //!
-//! The locks are in memory. In a group that elects its master, the log has the holder of each lock
+//! The locks are in memory. The log has the holder of each lock
 //! (see [`crate::tables`]), but not the time of its renewal. So a new master keeps each lock for
 //! its whole lifetime. No second client gets a queue while the first one relies on its lock, and
 //! the holder can go on.
@@ -52,8 +52,6 @@ struct Table {
     next_sweep: Option<Millis>,
     /// Locks with a new holder, for the group's log.
     journal: Journal,
-    /// Counts changes of holders.
-    changes: u64,
 }
 
 fn name(group: &str, queue: &MessageQueue) -> String {
@@ -75,7 +73,6 @@ fn parse(name: &str) -> Option<(&str, MessageQueue)> {
 
 impl Table {
     fn note(&mut self, group: &str, queue: &MessageQueue) {
-        self.changes += 1;
         if self.journal.is_kept() {
             self.journal.note(&name(group, queue));
         }
@@ -106,12 +103,11 @@ impl Table {
     }
 
     fn retain(&mut self, stays: impl Fn(&str, &MessageQueue, &QueueLock) -> bool) {
-        let Self { groups, journal, changes, .. } = self;
+        let Self { groups, journal, .. } = self;
         groups.retain(|group, locks| {
             locks.retain(|queue, queue_lock| {
                 let stays = stays(group, queue, queue_lock);
                 if !stays {
-                    *changes += 1;
                     journal.note(&name(group, queue));
                 }
                 stays
@@ -160,7 +156,7 @@ impl QueueLocks {
             table.users.used_by(user, all, |group| table.groups.get(group).map_or(0, HashMap::len));
         let mut taken = Vec::with_capacity(queues.len());
         for queue in queues {
-            // Slaves copy the locks, and groups have them in their log.
+            // The log has the locks.
             if !fits(&name(group, &queue), client) {
                 continue;
             }
@@ -245,22 +241,15 @@ impl QueueLocks {
         table.next_sweep = None;
     }
 
-    /// A number that changes with every change of a holder.
-    pub fn changes(&self) -> u64 {
-        lock(&self.0).changes
-    }
-
     /// The holders of all locks.
+    #[cfg(test)]
     pub fn snapshot(&self) -> Holders {
         lock(&self.0).copy()
     }
 
-    /// Makes this table equal to the master's.
-    pub fn copy_from_master(&self, holders: &Holders) {
-        let mut table = lock(&self.0);
-        table.groups.clear();
-        holders.iter().for_each(|(name, client)| table.set(name, Some(client)));
-        table.changes += 1;
+    /// Frees all locks.
+    pub fn clear(&self) {
+        lock(&self.0).retain(|_, _, _| false);
     }
 
     /// Whether the log does not have some lock of this client yet.
@@ -315,7 +304,6 @@ impl LoggedTable for QueueLocks {
         for (name, entry) in logged.entries {
             table.set(&name, entry.as_deref());
         }
-        table.changes += 1;
     }
 }
 

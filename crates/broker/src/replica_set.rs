@@ -24,30 +24,15 @@ pub struct ReplicaSetRules {
     pub may_elect_java: bool,
 }
 
-/// The facts about a replica set that a broker is created with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplicaSetOptions {
-    pub rules: ReplicaSetRules,
-    /// Changes of the tables are records in the log. Otherwise slaves copy the tables by requests.
-    pub tables_are_logged: bool,
-    /// This store has not been in its group before.
-    pub is_new: bool,
-}
-
-impl ReplicaSetOptions {
+impl ReplicaSetRules {
     pub fn of(settings: &Settings) -> Self {
-        let (quorum, has_elections, may_elect_java, tables_are_logged) =
-            if settings.broker.enable_controller_mode {
-                (Quorum::SyncStateSet, true, true, false)
-            } else if settings.store.enable_dleger_commit_log {
-                (Quorum::Majority, true, false, true)
-            } else {
-                (Quorum::Slaves, false, false, false)
-            };
-        Self {
-            rules: ReplicaSetRules { quorum, has_elections, may_elect_java },
-            tables_are_logged,
-            is_new: false,
-        }
+        let (quorum, has_elections, may_elect_java) = if settings.broker.enable_controller_mode {
+            (Quorum::SyncStateSet, true, true)
+        } else if settings.store.enable_dleger_commit_log {
+            (Quorum::Majority, true, false)
+        } else {
+            (Quorum::Slaves, false, false)
+        };
+        Self { quorum, has_elections, may_elect_java }
     }
 }

@@ -14,6 +14,7 @@ use skua_protocol::sync::{Wait, Wakers, lock};
 use skua_store::{DiskError, Store};
 
 use crate::files::SaveError;
+use crate::table_change::FORMAT;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
@@ -88,8 +89,13 @@ pub enum Succession {
 /// Why a broker did not become master.
 #[derive(Debug, thiserror::Error)]
 pub enum LeadError {
-    #[error("records of table changes cannot be read; check the disk, or stop this member")]
+    #[error("records of table changes cannot be read; check the disk, or let another broker lead")]
     Tables,
+    #[error(
+        "the commit log has table changes in format {0}, but this release of Skua reads only formats \
+         up to {FORMAT}; start the release that wrote them, or a later one"
+    )]
+    Format(u32),
     #[error("the log has {appended} bytes, but only {dispatched} of them are dispatched to queues")]
     Behind { appended: u64, dispatched: u64 },
     #[error(transparent)]
@@ -192,6 +198,11 @@ impl RoleState {
     /// Whether this broker accepts messages.
     pub fn is_master(&self) -> bool {
         self.get() == Role::Master
+    }
+
+    /// Whether this broker is master, or is handing that role over.
+    pub fn holds_epoch(&self) -> bool {
+        self.current.load().holds_epoch
     }
 
     /// Whether this broker accepts no messages.

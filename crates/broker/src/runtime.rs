@@ -76,10 +76,6 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     fn confirm_master(&self) -> BoxFuture<bool> {
         Box::pin(std::future::ready(true))
     }
-    /// Whether the controller has made a Java broker the master of this slave.
-    fn follows_java(&self) -> bool {
-        false
-    }
     /// The epochs of the log; `None` outside of controller mode.
     fn epochs(&self) -> Option<Epochs> {
         None

@@ -1,4 +1,4 @@
-//! The changes of tables, as the log of a group holds them. Each table implements [`LoggedTable`].
+//! The changes of tables, as the log holds them. Each table implements [`LoggedTable`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -10,6 +10,10 @@ use skua_protocol::body::{
 };
 use skua_protocol::json;
 
+/// The format of the records that this release writes, and the newest one that it reads. A field that
+/// older releases may ignore needs no new format.
+pub const FORMAT: u32 = 1;
+
 /// Most entries in one record, for each table.
 pub const OFFSETS_MAX: usize = 500;
 pub const CONFIGS_MAX: usize = 50;
@@ -18,7 +22,7 @@ pub const HOLDERS_MAX: usize = 500;
 /// A table adds no further entry to a record after so many bytes, because a record must fit into a file.
 const TABLE_LEN_MAX: usize = 16 << 10;
 
-/// A table that a group agrees on. It reads and writes only its own part of a [`Change`].
+/// A table whose changes are records in the log. It reads and writes only its own part of a [`Change`].
 pub trait LoggedTable {
     /// The table notes its changes from now on.
     fn begin_journal(&self);
@@ -39,6 +43,8 @@ pub trait LoggedTable {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Change {
+    /// See [`FORMAT`]. Skua 0.2.0 wrote none, which counts as 0.
+    pub format: u32,
     /// The queue offset that the writer expected for this record. If the record got another offset,
     /// it is ignored, because its writer did not know the records of a leader in between.
     pub at: u64,
@@ -67,12 +73,18 @@ pub struct Change {
     pub users: Option<TableChanges<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<TableChanges<i64>>,
-    /// Where the log ended when the leader began after a loss.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub loss: Option<Loss>,
+    pub pause: Option<TableChanges<u64>>,
     /// Not in the record. Applying `topics` sets it to the topics that were deleted.
     #[serde(skip)]
     pub deleted_topics: Option<Vec<String>>,
+}
+
+/// The part of a record that every format has.
+#[derive(Deserialize)]
+pub struct Head {
+    #[serde(default)]
+    pub format: u32,
 }
 
 /// A run of records that has every entry of every table. Other changes go on meanwhile, in the same
@@ -98,8 +110,17 @@ impl Change {
             mappings: Some(TableChanges::whole()),
             users: Some(TableChanges::whole()),
             progress: Some(TableChanges::whole()),
+            pause: Some(TableChanges::whole()),
             ..Self::default()
         }
+    }
+
+    /// Whether this changes a table whose file RocketMQ writes at each change.
+    pub fn has_definitions(&self) -> bool {
+        self.topics.is_some()
+            || self.groups.is_some()
+            || self.modes.is_some()
+            || self.mappings.is_some()
     }
 
     /// Applies the next record to a [whole](Self::whole) state.
@@ -116,9 +137,10 @@ impl Change {
             mappings,
             users,
             progress,
+            pause,
+            format: _,
             at: _,
             snapshot: _,
-            loss: _,
             deleted_topics: _,
         } = next;
         for name in groups.iter().flat_map(|groups| groups.entries.keys()) {
@@ -134,6 +156,7 @@ impl Change {
         TableChanges::add(&mut self.mappings, mappings);
         TableChanges::add(&mut self.users, users);
         TableChanges::add(&mut self.progress, progress);
+        TableChanges::add(&mut self.pause, pause);
     }
 }
 
@@ -217,15 +240,6 @@ pub struct OrderInfo {
     pub visible_at: Option<BTreeMap<i64, i64>>,
     #[serde(rename = "popTime")]
     pub pop_time: i64,
-}
-
-/// The end of the log when the broker began to serve after a possible loss, at a start or a change
-/// of roles.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Loss {
-    pub log_end: u64,
-    pub began: i64,
 }
 
 /// The names of the entries that have changed.

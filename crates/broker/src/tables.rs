@@ -1,6 +1,8 @@
-//! The tables that all brokers of a group share, and their files under `config/`.
+//! The tables that all brokers of one name share, and their files under `config/`. The log has every
+//! change, so the files are only copies: for RocketMQ, and for a log without a snapshot.
 
 pub mod log;
+pub mod pause;
 mod progress;
 #[cfg(test)]
 mod simulation;
@@ -8,30 +10,29 @@ mod simulation;
 mod tests;
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 use skua_config::Settings;
 use skua_protocol::names::{RETRY_PREFIX, TABLES_TOPIC};
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, QueueId, json};
+use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::Store;
 
-use crate::after_loss::sent_back::{self, SentBack};
-use crate::after_loss::{self, OldOffsets};
 use crate::consumer_offsets::{self, ConsumerOffsets};
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::group_queue::GroupQueue;
 use crate::group_table::GroupTable;
 use crate::pop::modes::{self, Modes};
 use crate::pop::order::{self, Orders};
-use crate::queue_locks::{Holders, QueueLocks};
+use crate::queue_locks::QueueLocks;
 use crate::role::{Role, RoleState};
 use crate::static_topics::{self, StaticTopics};
-use crate::table_change::{Change, LoggedTable};
+use crate::table_change::{Change, FORMAT, LoggedTable};
 use crate::topic_table::{SystemTopicOptions, TopicTable};
 use crate::users::Users;
-use log::{EntryName, TableLog};
+use log::{EntryName, Source, TableLog};
+use pause::Pause;
 use progress::Progress;
 
 pub const TOPICS_FILE: &str = "topics.json";
@@ -47,6 +48,9 @@ pub(crate) const TABLES_AT: &str = "tablesAt";
 /// and created again.
 pub(crate) const SET_BACK_AT: &str = "setBackAt";
 
+/// A field of request 15 from slaves of Skua. The offset must not go back. Java ignores the field.
+pub(crate) const ONLY_FORWARD: &str = "onlyForward";
+
 /// The queue of [`TABLES_TOPIC`] that has the changes.
 pub const QUEUE: QueueId = QueueId(0);
 
@@ -60,11 +64,8 @@ pub fn records_in(store: &Store) -> u64 {
 #[serde(default)]
 struct Saved {
     next: u64,
-    /// The group began with the tables in this broker's files when the log ended here.
+    /// See [`Tables::founded`].
     founded: u64,
-    /// The queue locks, because they have no file of their own.
-    #[serde(skip_serializing_if = "Holders::is_empty")]
-    locks: Holders,
 }
 
 pub struct Tables {
@@ -77,8 +78,7 @@ pub struct Tables {
     pub static_topics: StaticTopics,
     pub users: Users,
     pub progress: Progress,
-    pub old_offsets: OldOffsets,
-    pub sent_back: SentBack,
+    pub pause: Pause,
     pub log: Mutex<TableLog>,
     /// The epoch in which this broker became master; 0 if it is not master.
     pub mastered: AtomicU64,
@@ -88,11 +88,20 @@ pub struct Tables {
     pub must_follow: AtomicU64,
     /// A copy of [`TableLog::snapshot_due_at`] at a leader, for the dispatch.
     pub snapshot_due_at: AtomicU64,
+    /// A new slave has no snapshot that begins before this physical offset.
+    pub snapshot_wanted_from: AtomicU64,
     /// The number of records that the files included at the start.
     pub in_files: u64,
-    /// Snapshots before this physical offset belong to an earlier group.
-    pub founded: u64,
-    are_logged: bool,
+    /// The records before this physical offset do not count, because the files are newer.
+    pub founded: AtomicU64,
+    /// The format of a record that this release cannot read; 0 if there was none.
+    pub unknown_format: AtomicU32,
+    /// This slave's master is a RocketMQ broker, so the tables come by requests.
+    pub follows_java: AtomicBool,
+    /// This broker has been master, or the slave of a Skua master, since its start.
+    pub has_met_skua: AtomicBool,
+    /// See [`note_files_taken`](Self::note_files_taken).
+    has_taken_files: AtomicBool,
     file: ConfigFile,
     saved: Mutex<Saved>,
     offsets_file: ConfigFile,
@@ -105,7 +114,6 @@ impl Tables {
     pub fn open(
         settings: &Settings,
         trace_topic: Option<&str>,
-        are_logged: bool,
         users: Users,
         file: impl Fn(&'static str) -> ConfigFile,
         now: Millis,
@@ -123,7 +131,7 @@ impl Tables {
             timer_wheel: stored.timer_wheel_enable,
             light_queues: stored.enable_lmq,
         };
-        let export = |name| file(name).exported(are_logged);
+        let export = |name| file(name).exported(true);
         let topics = TopicTable::open(export(TOPICS_FILE), &system, now)?;
         let groups = GroupTable::open(export(GROUPS_FILE), now)?;
 
@@ -143,16 +151,12 @@ impl Tables {
             offsets.load(&offsets_file)?;
         }
         let saved = file(FILE).load(json::from_trusted::<Saved>)?.unwrap_or_default();
-        let locks = QueueLocks::default();
-        if are_logged {
-            locks.copy_from_master(&saved.locks);
-        }
         let tables = Self {
             topics,
             groups,
             offsets,
             orders: Orders::open(file(order::FILE))?,
-            locks,
+            locks: QueueLocks::default(),
             modes: Modes::open(export(modes::FILE))?,
             static_topics: StaticTopics::open(
                 &broker.broker_name,
@@ -161,48 +165,97 @@ impl Tables {
             )?,
             users,
             progress: Progress::default(),
-            old_offsets: OldOffsets::open(file(after_loss::FILE))?,
-            sent_back: SentBack::open(file(sent_back::FILE))?,
+            pause: Pause::default(),
             log: Mutex::new(TableLog::from(saved.next)),
             mastered: AtomicU64::new(0),
             followed: AtomicU64::new(0),
             must_follow: AtomicU64::new(0),
             snapshot_due_at: AtomicU64::new(u64::MAX),
             in_files: saved.next,
-            founded: saved.founded,
-            are_logged,
+            snapshot_wanted_from: AtomicU64::new(0),
+            founded: saved.founded.into(),
+            unknown_format: AtomicU32::new(0),
+            follows_java: AtomicBool::new(false),
+            has_met_skua: AtomicBool::new(false),
+            has_taken_files: AtomicBool::new(false),
             file: file(FILE),
             saved: Mutex::new(saved),
             offsets_file,
             light_offsets_file,
         };
-        if are_logged {
-            tables.logged().iter().for_each(|table| table.begin_journal());
-        }
+        tables.logged().iter().for_each(|table| table.begin_journal());
         Ok(tables)
     }
 
-    /// A new group begins with this store. The files count then, because RocketMQ or a broker without
-    /// a group may have changed them. Their position may be from another log.
-    pub fn found_group(&mut self, store: &Store) -> Result<(), SaveError> {
-        let mut saved = lock(&self.saved);
-        let (end, next) = (store.appended().0, saved.next.min(records_in(store)));
-        if (saved.founded, saved.next) != (end, next) {
-            (saved.founded, saved.next) = (end, next);
-            (self.founded, self.in_files) = (end, next);
-            self.log = Mutex::new(TableLog::from(next));
-            self.file.save(|| json::to_vec(&*saved))?;
+    /// From now on the tables in memory count, and not the records before `until`. Call this before
+    /// the tables get entries that are in no record.
+    pub fn overrule_log(&self, store: &Store, until: PhysicalOffset) -> Result<(), SaveError> {
+        let next = records_in(store);
+        {
+            let mut log = lock(&self.log);
+            *log = TableLog::from(next);
+            log.source = Source::Files;
+            self.followed.store(next, Ordering::SeqCst);
+            self.founded.store(until.0, Ordering::SeqCst);
+        }
+        self.save_position(next)
+    }
+
+    /// The tables are from the files, and the records so far do not count. The broker also starts if it
+    /// cannot write that down, because it must serve consumers and delete files on a full disk.
+    pub fn take_files(&self, store: &Store) {
+        self.has_taken_files.store(true, Ordering::SeqCst);
+        let saved = self.overrule_log(store, store.appended());
+        if let Err(error) = saved.and_then(|()| self.note_files_taken(store)) {
+            tracing::warn!(%error, "tables cannot be changed yet");
+        }
+    }
+
+    /// Keeps the next start from taking the files again. This must succeed before the log gets a change.
+    pub fn note_files_taken(&self, store: &Store) -> Result<(), SaveError> {
+        if self.has_taken_files.load(Ordering::SeqCst) {
+            self.save_position(records_in(store))?;
+            store
+                .sign()
+                .map_err(|cause| SaveError::new("../lock", std::io::Error::other(cause)))?;
+            self.has_taken_files.store(false, Ordering::SeqCst);
         }
         Ok(())
     }
 
-    /// Whether changes of the tables are records in the log, which every replica applies in order.
-    /// Otherwise slaves copy the tables by requests. All code that differs between the two asks here.
-    pub fn are_logged(&self) -> bool {
-        self.are_logged
+    /// Whether the tables of this slave may not come from a log, because its master may be RocketMQ's.
+    pub fn may_follow_java(&self) -> bool {
+        self.follows_java.load(Ordering::SeqCst)
+            || !self.has_met_skua.load(Ordering::SeqCst) && lock(&self.log).source != Source::Log
     }
 
-    /// The tables that a group agrees on, in the order in which a record is applied.
+    /// Records from `end` on count, because the log may have been truncated since it was overruled.
+    pub fn trust_log_from(&self, end: PhysicalOffset) -> Result<(), SaveError> {
+        if self.founded.fetch_min(end.0, Ordering::SeqCst) <= end.0 {
+            return Ok(());
+        }
+        let next = lock(&self.saved).next;
+        self.save_position(next)
+    }
+
+    fn save_position(&self, next: u64) -> Result<(), SaveError> {
+        let mut saved = lock(&self.saved);
+        let content = Saved { next, founded: self.founded.load(Ordering::SeqCst) };
+        if *saved != content {
+            self.file.save(|| json::to_vec(&content))?;
+            *saved = content;
+        }
+        Ok(())
+    }
+
+    /// Whether the tables have only what follows from the configuration.
+    pub fn are_blank(&self) -> bool {
+        self.topics.has_only_system_topics()
+            && self.groups.count() <= skua_protocol::names::SYSTEM_GROUPS.len()
+            && self.users.are_only_configured()
+    }
+
+    /// The tables in the order in which a record is applied.
     fn logged(&self) -> [&dyn LoggedTable; 10] {
         [
             &self.offsets,
@@ -214,7 +267,7 @@ impl Tables {
             &self.modes,
             &self.users,
             &self.progress,
-            &self.old_offsets,
+            &self.pause,
         ]
     }
 
@@ -235,12 +288,6 @@ impl Tables {
         self.logged().iter().any(|table| table.has_changes())
     }
 
-    /// Whether this follower has entries that are in no record. A loss is no entry.
-    pub fn has_own_entries(&self) -> bool {
-        let [with_entries @ .., _loss] = self.logged();
-        with_entries.iter().any(|table| table.has_changes())
-    }
-
     /// Whether topics or subscription groups have changes that are not in the log yet.
     pub fn has_config_changes(&self) -> bool {
         self.topics.has_changes() || self.groups.has_changes()
@@ -248,7 +295,7 @@ impl Tables {
 
     /// Takes the changes for the record with the queue offset `at`.
     pub fn take_changes(&self, at: u64) -> Change {
-        let mut change = Change { at, ..Change::default() };
+        let mut change = Change { format: FORMAT, at, ..Change::default() };
         self.logged().iter().for_each(|table| table.take_changes(&mut change));
         change
     }
@@ -267,8 +314,7 @@ impl Tables {
         }
     }
 
-    /// Saves offsets and ordered pops. In a group, also saves the other tables, and the position in
-    /// the group's log that the tables are from.
+    /// Saves the files that lack a change, and the position in the log that they are from.
     pub fn save_consumed(
         &self,
         store: &Store,
@@ -278,32 +324,29 @@ impl Tables {
         // Read the position first, so that the files are never older than it says.
         let next = lock(&self.log).kept();
         self.save_offsets(store)?;
-        // In a group only the leader decides which entries are removed.
-        if self.orders.is_changed() && (role.get() == Role::Master || !self.are_logged) {
+        // Only the master decides which entries are removed.
+        if self.orders.is_changed() && role.get() == Role::Master {
             let lives = |topic: &str, group: &str| {
                 self.topics.contains(topic) && self.groups.contains(group)
             };
             self.orders.tidy(lives, now);
         }
         self.orders.save()?;
-        if self.are_logged {
-            self.topics.export()?;
-            self.groups.export()?;
-            self.modes.export()?;
-            self.static_topics.export()?;
-            self.users.export()?;
-            let content = Saved { next, founded: self.founded, locks: self.locks.snapshot() };
-            let mut saved = lock(&self.saved);
-            if *saved != content {
-                self.file.save(|| json::to_vec(&content))?;
-                *saved = content;
-            }
-        }
-        Ok(())
+        self.export_definitions()?;
+        self.note_files_taken(store)?;
+        self.save_position(next)
     }
 
-    pub fn save_offsets(&self, store: &Store) -> Result<(), SaveError> {
-        self.sent_back.save();
+    /// Saves the tables that RocketMQ writes at each change, if their files lack one.
+    pub fn export_definitions(&self) -> Result<(), SaveError> {
+        self.topics.export()?;
+        self.groups.export()?;
+        self.modes.export()?;
+        self.static_topics.export()?;
+        self.users.export()
+    }
+
+    fn save_offsets(&self, store: &Store) -> Result<(), SaveError> {
         let _turn = self.offsets_file.take_turn();
         let confirmed = store.confirmed();
         let Some(content) = self.offsets.encode_if_changed(confirmed) else { return Ok(()) };

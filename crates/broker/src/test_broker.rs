@@ -33,9 +33,6 @@ use crate::test_peer::TestPeer;
 
 pub const START: Millis = Millis(1_795_465_219_000);
 
-/// A line of the configuration: this member of a group takes every crash for a power cut.
-pub const LOSES_POWER: &str = "# loses power\n";
-
 /// Another broker, and the connection to it.
 pub type Other = (Arc<Broker>, Arc<TestPeer>);
 
@@ -216,7 +213,6 @@ impl TestBroker {
         let is_member = settings.store.enable_dleger_commit_log;
         options.is_controlled = settings.broker.enable_controller_mode;
         options.confirmed = (is_member || options.is_controlled).then_some(0);
-        options.may_lack_confirmed = conf.contains(LOSES_POWER);
         options.shows_unflushed = settings.store.flush_disk_type == FlushDiskType::AsyncFlush
             || settings.store.read_un_committed;
         if settings.store.flush_disk_type == FlushDiskType::SyncFlush {
@@ -260,7 +256,9 @@ impl TestBroker {
         let gap_max = u64::try_from(settings.store.ha_max_gap_not_in_sync).expect("not negative");
         let broker = Broker::new(
             BrokerOptions {
-                replica_set: crate::ReplicaSetOptions::of(&settings),
+                replica_set: crate::ReplicaSetRules::of(&settings),
+                takes_files: false,
+                succession: crate::Succession::Clean,
                 settings: Arc::new(settings),
                 store: store.clone(),
                 runtime: asked.clone(),
@@ -376,6 +374,25 @@ impl TestBroker {
 
     pub fn create_topic(&self, config: TopicConfig) {
         self.broker.tables.topics.update(vec![config], self.now).expect("saved");
+        if !self.broker.replica_set.has_elections {
+            self.settle_tables();
+        }
+    }
+
+    /// Does all work that follows a change of the tables, so that it does not disturb a test later.
+    pub fn settle_tables(&self) {
+        let Broker { clock, tables, role, .. } = &*self.broker;
+        for _ in 0..2 {
+            clock.log_tables.set(self.now);
+            self.broker.agreement().run_tables(false, 0, self.now);
+            self.store.flush_now().expect("nothing fails on this disk");
+            self.dispatch();
+        }
+        tables.save_consumed(&self.store, role, self.now).expect("saved");
+        [&clock.log_tables, &clock.export_tables, &clock.save_offsets, &clock.next_run]
+            .iter()
+            .for_each(|alarm| alarm.clear());
+        self.asked.wake.store(i64::MAX, Ordering::SeqCst);
     }
 
     /// Sends a message to a queue, and dispatches it.
@@ -440,14 +457,17 @@ impl TestBroker {
             .insert(addr.to_owned(), (other.broker.clone(), other.peer.clone()));
     }
 
-    /// Copies the rest of the master's log to this slave.
+    /// Copies the rest of the master's log to this slave, with all changes of tables.
     pub fn copy_log(&self, master: &Self) {
+        master.broker.tables.progress.sample(&master.broker.delay, &master.store);
+        master.broker.agreement().log_tables(master.now);
         let (at, end) = (self.store.appended(), master.store.appended());
         if at < end {
             let bytes = master.store.log_bytes(at, (end.0 - at.0) as usize).expect("its log");
             self.store.append_copy(at, &bytes).expect("nothing fails on this disk");
         }
         self.dispatch();
+        self.broker.agreement().follow_to_end();
     }
 
     /// Stores a record that no client may send.

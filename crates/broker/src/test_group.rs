@@ -297,7 +297,7 @@ impl TestGroup {
         if member.is_open {
             if !broker.is_master() {
                 member.mastered = Some(member.term);
-                match broker.lead(member.term as i64, crate::Succession::MayLackRecords, now) {
+                match broker.lead(member.term as i64, crate::Succession::Clean, now) {
                     Ok(told) => drop(told),
                     // New records were appended meanwhile. The next call tries again.
                     Err(LeadError::Behind { .. }) => {}
@@ -309,6 +309,7 @@ impl TestGroup {
         }
         let leader = member.leader.filter(|of| !self.members[nth].leads && self.is_up(*of));
         broker.set_master(None, |master| master.address = leader.map(address));
+        broker.set_slave_view(crate::SlaveView { connected: leader.is_some(), ..<_>::default() });
     }
 
     /// Lets every member reach the others that are up.

@@ -1,8 +1,7 @@
 //! The topics of the broker (Java: `TopicConfigManager`). The file is `topics.json`.
 //!
-//! Readers take no lock. A change is in the file or in the log before its request is answered,
-//! because a topic with acknowledged messages must exist after a crash.
-//! Changes at the same time share one write.
+//! Readers take no lock. A change is in the log before its request is answered, because a topic
+//! with acknowledged messages must exist after a crash.
 
 pub mod attributes;
 mod system;
@@ -77,8 +76,10 @@ struct Changes {
     count: u64,
     /// Topics that changed since the last registration.
     unregistered: BTreeSet<String>,
-    /// Changes for the group's log.
+    /// Changes for the log.
     journal: Journal,
+    /// System topics that the log does not have, because the configuration has changed.
+    unlogged: Vec<String>,
 }
 
 /// The topic that the first message to it asks for.
@@ -105,6 +106,7 @@ impl TopicTable {
                 count: 0,
                 unregistered: BTreeSet::new(),
                 journal: Journal::default(),
+                unlogged: Vec::new(),
             }),
             has_changes: AtomicBool::new(false),
             known: AtomicU64::new(0),
@@ -141,10 +143,20 @@ impl TopicTable {
         (self.light.is_some() && is_lmq(topic)) || self.topics.contains(topic)
     }
 
-    /// Whether the topic exists and has this queue id, for reading or for writing.
-    pub fn has_queue(&self, topic: &str, queue: i32) -> bool {
-        let Some(found) = self.topics.get(topic) else { return self.contains(topic) };
-        queue < found.config.read_queue_nums.get().max(found.config.write_queue_nums.get())
+    pub fn count(&self) -> usize {
+        self.topics.len()
+    }
+
+    pub fn has_only_system_topics(&self) -> bool {
+        self.count() <= self.system.len()
+    }
+
+    /// Notes the system topics that the log does not have. For a broker that becomes master.
+    pub fn note_new_system_topics(&self) {
+        let mut changes = lock(&self.changes);
+        for name in std::mem::take(&mut changes.unlogged) {
+            self.note(&mut changes, &name);
+        }
     }
 
     pub fn is_ordered(&self, topic: &str) -> bool {
@@ -282,16 +294,6 @@ impl TopicTable {
         if changed { self.changed() } else { Ok(()) }
     }
 
-    /// Lets consumers read so many queues of a topic. Creates the topic if it is missing.
-    pub fn ensure_queues(&self, topic: &str, queues: i32, now: Millis) -> Result<(), SaveError> {
-        let config = match self.get(topic) {
-            Some(there) => TopicConfig { read_queue_nums: queues.into(), ..there.config.clone() },
-            None => TopicConfig::new(topic, queues, PERM_READ | PERM_WRITE),
-        };
-        self.change(&mut lock(&self.changes), config, now);
-        self.changed()
-    }
-
     /// Sets configurations. Their attributes are changes with signs. If one is wrong, none is set.
     pub fn update(&self, configs: Vec<TopicConfig>, now: Millis) -> Result<(), UpdateError> {
         {
@@ -367,7 +369,7 @@ impl TopicTable {
             for (name, _) in self.topics.entries() {
                 if !table.topic_config_table.contains_key(&*name) {
                     changed = true;
-                    self.topics.remove(&name);
+                    self.drop_topic(&name);
                 }
             }
             for (name, config) in table.topic_config_table {
@@ -388,11 +390,14 @@ impl TopicTable {
     }
 
     /// This broker became master. `state` must be higher than the state version of earlier masters.
-    pub fn begin_state(&self, state: i64, now: Millis) -> Result<(), SaveError> {
+    /// Without `is_logged`, the version gets no record of its own.
+    pub fn begin_state(&self, state: i64, is_logged: bool, now: Millis) -> Result<(), SaveError> {
         {
             let mut changes = lock(&self.changes);
             changes.version.state_version = state;
-            changes.journal.touch();
+            if is_logged {
+                changes.journal.touch();
+            }
             self.has_changes.store(!changes.journal.is_empty(), Ordering::Release);
             changes.version.bump(now);
         }
@@ -566,7 +571,10 @@ impl LoggedTable for TopicTable {
         self.has_changes.store(!changes.journal.is_empty(), Ordering::Release);
         // Their queues stay, because only a record of the log deletes messages.
         let mut unknown = logged.unknown(|| self.topics.names());
-        unknown.retain(|name| !self.system.contains(name));
+        let unlogged = unknown.extract_if(.., |name| self.system.contains(name)).collect();
+        if logged.is_whole {
+            changes.unlogged = unlogged;
+        }
         let mut is_changed = changes.version != logged.version;
         let mut deleted = Vec::new();
         for (name, config) in logged.entries {

@@ -3,8 +3,8 @@
 //! Java keeps both in RocksDB under `config/`. Decisions use the copy in memory. A change becomes
 //! valid when it is on the disk.
 
-pub mod copy;
 mod logged;
+pub mod seal;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -16,8 +16,8 @@ use skua_acl::{
     WhiteList,
 };
 use skua_config::{AuthConfig, Settings};
-use skua_protocol::json;
 use skua_protocol::sync::lock;
+use skua_protocol::{Millis, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 
@@ -56,9 +56,9 @@ pub enum ChangeError {
     #[error("users and rules would take {len} bytes, the limit is {FILE_LEN_MAX}")]
     TooLong { len: usize },
     #[error(
-        "this member cannot read the newest users of its group. It needs authenticationEnabled=true, \
+        "this broker cannot read the newest users in its log. It needs authenticationEnabled=true, \
          and the earlier passwords in initAuthenticationUser and innerClientAuthenticationCredentials. \
-         Set these keys again, or let a member lead that has the newest users"
+         Set these keys again, or let a broker lead that has the newest users"
     )]
     OtherKey,
 }
@@ -66,9 +66,9 @@ pub enum ChangeError {
 pub struct Users {
     acl_table: Arc<ArcSwap<AclTable>>,
     file: ConfigFile,
-    changing: Mutex<copy::Recent>,
+    changing: Mutex<()>,
     /// `None`: users do not travel between brokers.
-    seal: Option<copy::Seal>,
+    seal: Option<seal::Seal>,
     /// Locked after `changing`, and never during a write.
     logged: Mutex<logged::State>,
 }
@@ -77,7 +77,7 @@ impl Users {
     pub fn open(
         file: ConfigFile,
         config: &AuthConfig,
-        seal: Option<copy::Seal>,
+        seal: Option<seal::Seal>,
     ) -> Result<Self, UsersError> {
         let acl_table = file.load(AclTable::from_json)?.unwrap_or_default();
         let users = Self {
@@ -102,9 +102,39 @@ impl Users {
         Ok(())
     }
 
-    /// The key for users that travel between brokers. `None` if each broker has its own users.
-    pub fn seal(&self) -> Option<&copy::Seal> {
-        self.seal.as_ref()
+    /// Whether the log would get no other users than those in the configuration.
+    pub fn are_only_configured(&self) -> bool {
+        self.seal.as_ref().is_none_or(|seal| self.acl_table.load().to_json() == seal.configured)
+    }
+
+    /// Makes the change of a request. Only a change at the master gets a new version.
+    pub fn change_by_request(
+        &self,
+        is_master: bool,
+        now: Millis,
+        change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
+    ) -> Result<(), ChangeError> {
+        let _changing = lock(&self.changing);
+        // The users in the log would undo the change later.
+        if !lock(&self.logged).unreadable.is_empty() {
+            return Err(ChangeError::OtherKey);
+        }
+        let current = self.acl_table.load_full();
+        let mut acl_table = change(&current)?;
+        if is_master {
+            acl_table.version = now.0.max(acl_table.version.saturating_add(1));
+            if acl_table.origin == 0 {
+                acl_table.origin = acl_table.version;
+            }
+        }
+        self.keep(acl_table)?;
+        let journal = &mut lock(&self.logged).journal;
+        // An answer needs the group's agreement even if nothing has changed.
+        journal.touch();
+        for name in current.differences(&self.acl_table.load()).filter(|_| self.seal.is_some()) {
+            journal.note(name);
+        }
+        Ok(())
     }
 
     /// The users and rules as they are now.

@@ -21,3 +21,7 @@ pub use election::Ballot;
 pub use error::Refusal;
 pub use log::{Log, LogError};
 pub use table::{BrokerId, BrokerSet, NAMES_MAX, REPLICAS_MAX, Replica, Table};
+
+/// A field of the answer to request 1004: the master was elected from outside the sync-state set.
+/// RocketMQ's controllers do not say that.
+pub const UNCLEAN_ELECTION: &str = "uncleanElection";

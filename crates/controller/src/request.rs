@@ -190,6 +190,9 @@ fn replica_info(controller: &mut Controller, request: &Command, _: Millis) -> An
     if let Some(id) = set.replica_set_id {
         answer.fields.push(ReplicaSetId::FIELD, id.to_string());
     }
+    if set.is_unclean {
+        answer.fields.push(crate::UNCLEAN_ELECTION, "true");
+    }
     Ok(answer)
 }
 

@@ -43,6 +43,9 @@ pub struct BrokerSet {
     /// The id that the first master with an id has named. Brokers with another id are refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica_set_id: Option<ReplicaSetId>,
+    /// The master was elected from outside the sync-state set, so it may lack confirmed records.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unclean: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +90,8 @@ impl BrokerSet {
     /// have all messages.
     pub(crate) fn set_master(&mut self, master: Option<BrokerId>) {
         self.master = master;
+        self.is_unclean =
+            master.is_some_and(|id| !self.in_sync.is_empty() && !self.in_sync.contains(&id));
         self.master_epoch = self.master_epoch.saturating_add(1);
         if let Some(id) = master {
             self.restarted.clear();

@@ -36,7 +36,6 @@ pub use refill::RefillRule;
 pub use replicas::{Acked, Copies, DuplicateId, Progress, Replica, ReplicaView, Replicas};
 pub use slave::{EpochRules, Piece, SlaveAct, SlaveLink, SlaveRules};
 pub use sync_set::{SyncRules, SyncSet};
-pub use wire::Versions;
 
 /// The part of the commit log that a broker has: its first offset, and the offset after its last
 /// byte.

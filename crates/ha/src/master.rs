@@ -10,7 +10,7 @@ use skua_protocol::{Millis, ReplicaSetId};
 use crate::entry::Admits;
 use crate::wire::{
     self, ASK_EPOCHS, ASK_EPOCHS_AS_LEARNER, Hello, INTRODUCTION, INTRODUCTION_WORDS, Introduction,
-    KNOCK_WORDS, PROOF, REPLICA_SET, Versions,
+    KNOCK_WORDS, PROOF, REPLICA_SET,
 };
 use crate::{LinkError, Span, TAIL_LEN};
 use with_epochs::WithEpochs;
@@ -104,7 +104,7 @@ pub struct MasterLink {
     reported: Option<u64>,
     broker_id: Option<i64>,
     is_skua: bool,
-    told: Option<Versions>,
+    is_accepted: bool,
     began_at: Millis,
     written_at: Millis,
     read_at: Millis,
@@ -143,7 +143,7 @@ impl MasterLink {
             reported: None,
             broker_id: None,
             is_skua: false,
-            told: None,
+            is_accepted: false,
             began_at: now,
             written_at: now,
             read_at: now,
@@ -215,13 +215,11 @@ impl MasterLink {
         self.lag_ms.max(waiting)
     }
 
-    /// Sends the versions of the master's tables, if the slave understands them and they have
-    /// changed.
-    pub fn versions(&mut self, versions: Versions) {
+    /// Tells a Skua slave once that it may follow, because an idle log has no bytes that say so.
+    pub fn accept(&mut self) {
         let listens = self.is_skua && self.broker_id.is_some() && self.stage == Stage::Running;
-        if listens && self.told != Some(versions) {
-            self.told = Some(versions);
-            self.out.push_back(wire::versions(&versions));
+        if listens && !std::mem::replace(&mut self.is_accepted, true) {
+            self.out.push_back(wire::accepted());
         }
     }
 

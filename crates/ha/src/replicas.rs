@@ -134,7 +134,12 @@ impl Replicas {
 
     /// The offset up to which `copies` slaves have the log.
     pub fn held_by(&self, copies: usize) -> u64 {
-        self.table().held(Copies::AtLeast(copies), self.gap_max)
+        self.held(Copies::AtLeast(copies))
+    }
+
+    /// The offset up to which the copies exist.
+    pub fn held(&self, copies: Copies) -> u64 {
+        self.table().held(copies, self.gap_max)
     }
 
     /// A future that is ready when `copies` slaves have everything before `end`.

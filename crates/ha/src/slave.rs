@@ -12,7 +12,7 @@ use crate::entry::Key;
 use crate::wire::auto_switch::FromSlave;
 use crate::wire::{
     self, ASK_EPOCHS, ASK_EPOCHS_AS_LEARNER, CONTROL_MAX, CONTROL_OFFSET, Control, FRAME_MAX,
-    HEADER_LEN, Hello, Introduction, Versions,
+    HEADER_LEN, Hello, Introduction,
 };
 use crate::{Epochs, LinkError, Span, TAIL_LEN};
 
@@ -94,10 +94,9 @@ pub struct SlaveLink {
     reported: Option<u64>,
     written_at: Millis,
     read_at: Millis,
-    versions: Option<Versions>,
     is_skua: bool,
-    /// True if the master has accepted the end of the slave's log, because it has sent bytes of the
-    /// log or versions of tables.
+    /// True if the master has accepted the end of the slave's log, because it has said so or has
+    /// sent bytes of the log.
     accepted: bool,
     /// The part of the log that a Skua master of this group has.
     master: Option<Span>,
@@ -128,7 +127,6 @@ impl SlaveLink {
             reported: None,
             written_at: now,
             read_at: now,
-            versions: None,
             is_skua: false,
             accepted: false,
             master: None,
@@ -170,11 +168,6 @@ impl SlaveLink {
     /// The part of the log that a Skua master of this group has.
     pub fn master_log(&self) -> Option<Span> {
         self.master
-    }
-
-    /// The versions of the master's tables, if new ones have come since the last call.
-    pub fn take_versions(&mut self) -> Option<Versions> {
-        self.versions.take()
     }
 
     /// When the last bytes came from the master, and when the last bytes were sent.
@@ -301,9 +294,8 @@ impl SlaveLink {
                 let is_that = why == different.to_string();
                 Err(if is_that { different } else { LinkError::Refused(why) })
             }
-            (Control::Versions(versions), _) => {
+            (Control::Accepted, _) => {
                 self.accepted = true;
-                self.versions = Some(versions);
                 Ok(())
             }
             // The slave has already asked in the way of Java's slaves, so the logs were not

@@ -15,8 +15,11 @@
 //! ```text
 //! slave, once, words: INTRODUCTION | broker id | broker group | file size | first offset | end
 //!                     | start of the checked tail | CRC of the tail | where to start
-//! master, frames at CONTROL_OFFSET: | 1 kind | ... |   1 hello, 2 refusal, 3 versions of tables
+//! master, frames at CONTROL_OFFSET: | 1 kind | ... |   7 hello, 2 refusal, 3 acceptance
 //! ```
+//! A hello begins with the newest [`FORMAT`] that the master knows. Both sides use format 1 unless the
+//! slave asks for a later one, which it may do only if the hello offers it.
+//!
 //! If a master accepts only brokers that have its account, its hello ends with a nonce. The slave
 //! answers the nonce before it introduces itself (see [`crate::entry`]):
 //!
@@ -69,12 +72,17 @@ const EPOCH_LEN: usize = 12;
 /// The most bytes of a frame at [`CONTROL_OFFSET`].
 pub(crate) const CONTROL_MAX: usize = 16 << 10;
 
-const HELLO: u8 = 1;
+/// The newest format of the link that this release knows.
+const FORMAT: u64 = 1;
+
+/// The hello of Skua 0.2.0, whose log does not have the tables.
+const OLD_HELLO: u8 = 1;
 const REFUSAL: u8 = 2;
-const VERSIONS: u8 = 3;
+const ACCEPTED: u8 = 3;
 const EPOCHS: u8 = 4;
 const CONFIRMED: u8 = 5;
 const ADOPT: u8 = 6;
+const HELLO: u8 = 7;
 
 /// The first frame of a master to a Skua slave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,23 +106,13 @@ pub(crate) struct Introduction {
     pub begin: u64,
 }
 
-/// Numbers that change whenever a table of the master changes. A slave then fetches the table.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Versions {
-    pub topics: u64,
-    pub groups: u64,
-    pub offsets: u64,
-    pub delays: u64,
-    /// All other tables that slaves copy.
-    pub others: u64,
-}
-
 /// The content of a frame at [`CONTROL_OFFSET`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Control {
     Hello(Hello),
     Refusal(String),
-    Versions(Versions),
+    /// The master has compared the logs, and goes on at the end of the slave's.
+    Accepted,
     Epochs(Epochs),
     Confirmed(u64),
     Adopt(ReplicaSetId),
@@ -152,7 +150,7 @@ fn numbers(kind: u8, numbers: &[u64]) -> Bytes {
 }
 
 pub(crate) fn hello(hello: &Hello) -> Bytes {
-    let own = [hello.group, hello.file_size, hello.log.min, hello.log.end];
+    let own = [FORMAT, hello.group, hello.file_size, hello.log.min, hello.log.end];
     let nonce = hello.nonce.iter().flatten().copied();
     let id = hello.replica_set_id.map(|id| ReplicaSetId::to_word(Some(id)));
     numbers(HELLO, &own.into_iter().chain(nonce).chain(id).collect::<Vec<_>>())
@@ -166,9 +164,8 @@ pub(crate) fn replica_set(id: Option<ReplicaSetId>) -> Bytes {
     [REPLICA_SET as u64, ReplicaSetId::to_word(id)].into_iter().flat_map(u64::to_be_bytes).collect()
 }
 
-pub(crate) fn versions(versions: &Versions) -> Bytes {
-    let Versions { topics, groups, offsets, delays, others } = *versions;
-    numbers(VERSIONS, &[topics, groups, offsets, delays, others])
+pub(crate) fn accepted() -> Bytes {
+    numbers(ACCEPTED, &[])
 }
 
 pub(crate) fn confirmed(offset: u64) -> Bytes {
@@ -204,24 +201,18 @@ pub(crate) fn read_control(content: &[u8]) -> Control {
     let (words, _) = rest.as_chunks::<8>();
     let word = |nth: usize| words.get(nth).map(|word| u64::from_be_bytes(*word));
     let hello = || {
+        let words = words.get(1..)?;
+        let word = |nth: usize| word(nth + 1);
         let (group, file_size, log) = (word(0)?, word(1)?, Span { min: word(2)?, end: word(3)? });
         let nonce = words.get(4..8).map(|_| [4, 5, 6, 7].map(|nth| word(nth).unwrap_or(0)));
         let replica_set_id =
             word(if nonce.is_some() { 8 } else { 4 }).and_then(ReplicaSetId::from_word);
         Some(Control::Hello(Hello { group, file_size, log, nonce, replica_set_id }))
     };
-    let versions = || {
-        Some(Control::Versions(Versions {
-            topics: word(0)?,
-            groups: word(1)?,
-            offsets: word(2)?,
-            delays: word(3)?,
-            others: word(4)?,
-        }))
-    };
     match *kind {
         HELLO => hello().unwrap_or(Control::Unknown),
-        VERSIONS => versions().unwrap_or(Control::Unknown),
+        OLD_HELLO => Control::Refusal("it runs Skua 0.2.0; upgrade it, too".to_owned()),
+        ACCEPTED => Control::Accepted,
         EPOCHS => Control::Epochs(read_epochs(rest)),
         CONFIRMED => word(0).map_or(Control::Unknown, Control::Confirmed),
         ADOPT => word(0).and_then(ReplicaSetId::from_word).map_or(Control::Unknown, Control::Adopt),

@@ -12,6 +12,7 @@ mod elector;
 mod healing;
 mod java_slaves;
 mod known_master;
+mod last_run;
 mod name_servers;
 mod neighbours;
 mod node;

@@ -1,12 +1,13 @@
 //! Starts and stops a broker with its store, its timed work, its elector and its registrations.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use skua_broker::{Broker, BrokerOptions, ReplicaSetOptions};
+use skua_broker::{Broker, BrokerOptions, ReplicaSetRules};
 use skua_config::{BrokerRole, Settings};
 use skua_ha::Replicas;
 use skua_protocol::Millis;
@@ -20,6 +21,7 @@ use crate::elector::controller::{self, Member};
 use crate::elector::raft::{self, Control, Raft, peers};
 use crate::healing::Copies;
 use crate::java_slaves::JavaSlaves;
+use crate::last_run::LastRun;
 use crate::name_servers::NameServers;
 use crate::neighbours::Neighbours;
 use crate::outbound::OutboundCalls;
@@ -92,8 +94,26 @@ impl Node {
         }
         let settings = Arc::new(settings);
         let is_slave = settings.store.broker_role == BrokerRole::Slave && group.is_none();
-        let OpenedStore { store, name_servers, copies, replica_set, is_new } =
+        let OpenedStore { store, name_servers, copies, replica_set, may_be_javas } =
             open_store(runtime, &settings, group.as_ref(), &address).await?;
+
+        let rules = ReplicaSetRules::of(&settings);
+        let was_killed = store.recovered().was_killed;
+        let last_run =
+            LastRun::open(runtime, &settings, was_killed, is_slave && !rules.has_elections);
+        let use_files = Path::new(&settings.store.store_path_root_dir)
+            .join("config")
+            .join(skua_store::USE_FILES_MARK);
+        let (is_asked, was_used) = (runtime.disk().exists(&use_files), store.was_used_by_other());
+        let takes_files = is_asked || was_used && may_be_javas;
+        if takes_files {
+            let cause = if is_asked {
+                skua_store::USE_FILES_MARK
+            } else {
+                "RocketMQ or Skua 0.2.0 has used this store"
+            };
+            tracing::info!(cause, "the tables are taken from the files in config/");
+        }
 
         let client = runtime.client();
         let slaves =
@@ -136,7 +156,9 @@ impl Node {
             settings: settings.clone(),
             store: store.clone(),
             runtime: outbound.clone(),
-            replica_set: ReplicaSetOptions { is_new, ..ReplicaSetOptions::of(&settings) },
+            replica_set: rules,
+            takes_files,
+            succession: last_run.succession(),
             replicas: replicas.clone(),
             address: store_host,
             broker_addr: address.clone(),
@@ -145,6 +167,12 @@ impl Node {
             salt: runtime.now().0 as u32,
         };
         let broker = Broker::new(options, runtime.now())?;
+        if was_used && !takes_files {
+            store.sign()?;
+        }
+        if is_asked {
+            runtime.disk().remove(&use_files)?;
+        }
         if lacks.is_some() || epoch_log.is_some() {
             // Requests wait for a short time, until the broker has its role.
             broker.forward_to_master();
@@ -156,11 +184,17 @@ impl Node {
             store.clone(),
             &settings,
             replica_set.clone(),
+            last_run,
         );
         let _ = outbound.role.set(Arc::downgrade(&role));
         if let Some(set) = replica_set.clone().filter(|_| broker.is_master()) {
             // A master that lacks nothing serves without a promotion.
-            runtime.spawn_blocking(move |_| set.draw_if_missing()).await?;
+            let role = role.clone();
+            let begin = move |_: &Runtime| {
+                set.draw_if_missing();
+                role.end_doubt();
+            };
+            runtime.spawn_blocking(begin).await?;
         }
 
         let raft = match group {
@@ -333,8 +367,8 @@ struct OpenedStore {
     copies: Arc<Copies>,
     /// `None` in a Raft group.
     replica_set: Option<Arc<ReplicaSet>>,
-    /// The store has not been in its Raft group before.
-    is_new: bool,
+    /// False for the store of a member of a Raft group, which RocketMQ cannot open.
+    may_be_javas: bool,
 }
 
 /// Does what the last run has requested, and opens the store. Damage is healed from other brokers.
@@ -366,7 +400,7 @@ async fn open_store(
     if settings.broker.enable_controller_mode {
         Member::prepare(runtime, &mut options, settings);
     }
-    let is_new = group.is_some() && options.void_from.is_none();
+    let may_be_javas = options.void_from.is_none();
     let ends_at = refill::truncation_at_start(disk, &root, is_slave)?;
     options.ends_at = ends_at;
     let store = match copies.open_store(options).await {
@@ -379,7 +413,7 @@ async fn open_store(
     if ends_at.is_some() {
         refill::truncation_done(disk, &root)?;
     }
-    Ok(OpenedStore { store, name_servers, copies, replica_set, is_new })
+    Ok(OpenedStore { store, name_servers, copies, replica_set, may_be_javas })
 }
 
 /// Runs the broker's timed work at each of its deadlines, and when the broker asks for it.

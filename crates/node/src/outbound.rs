@@ -110,10 +110,6 @@ impl BrokerRuntime for OutboundCalls {
         Box::pin(log.confirm_master())
     }
 
-    fn follows_java(&self) -> bool {
-        self.epoch_log.as_ref().is_some_and(|log| log.follows_java())
-    }
-
     fn epochs(&self) -> Option<Epochs> {
         self.epoch_log.as_ref().map(|log| log.epochs())
     }

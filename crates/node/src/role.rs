@@ -3,10 +3,11 @@
 //! Electors decide when one of them runs. `clippy.toml` keeps all other code from calling the
 //! broker's steps.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use skua_broker::{Broker, MasterAddresses, ReplicaSetOptions, Role, Succession};
+use skua_broker::{Broker, MasterAddresses, ReplicaSetRules, Role, Succession};
 use skua_config::Settings;
 use skua_protocol::PhysicalOffset;
 use skua_protocol::service::BoxFuture;
@@ -14,6 +15,7 @@ use skua_protocol::sync::lock;
 use skua_store::Store;
 use tokio::sync::watch;
 
+use crate::last_run::LastRun;
 use crate::replica_set::ReplicaSet;
 use crate::runtime::{Instant, Runtime};
 
@@ -39,8 +41,6 @@ pub struct Promotion {
     pub succession: Succession,
     /// For this many milliseconds, sends wait for slaves that are about to connect.
     pub slaves_come_ms: Option<i64>,
-    /// The log may have messages of topics that the table lacks.
-    pub adopts_topics: bool,
 }
 
 /// Why a handover has failed.
@@ -82,10 +82,13 @@ pub struct RoleChanger {
     store: Arc<Store>,
     /// `None` in a Raft group.
     replica_set: Option<Arc<ReplicaSet>>,
+    pub last_run: Arc<LastRun>,
     /// The configuration has the master's replication address.
     has_fixed_ha: bool,
     /// An election decides who is master, so the name servers' answers do not count.
     is_elected: bool,
+    /// Where an elected master has last closed its log for this broker; `u64::MAX` if none has.
+    pub handed_over_at: AtomicU64,
     /// True while the link to a master may append to the log.
     pub is_following: watch::Sender<bool>,
     /// Held during the steps that an election must not come between.
@@ -100,6 +103,7 @@ impl RoleChanger {
         store: Arc<Store>,
         settings: &Settings,
         replica_set: Option<Arc<ReplicaSet>>,
+        last_run: Arc<LastRun>,
     ) -> Arc<Self> {
         broker.set_master(None, |master| master.ha.clone_from(&settings.store.ha_master_address));
         Arc::new(Self {
@@ -107,8 +111,10 @@ impl RoleChanger {
             broker,
             store,
             replica_set,
+            last_run,
             has_fixed_ha: settings.store.ha_master_address.is_some(),
-            is_elected: ReplicaSetOptions::of(settings).rules.has_elections,
+            is_elected: ReplicaSetRules::of(settings).has_elections,
+            handed_over_at: AtomicU64::new(u64::MAX),
             is_following: Default::default(),
             step: Mutex::default(),
         })
@@ -148,18 +154,33 @@ impl RoleChanger {
             }
             prepare()?;
             while store.dispatch() > 0 {}
-            if promotion.adopts_topics
-                && let Err(error) = broker.adopt_newest_topics(runtime.now())
-            {
-                tracing::warn!(%error, "the search for topics of new messages failed");
-            }
             if let Some(ms) = promotion.slaves_come_ms {
                 broker.await_slaves(runtime.monotonic().plus(ms));
             }
-            let _step = lock(&own.step);
-            Ok(broker.lead(promotion.epoch, promotion.succession, runtime.now())?)
+            own.last_run.set(promotion.succession == Succession::MayLackRecords);
+            let step = lock(&own.step);
+            let registered = broker.lead(promotion.epoch, promotion.succession, runtime.now())?;
+            drop(step);
+            own.end_doubt();
+            Ok(registered)
         };
         self.runtime.spawn_blocking(lead).await?
+    }
+
+    /// Notes that the log of this master needs no further pause. Waits for the disk.
+    pub fn end_doubt(&self) {
+        if self.last_run.may_lack_records() && self.store.flush_now().is_ok() {
+            self.last_run.set(false);
+        }
+    }
+
+    /// Notes that this slave has everything that its elected master has confirmed.
+    pub async fn note_caught_up(&self) {
+        if self.last_run.may_lack_records() {
+            let (store, last_run) = (self.store.clone(), self.last_run.clone());
+            let noted = move |_: &Runtime| store.flush_now().map(|()| last_run.set(false));
+            let _ = self.runtime.spawn_blocking(noted).await;
+        }
     }
 
     /// Makes the broker neither master nor slave, with the broker id `id`. Afterwards nothing is
@@ -184,8 +205,14 @@ impl RoleChanger {
         if self.broker.is_master() {
             self.demote(id).await;
         }
-        let broker = self.broker.clone();
-        let followed = self.runtime.spawn_blocking(move |runtime| broker.follow(id, runtime.now()));
+        let (broker, is_elected, last_run) =
+            (self.broker.clone(), self.is_elected, self.last_run.clone());
+        let followed = self.runtime.spawn_blocking(move |runtime| {
+            broker.follow(id, runtime.now());
+            if !is_elected {
+                last_run.set(true);
+            }
+        });
         if let Err(error) = followed.await {
             tracing::error!(%error, "this broker has not become a slave");
         }

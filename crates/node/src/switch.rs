@@ -6,6 +6,7 @@
 //! master saves its new role before the other one does, and takes it back only if it knows that the
 //! other one has done nothing. So there are never two masters, whichever process fails.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -20,7 +21,6 @@ use skua_remoting::CallError;
 use skua_store::Store;
 use tokio::sync::Mutex;
 
-use crate::replication::tables;
 use crate::role::{ClosedLog, HandoverError, Promotion, RoleChanger};
 use crate::runtime::{Client, Runtime};
 use crate::text::with_causes;
@@ -231,10 +231,8 @@ impl Switch {
         let answer = TakeOverResponse { ha_address: broker.ha_address().into() };
         if self.store.is_controlled() {
             // The master is about to ask the controller to elect this broker.
-            let master = broker.master_address().filter(|_| !broker.is_master());
-            let master = master.ok_or("this broker follows no master")?;
-            let copied = tables::copy_once(runtime, broker, &master).await;
-            return copied.map(|()| answer).map_err(|error| with_causes(&error));
+            role.handed_over_at.store(asked.offset as u64, Ordering::SeqCst);
+            return Ok(answer);
         }
         let id = match broker.role() {
             // This broker took over before, and the answer was lost. It may have restarted since.
@@ -249,14 +247,7 @@ impl Switch {
             return Err(format!("the slave's log ends at {held}, the master's at {end}"));
         }
         role.stop_following().await;
-        let copied = tables::copy_once(runtime, broker, &asked.master_address).await;
-        let registered = match copied {
-            Ok(()) => self.become_master(&role, &asked, id).await,
-            Err(error) => {
-                Err(format!("the master's tables cannot be copied: {}", with_causes(&error)))
-            }
-        };
-        match registered {
+        match self.become_master(&role, &asked, id).await {
             // Without this wait, clients might find no master for a moment.
             Ok(registered) => drop(runtime.timeout(REGISTERED, registered).await),
             Err(cause) => {
@@ -282,7 +273,6 @@ impl Switch {
             epoch: 0,
             succession: Succession::Clean,
             slaves_come_ms: Some(SLAVE_COMES_MS),
-            adopts_topics: false,
         };
         if let Err(cause) = self.save(role, kind, MASTER_ID).await {
             // The write may have failed only at its last sync.

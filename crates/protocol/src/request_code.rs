@@ -545,8 +545,8 @@ requests! {
     TakeOver = 770002, "SKUA_TAKE_OVER", Broker, Changes, Cluster(&[Update]), FromBrokers;
     /// Skua only: show the state of a group that elects its master, or change the group.
     RaftControl = 770003, "SKUA_RAFT_CONTROL", Broker, Changes, Cluster(&[Update]);
-    /// Skua only: ordered pops and queue locks of a master, for its slaves.
-    GetAllHeld = 770004, "SKUA_GET_ALL_HELD", Broker, Reads, Cluster(&[Get]), FromBrokers;
+    /// Skua only: the queues of a master whose messages have all expired, for a new slave.
+    GetEndedQueues = 770004, "SKUA_GET_ENDED_QUEUES", Broker, Reads, Cluster(&[Get]), FromBrokers;
     /// Skua only: a name server asks a broker who signed a request. Needs no account.
     Vouch = 770005, "SKUA_VOUCH", Broker, Reads, Known;
     /// Skua only: the audit log. It shows users and rules, so it needs the right to read them.
@@ -556,8 +556,6 @@ requests! {
     ReadLog = 770010, "SKUA_READ_LOG", Broker, Reads, Users(&[Update]), FromBrokers;
     /// Skua only: the messages that a slave has settled for its master. The slave stops acting.
     GetEscaped = 770020, "SKUA_GET_ESCAPED", Broker, Changes, Cluster(&[Update]), FromBrokers;
-    /// Skua only: all users and rules, encrypted for the other brokers of this name.
-    GetSealedUsers = 770040, "SKUA_GET_SEALED_USERS", Broker, Reads, Users(&[Update]), FromBrokers;
 }
 
 impl RequestCode {
@@ -584,9 +582,9 @@ mod tests {
     }
 
     #[test]
-    fn the_log_and_the_sealed_users_need_a_bound_signature() {
+    fn only_the_log_needs_a_bound_signature() {
         let mut codes = RequestCode::ALL.to_vec();
         codes.retain(|code| code.needs_bound_signature());
-        assert_eq!(codes, [RequestCode::ReadLog, RequestCode::GetSealedUsers]);
+        assert_eq!(codes, [RequestCode::ReadLog]);
     }
 }

@@ -4,6 +4,7 @@
 //! | 4 "SKRF" | 1 version | 1 kind | 2 zeros | 8 group | 8 origin | 8 life | 8 from | 8 to |
 //! | 4 length of the body | 4 CRC of everything else | body |
 //! ```
+//! Readers ignore the two zeros, so a later release can name the newest version that it knows there.
 //! The origin is `u64::MAX` while it is not settled. On a stream, [`frame_len`] reads the
 //! length of a frame from its head.
 

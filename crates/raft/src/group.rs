@@ -16,7 +16,7 @@ mod suspect;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use raft::eraftpb::Message;
+use raft::eraftpb::{Message, MessageType};
 use raft::{RawNode, StateRole};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
@@ -42,6 +42,9 @@ pub use receive::Sender;
 
 /// Milliseconds between two greetings to all members, and between two checks for expired entries.
 const HELLO_MS: u64 = 1000;
+
+/// The context of a vote from a member in doubt. The library gives votes no context.
+const IN_DOUBT: &[u8] = b"?";
 
 /// A task for the owner of a [`Group`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +100,10 @@ pub struct Group {
     outgoing: BTreeMap<u64, OutgoingCopy>,
     target: Option<Target>,
     lost_store_check: LostStoreCheck,
+    /// See [`Group::set_doubt`].
+    is_in_doubt: bool,
+    /// The last term in which this member got the vote of a member in doubt.
+    doubtful_term: u64,
     /// The origin in each member's last answer to a question of this member.
     answered_origins: BTreeMap<u64, u64>,
     lost_leader: Option<LostLeader>,
@@ -341,6 +348,7 @@ impl Group {
                 let wanted = self.copying.as_ref().map_or(0, IncomingCopy::end);
                 (self.store.appended().0, wanted)
             }),
+            doubtful_term: self.doubtful_term,
             stalled: self.pending.is_some(),
             transferring: self.transferring(),
             successor,
@@ -463,8 +471,11 @@ impl Group {
     }
 
     fn send_all(&mut self, messages: Vec<Message>) {
-        for message in messages {
+        for mut message in messages {
             let to = message.to;
+            if self.is_in_doubt && message.get_msg_type() == MessageType::MsgRequestVoteResponse {
+                message.context = IN_DOUBT.into();
+            }
             if let Some(body) = self.offer(message) {
                 self.send(to, &body);
             }

@@ -49,6 +49,9 @@ pub struct Status {
     pub whole: bool,
     /// While the member is being filled: the bytes that it has, and the bytes that it needs.
     pub copying: Option<(u64, u64)>,
+    /// The last term in which this member got the vote of a member [in doubt](crate::Group::set_doubt).
+    /// The group may have lost committed entries before that term.
+    pub doubtful_term: u64,
     /// The disk is full, and entries wait for space.
     pub stalled: bool,
     /// The member that the leadership is being handed to.

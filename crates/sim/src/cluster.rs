@@ -14,7 +14,7 @@ use crate::client::link::Route;
 use crate::client::{Client, grpc, nasty, pop, producer, push, tables, witness};
 use crate::history::{History, What};
 use crate::machine::{Machine, QUEUES_MAX, Running, Site};
-use crate::plan::{Brokers, ConsumeMode, DELAY_LEVELS, Fault, Group, Plan};
+use crate::plan::{Brokers, ConsumeMode, DELAY_LEVELS, Group, Plan};
 use crate::servers::Servers;
 use crate::world::{OPERATOR, World};
 
@@ -117,10 +117,7 @@ impl Cluster {
             };
             world.spawn(OPERATOR, tables::change(client, plan.tables.clone(), master, stops));
         }
-        // A master that is cut off keeps its lease, even if an operator has another one elected.
-        let elects = |fault: &Fault| matches!(fault, Fault::LeadMoves | Fault::CrashInMove);
-        let is_fenced = plan.promises.has_state_in_log || !plan.faults.iter().any(elects);
-        if plan.brokers == Brokers::Group || plan.brokers == Brokers::Controlled && is_fenced {
+        if matches!(plan.brokers, Brokers::Group | Brokers::Controlled) {
             let (client, stops) = (Client::new(route), self.sending_ends.clone());
             let cluster = self.clone();
             world.spawn(

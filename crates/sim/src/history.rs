@@ -92,6 +92,8 @@ pub enum What {
         client: u64,
         queue: i32,
         offset: i64,
+        /// The message has come before, and this copy is in a retry topic.
+        is_retry: bool,
     },
     /// The application has finished with the message.
     Consumed {
@@ -278,7 +280,7 @@ impl fmt::Display for What {
                 let how = if *in_order { "ends" } else { "is killed" };
                 write!(f, "client {client} of {group} {how}")
             }
-            What::Delivered { message, group, client, queue, offset } => {
+            What::Delivered { message, group, client, queue, offset, .. } => {
                 write!(
                     f,
                     "{group} gets {message} (client {client}, queue {queue}, offset {offset})"

@@ -336,8 +336,8 @@ impl Operator {
         }
         let (offset, file) = (world.below(used) as usize, path.display().to_string());
         let is_delivery_time = file.contains(SCHEDULE_TOPIC) && offset % 20 >= 12;
-        let is_logged = self.cluster.plan.brokers == Brokers::Group
-            && ["/topics", "/subscriptionGroup", "/consumerOffset", "/auth", "/delayOffset"]
+        let is_logged =
+            ["/topics", "/subscriptionGroup", "/consumerOffset", "/auth", "/delayOffset"]
                 .iter()
                 .any(|table| file.contains(table));
         let can_heal = is_logged

@@ -287,21 +287,13 @@ impl Plan {
             Brokers::Pair | Brokers::AsyncPair => {
                 own.extend([CopyLost, PromotedByHand, CopyRestored])
             }
-            Brokers::ActingPair => {
-                own.push(LongOutage);
-                // A deletion that only the acting slave gets does not reach its master.
-                plan.has_short_lived_topic = false;
-            }
+            Brokers::ActingPair => own.push(LongOutage),
             // With `ASYNC_FLUSH` another member may lose the only other copy before it is flushed.
             Brokers::Group if plan.flush == Flush::Sync => {
                 own.extend([AllLosePower, MemberReplaced, LeadReturns, CopyLost])
             }
             Brokers::Group => own.extend([AllLosePower, MemberReplaced, LeadReturns]),
-            Brokers::Controlled => {
-                own.extend([AllLosePower, ControllerRestarts, CopyRestored]);
-                // An election may undo the last deletion of a topic.
-                plan.has_short_lived_topic = false;
-            }
+            Brokers::Controlled => own.extend([AllLosePower, ControllerRestarts, CopyRestored]),
         }
         own.push(BitFlips);
         plan.faults.extend((0..dice.below(3)).map(|_| *dice.pick(&own)));
@@ -310,9 +302,9 @@ impl Plan {
             let removes = [CopyLost, PromotedByHand, CopyRestored, MemberReplaced];
             plan.faults.retain(|fault| !removes.contains(fault));
         }
-        // Older tables bring a deleted topic back.
-        let has_older_tables = |fault: &Fault| matches!(fault, PromotedByHand | CopyRestored);
-        plan.has_short_lived_topic &= !plan.faults.iter().any(has_older_tables);
+        // These faults may remove the records of a deletion.
+        let removes_records = |fault: &Fault| matches!(fault, PromotedByHand | CopyRestored);
+        plan.has_short_lived_topic &= !plan.faults.iter().any(removes_records);
         plan
     }
 
@@ -404,14 +396,7 @@ impl Plan {
             Brokers::AsyncPair | Brokers::ActingPair => Copies::Pair { is_sync: false },
             Brokers::Group => Copies::Majority,
         };
-        let tables_kept = match self.brokers {
-            Brokers::Single | Brokers::Proxied | Brokers::Group => {
-                vec![Table::Topics, Table::Groups, Table::Users]
-            }
-            Brokers::Controlled => Vec::new(),
-            _ => vec![Table::Topics, Table::Groups],
-        };
-        Promises { ordered_groups, copies, tables_kept, ..self.promises.clone() }
+        Promises { ordered_groups, copies, ..self.promises.clone() }
     }
 
     /// The lines of the configuration file that all brokers have.

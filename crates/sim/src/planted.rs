@@ -189,6 +189,10 @@ impl Disk for PlantedDisk {
         self.disk.resolve(path)
     }
 
+    fn identity(&self, path: &Path) -> Option<u128> {
+        self.disk.identity(path)
+    }
+
     fn create_dir(&self, dir: &Path) -> DiskResult<()> {
         self.disk.create_dir(dir)
     }

@@ -37,7 +37,7 @@ use crate::network::Network;
 use crate::process::Process;
 use crate::wire::{NoAnswer, Pool, Ports};
 use crate::world::{OPERATOR, World};
-pub use clients::{Producer, Relay, Transactor};
+pub use clients::{Producer, Transactor};
 pub use controllers::Controlled;
 pub use proxy::Proxy;
 pub use raft::RaftGroup;

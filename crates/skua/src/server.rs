@@ -411,6 +411,7 @@ pub fn restore_group(args: &RaftRestore) -> anyhow::Result<()> {
     );
     let disk: Arc<dyn skua_store::Disk> = Arc::new(skua_store::RealDisk);
     let restored = skua_raft::restore_single_member(&options, &disk)?;
+    skua_store::note_possible_loss(&*disk, &options.root)?;
     tell!(
         "{name} is the only member of group {} from its next start on: {} entries, of which {} \
          are known to be agreed on",

@@ -26,6 +26,7 @@ mod index;
 pub mod inspect;
 mod log_end;
 mod multi_dispatch;
+mod next_start;
 mod options;
 mod other_copies;
 mod record_check;
@@ -53,6 +54,7 @@ pub use flush::Flushed;
 pub use index::{Found, KeyKind, KeyQuery};
 pub use log_end::{OnFlush, OnRound};
 pub use multi_dispatch::{MultiDispatch, is_lmq};
+pub use next_start::{LAST_RUN_FILE, USE_FILES_MARK, has_noted_loss, note_possible_loss};
 pub use options::{
     FileSize, FlushRules, IndexOptions, OnDamage, StoreOptions, TimerOptions, TransferRules,
 };

@@ -253,9 +253,6 @@ pub struct StoreOptions {
     pub is_controlled: bool,
     /// `storePathBrokerIdentity`. This file stays when the store is set aside.
     pub broker_identity: Option<PathBuf>,
-    /// True if this group member has lost power. The log may then lack records that the group had
-    /// agreed on.
-    pub may_lack_confirmed: bool,
     /// If the log is damaged at or after this offset, it is cut there instead of reporting damage.
     pub void_from: Option<u64>,
     /// The start cuts the log here, at the start of a record, with all later entries in queues,
@@ -316,7 +313,6 @@ impl StoreOptions {
             confirmed: None,
             is_controlled: false,
             broker_identity: None,
-            may_lack_confirmed: false,
             void_from: None,
             ends_at: None,
             read_whole_log: false,

@@ -62,7 +62,7 @@ pub fn check_tables(options: &StoreOptions, disk: &dyn Disk) -> Result<(), OpenE
     }
     let what = format!(
         "there are no topics and offsets in this folder, but {} has queues. Mount the disk, or \
-         restore the folder. If it is lost, create the empty file {} to go on without them",
+         restore the folder. If it is lost, create the empty file {}. Tables that the commit log has come back then",
         queues.display(),
         path.join("topics.json").display()
     );

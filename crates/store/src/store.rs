@@ -289,10 +289,14 @@ impl Store {
         self.recovered
     }
 
-    /// Returns true if the log may lack records that the group had agreed on, because this member
-    /// has lost power.
-    pub fn may_lack_confirmed(&self) -> bool {
-        self.recovered.was_killed && self.options.may_lack_confirmed
+    /// Whether RocketMQ or Skua 0.2.0 has run on this store since the last [`sign`](Self::sign).
+    pub fn was_used_by_other(&self) -> bool {
+        lock(&self.lock_file).as_ref().is_some_and(|lock| lock.was_held_by_other())
+    }
+
+    /// Notes that Skua has taken over what another server left in this store.
+    pub fn sign(&self) -> DiskResult<()> {
+        lock(&self.lock_file).as_ref().map_or(Ok(()), |lock| lock.sign())
     }
 
     /// Returns the error after which the store accepts no more writes, if there was one.

@@ -6,6 +6,9 @@
 //! back.
 //!
 //! A broker in controller mode has a watermark, too. Its sync-state set confirms the records.
+//!
+//! A `SYNC_MASTER` has no epochs and rolls nothing back. But it holds readers at the offset that its
+//! slaves have ([`Watermark::hold`]).
 
 mod leadership;
 
@@ -111,6 +114,15 @@ impl Watermark {
         let served = state.waiting.take_until(end);
         drop(state);
         served.for_each(Waker::wake);
+    }
+
+    /// Without epochs: stops readers at `end`, unless they are held already. `None` lets them go.
+    pub(crate) fn hold(&self, end: Option<u64>) {
+        assert!(!self.is_on(), "only an elector moves the confirmed offset of this store");
+        let _state = lock(&self.state);
+        if end.is_none() || self.confirmed() == u64::MAX {
+            self.confirmed.store(end.unwrap_or(u64::MAX), Ordering::SeqCst);
+        }
     }
 
     pub(crate) fn is_controlled(&self) -> bool {

@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use skua_protocol::record::{FLAG_TRANSACTION_MASK, NewRecord};
 use skua_protocol::{Millis, QueueId};
-use skua_store::{RealDisk, Store};
+use skua_store::{RealDisk, Store, has_noted_loss};
 
 use crate::export::{Head, VERSION};
 use crate::message_line::MessageLine;
@@ -48,6 +48,13 @@ pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outco
     let topic = args.topic.clone().unwrap_or(head.topic);
 
     let options = locate(&args.location).map_err(Failure::Usage)?;
+    // The broker will take its tables from the files, so these must be current.
+    if options.root.join("abort").exists() || has_noted_loss(&RealDisk, &options.root) {
+        return Err(Failure::Usage(format!(
+            "{} is in use, or has crashed or was repaired; stop the broker in order, after a start if needed",
+            options.root.display()
+        )));
+    }
     let store = Store::open(options, Arc::new(RealDisk), now())?;
     if head.topic_config.as_ref().is_some_and(topics::has_batch_queues) {
         store.set_batch_topic(&topic);
@@ -57,6 +64,9 @@ pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outco
     let closed = store.config_files();
     let result = imported.and_then(|(count, queues)| {
         let added = topics::add(&closed, &topic, head.topic_config.as_ref(), queues)?;
+        if added {
+            closed.write(skua_store::USE_FILES_MARK, b"")?;
+        }
         Ok((count, added))
     });
     store.close()?;

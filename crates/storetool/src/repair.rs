@@ -72,12 +72,17 @@ pub fn run(args: &Args, locate: Locate<'_>, out: &mut dyn Write) -> Result<Outco
         let _lock = RealDisk.lock(&path)?.ok_or(OpenError::Locked(path))?;
         RealDisk.remove_dir(&options.root.join("index"))?;
     }
+    let root = options.root.clone();
     let store = Store::open(options, Arc::new(RealDisk), now())?;
     // Reading a queue's maximum offset removes entries that are not in the log.
     for TopicQueue { topic, queue } in store.queue_list()? {
         store.max_offset(&topic, queue);
     }
     let found = store.recovered();
+    // The next start will not see the crash any more.
+    if damage || found.was_killed {
+        skua_store::note_possible_loss(&RealDisk, &root)?;
+    }
     store.close()?;
     let cut = if found.cut > 0 { format!(", {} cut", size(found.cut)) } else { String::new() };
     writeln!(out, "{} records read, the log ends at {}{cut}", found.records, found.end)?;

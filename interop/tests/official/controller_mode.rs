@@ -134,10 +134,11 @@ fn learners_and_strangers_have_no_say() {
     let learner =
         ["asyncLearner=true", "syncFromLastFile=true", "fetchControllerAddrByDnsLookup=true"];
     cluster.add(Skua, &[&settings[..], &learner, &[&*by_name.leak()]].concat());
-    let mut last_file = cluster.brokers[0].log();
-    last_file.pop_first();
-    assert_eq!(last_file.len(), 1);
     wait_until("the learner's copy", LIMIT, || {
+        // The master adds a snapshot of its tables for the learner.
+        let mut last_file = cluster.brokers[0].log();
+        last_file.pop_first();
+        assert_eq!(last_file.len(), 1);
         (cluster.brokers[2].log() == last_file).then_some(())
     });
     cluster.brokers[1].process.kill();

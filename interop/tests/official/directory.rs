@@ -7,7 +7,9 @@ use skua_interop::{Broker, Client, Driver, Event, Kind, Namesrv, Scene, Tuning, 
 
 /// Delay level 2. It must be longer than a stop and a start.
 const DELAY: Duration = Duration::from_secs(12);
-const SETTINGS: [&str; 2] = ["mappedFileSizeCommitLog=262144", "messageDelayLevel=1s 12s"];
+/// Skua cannot know that Java has lost nothing in a kill, and would begin with a pause.
+const SETTINGS: [&str; 3] =
+    ["mappedFileSizeCommitLog=262144", "messageDelayLevel=1s 12s", "pauseAfterLossMillis=0"];
 const TOPIC: &str = "moved";
 
 /// The way in which a broker ends before the other kind starts.

@@ -112,7 +112,9 @@ fn doctor_names_each_fault_of_a_cluster() {
     let alone = ["brokerRole=SYNC_MASTER"];
     let mut c = broker(&scene, "broker-c", &first.addr, &alone);
     finds(&first.addr, &[], "master-without-slave", "broker-c", "critical");
-    run(&["mqadmin", "updateTopic", "-n", &first.addr, "-b", &c.addr, "-t", "OnlyC"]);
+    let create = ["mqadmin", "updateTopic", "-n", &first.addr, "-b", &c.addr, "-t", "OnlyC"];
+    let said = skua().args(create).output().expect("skua runs").stderr;
+    assert!(String::from_utf8_lossy(&said).contains("needs a running slave"));
     let mut produce = Command::new(skua_interop::skua_binary());
     produce.args(["produce", "-n", &first.addr, "-t", "OnlyC", letters]);
     let ended = produce.output().expect("skua runs");

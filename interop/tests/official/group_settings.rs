@@ -456,6 +456,7 @@ fn operators_clean_what_nobody_needs() {
     let table = topics["topicConfigTable"].as_object_mut().expect("a table");
     assert!(table.remove("unused").is_some());
     fs::write(&file, topics.to_string()).expect("the table");
+    fs::write(broker.store().join("config/useFiles"), "").expect("a mark");
     broker.start_again(Kind::under_test());
     assert!(queue(&broker, "unused").exists());
     run(&mut admin, &["cleanUnusedTopic", "-b", &broker.addr]);

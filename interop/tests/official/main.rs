@@ -4,6 +4,7 @@
 
 mod access;
 mod acting_master;
+mod after_loss;
 #[path = "../../../crates/remoting/tests/remoting/common/authority.rs"]
 mod authority;
 mod clients;

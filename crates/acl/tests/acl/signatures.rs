@@ -131,8 +131,7 @@ fn the_brokers_account_may_do_what_brokers_do() {
             Err(Refusal::NotOfBrokers { user, .. }) => assert_eq!(user, "inner"),
             // The test cannot read the names in this body.
             Err(Refusal::Unreadable(_)) => {}
-            Err(Refusal::NotBound(_))
-                if matches!(code, RequestCode::ReadLog | RequestCode::GetSealedUsers) => {}
+            Err(Refusal::NotBound(_)) if code == RequestCode::ReadLog => {}
             Err(other) => panic!("{}: {other}", code.name()),
         }
     }

@@ -1,10 +1,9 @@
-//! Table changes in the log of a group that elects its master. The group agrees on its tables
-//! in the same way as on messages. An answer that depends on them waits until the group has agreed.
+//! Table changes in the log. The replicas agree on their tables in the same way as on messages, and
+//! an answer that depends on a change waits as long as a send does.
 //!
-//! The leader writes the changes to a topic of its own, many changes in one record ([`Change`]).
-//! Followers read the topic and apply the changes to their own tables. A new leader has every
-//! record that the group agreed on, and reads to the end before it leads. [`TableLog`] has
-//! the rules.
+//! The master (here also: the leader) writes the changes to a topic of its own, many changes in one
+//! record ([`Change`]). Replicas read the topic and apply the changes to their own tables. A new
+//! master reads to the end before it leads. [`TableLog`] has the rules.
 //!
 //! The log also has a [`Snapshot`] of all tables, and does not expire from there on. So a member with
 //! the log has the whole state. It restores its tables from there after a start and after it has led,
@@ -17,18 +16,23 @@ use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use skua_protocol::names::TABLES_TOPIC;
 use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, PhysicalOffset, json};
+use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{AppendError, Epoch, ReadLimits, ReadStatus, Store, Unconfirmed};
 
 use super::queues::TopicQueues;
 use super::scheduler::{GATHER_MS, Scheduler};
-use crate::clock::Clock;
+use crate::clock::{Clock, earlier};
+use crate::consumer_offsets::LocalCommit;
 use crate::delay::DelayLevels;
 use crate::deleted_topics::{DeletedTopics, Deletions};
+use crate::files::SaveError;
+use crate::group_queue::GroupQueue;
 use crate::identity::Identity;
-use crate::role::{LeadError, RoleState};
-use crate::table_change::{Change, LoggedTable, Snapshot};
+use crate::replica_set::{Quorum, ReplicaSetRules};
+use crate::role::{LeadError, Role, RoleState};
+use crate::table_change::{Change, FORMAT, Head, LoggedTable, Snapshot};
 use crate::tables::log::{Draft, Lens, Source, Step, TableLog};
+use crate::tables::pause::Counter;
 use crate::tables::{QUEUE, Tables, records_in};
 use crate::transaction::WorkError;
 
@@ -68,11 +72,17 @@ pub(crate) enum NotLogged {
     Append(#[from] AppendError),
     #[error("this broker does not lead its group any more")]
     Lost,
+    /// See [`Tables::note_files_taken`].
+    #[error(transparent)]
+    Files(#[from] SaveError),
 }
 
 impl NotLogged {
-    fn is_full(&self) -> bool {
-        matches!(self, Self::Append(AppendError::NoSpace(_) | AppendError::DiskFull(_)))
+    pub(crate) fn is_full(&self) -> bool {
+        matches!(
+            self,
+            Self::Append(AppendError::NoSpace(_) | AppendError::DiskFull(_)) | Self::Files(_)
+        )
     }
 }
 
@@ -82,7 +92,7 @@ impl From<Unconfirmed> for NotLogged {
     }
 }
 
-/// Writes table changes to the log of a Raft group, or applies the changes in that log.
+/// Writes table changes to the log, or applies the changes in the log.
 pub(crate) struct Agreement<'a> {
     pub(super) tables: &'a Tables,
     pub(super) store: &'a Store,
@@ -90,25 +100,32 @@ pub(crate) struct Agreement<'a> {
     pub(super) delay: &'a DelayLevels,
     pub(super) identity: &'a Identity,
     pub(super) role: &'a RoleState,
+    pub(super) replica_set: ReplicaSetRules,
     pub(super) clock: &'a Clock,
     pub(super) queues: TopicQueues<'a>,
     pub(super) scheduler: Scheduler<'a>,
 }
 
 impl Agreement<'_> {
+    /// The store's epoch; `None` if it is closed for appends. Without elections there is only one.
+    #[inline]
+    fn epoch(&self) -> Option<Epoch> {
+        if self.replica_set.has_elections { self.store.epoch() } else { Some(Epoch::default()) }
+    }
+
     /// Whether this broker leads its group and has read the records of every earlier leader, so
     /// that its tables are the group's.
     #[inline]
     pub(crate) fn leads_tables(&self) -> bool {
-        lock(&self.tables.log).leads(self.store.epoch())
+        lock(&self.tables.log).leads(self.epoch())
     }
 
     /// True if this broker has lost leadership, or lost and regained it, since it became master.
-    /// Then it does not know yet what another leader has done. False outside of a group.
+    /// Then it does not know yet what another leader has done. False without elections.
     #[inline]
     pub(crate) fn has_lost_leadership(&self) -> bool {
         let mastered = self.tables.mastered.load(Ordering::SeqCst);
-        self.tables.are_logged() && self.store.epoch().is_none_or(|epoch| epoch.0 != mastered)
+        self.epoch().is_none_or(|epoch| epoch.0 != mastered)
     }
 
     /// Ends when the group has agreed on all table changes so far. If the answer has table entries,
@@ -136,7 +153,7 @@ impl Agreement<'_> {
             // Release the lock before waiting.
             let step = {
                 let mut log = lock(&self.tables.log);
-                if !log.leads(self.store.epoch()) || !log.leads(Some(epoch)) {
+                if !log.leads(self.epoch()) || !log.leads(Some(epoch)) {
                     return Err(NotLogged::Lost);
                 }
                 let step = log.step(ticket, self.store.confirmed());
@@ -179,13 +196,34 @@ impl Agreement<'_> {
         }
     }
 
+    /// Writes all changes to the log for an answer. Returns the end of the newest record, which may
+    /// be another answer's. With `must_write`, a record is written even if nothing has changed.
+    pub(crate) fn log_for_answer(&self, must_write: bool) -> Result<PhysicalOffset, NotLogged> {
+        let mut log = lock(&self.tables.log);
+        if !log.leads(self.epoch()) {
+            return Err(NotLogged::Lost);
+        }
+        if must_write || self.tables.has_changes() {
+            self.append_changes(&mut log, self.clock.now())?;
+        }
+        Ok(log.end())
+    }
+
     /// Writes all changes to the log; an empty record if there are none.
     fn append_changes(&self, log: &mut TableLog, now: Millis) -> Result<(), NotLogged> {
+        self.tables.note_files_taken(self.store)?;
+        if log.lacks_snapshot() {
+            self.begin_whole_snapshot(log);
+        }
         let mut is_first = true;
         while std::mem::take(&mut is_first) || self.tables.has_changes() {
             let mut change = self.tables.take_changes(log.next());
             change.snapshot = log.snapshot_for_record(!self.tables.has_changes());
-            let sets_back = change.offsets.sets_back();
+            // A follower corrects its own commits when it reads of a pause.
+            let sets_back = change.offsets.sets_back() || change.pause.is_some();
+            if change.has_definitions() {
+                self.scheduler.wake_to_export(now);
+            }
             let body = json::to_vec(&change);
             let record = NewRecord {
                 body: &body,
@@ -224,7 +262,7 @@ impl Agreement<'_> {
     /// Whether an offset was set back in a record that a follower has not read, if it has read
     /// `read` records.
     pub(crate) fn offsets_set_back_since(&self, read: u64) -> bool {
-        self.tables.are_logged() && read < lock(&self.tables.log).set_back_at()
+        read < lock(&self.tables.log).set_back_at()
     }
 
     /// This follower serves no messages until it has read `records` records.
@@ -246,31 +284,49 @@ impl Agreement<'_> {
         }
     }
 
-    /// Writes collected changes to the log, or applies the changes in it.
-    pub(crate) fn run_tables(&self, now: Millis) -> Option<Millis> {
-        if !self.tables.are_logged() {
-            return None;
-        }
-        if self.role.is_master() {
+    /// Writes collected changes to the log, or applies the changes in it. Ends a pause that has lasted
+    /// for `pause_ms`. Returns when to call this again.
+    pub(crate) fn run_tables(
+        &self,
+        sees_master: bool,
+        pause_ms: i64,
+        now: Millis,
+    ) -> Option<Millis> {
+        let monotonic = self.clock.monotonic(now);
+        let counter = match self.role.get() {
+            Role::Master => Counter::Master,
+            Role::Slave(_) if !sees_master || self.follows_java() => Counter::Slave,
+            Role::Slave(_) | Role::Neither(_) => Counter::Nobody,
+        };
+        let pause_ends = self.tables.pause.run_due(counter, pause_ms, monotonic);
+        if counter == Counter::Master {
+            // At once, because a pause that began again would send consumers back.
+            if self.tables.pause.has_changes() {
+                self.log_tables(now);
+            }
             self.tables.progress.sample(self.delay, self.store);
             if self.tables.has_changes() {
                 self.scheduler.wake_to_log_tables(now);
             }
-        } else {
-            self.drop_own_entries(self.clock.monotonic(now));
+        } else if sees_master {
+            self.drop_own_entries(monotonic);
         }
-        self.clock.log_tables.run_due(GATHER_MS, now, || self.write_or_follow_tables(now))
+        let next =
+            self.clock.log_tables.run_due(GATHER_MS, now, || self.write_or_follow_tables(now));
+        earlier(next, pause_ends.map(|at| now.plus(at.since(monotonic))))
+    }
+
+    fn follows_java(&self) -> bool {
+        self.tables.follows_java.load(Ordering::SeqCst)
     }
 
     /// Clients create groups at a follower, too, and a slow request can end after a change of roles.
-    /// Such entries are dropped unless the leader's records bring them.
+    /// Such entries are dropped unless the leader's records bring them. A slave without a master keeps
+    /// them, because its consumers need them.
     fn drop_own_entries(&self, now: Millis) {
         let mut log = lock(&self.tables.log);
         let since = log.differs_since.take().unwrap_or(now);
-        if log.source != Source::Log
-            || log.leads(self.store.epoch())
-            || !self.tables.has_own_entries()
-        {
+        if log.source != Source::Log || log.leads(self.epoch()) || !self.tables.has_changes() {
             return;
         }
         if now.since(since) < OWN_ENTRIES_MS {
@@ -283,29 +339,30 @@ impl Agreement<'_> {
 
     fn write_or_follow_tables(&self, now: Millis) {
         let mut log = lock(&self.tables.log);
-        if !log.leads(self.store.epoch()) {
+        if !log.leads(self.epoch()) {
             // A master that has lost its leadership must not apply the records of its successor
             // yet.
             if !self.role.is_master() {
-                self.follow_tables(&mut log, self.tables.in_files);
+                self.follow_tables(&mut log, self.records_in_files());
             }
             return;
         }
         // Read the end first. If this broker still leads after that, the records before the end
         // are its own or older.
         let max = records_in(self.store);
-        if log.leads(self.store.epoch()) {
+        if log.leads(self.epoch()) {
             self.keep_deletions(log.agreed_up_to(max));
             self.keep_snapshot(&log);
         }
         if !self.role.is_master() {
             return;
         }
-        let due_at = log.snapshot_due_at(self.store.commit_log_file_size());
+        let wanted_from = self.tables.snapshot_wanted_from.load(Ordering::SeqCst);
+        let due_at = log.snapshot_due_at(self.store.commit_log_file_size(), wanted_from);
         self.tables.snapshot_due_at.store(due_at, Ordering::Relaxed);
         if log.draft.is_none() && self.store.appended().0 >= due_at {
             // The list takes long, and answers need the lock. Later changes are in later records.
-            let (snapshot, epoch) = (self.next_snapshot(&log), self.store.epoch());
+            let (snapshot, epoch) = (self.next_snapshot(&log), self.epoch());
             drop(log);
             let left = self.tables.entry_names();
             log = lock(&self.tables.log);
@@ -326,26 +383,66 @@ impl Agreement<'_> {
         }
     }
 
+    /// Notes all entries at once, so that no answer comes before the log has them.
+    fn begin_whole_snapshot(&self, log: &mut TableLog) {
+        log.draft = Some(Draft { snapshot: self.next_snapshot(log), len: 0, left: Vec::new() });
+        self.tables.progress.sample(self.delay, self.store);
+        self.tables.entry_names().into_iter().for_each(|entry| self.tables.note_entry(entry));
+    }
+
     /// A snapshot that begins with the next record.
     fn next_snapshot(&self, log: &TableLog) -> Snapshot {
         Snapshot { from: log.next(), position: self.store.appended().0 }
     }
 
-    /// Keeps the newest snapshot from expiring.
-    fn keep_snapshot(&self, log: &TableLog) {
-        self.store.keep_from(log.needed_from().map_or(self.store.dispatched(), PhysicalOffset));
+    /// Keeps the newest snapshot from expiring, or the first one that may be on its way.
+    pub(crate) fn keep_snapshot(&self, log: &TableLog) {
+        let otherwise = if self.follows_java() { u64::MAX } else { self.store.dispatched().0 };
+        self.store.keep_from(PhysicalOffset(log.needed_from().unwrap_or(otherwise)));
+    }
+
+    /// The records that the files are from. It counts only while the log has records that cannot be
+    /// read yet, because a file must not overrule the log.
+    fn records_in_files(&self) -> u64 {
+        if self.store.dispatched() < self.store.appended() { self.tables.in_files } else { 0 }
     }
 
     /// Takes the tables from the log at a start.
     pub(super) fn open_tables(&self) {
-        if !self.tables.are_logged() {
-            return;
-        }
         let mut log = lock(&self.tables.log);
         self.keep_snapshot(&log);
-        if records_in(self.store) >= self.tables.in_files {
+        let lacks_some =
+            || self.records_in_files() == 0 && records_in(self.store) < self.tables.in_files;
+        if lacks_some() && self.store.appended().0 > 0 {
+            let healed = self.store.heal_end_of_queue(TABLES_TOPIC, QUEUE);
+            if lacks_some() {
+                tracing::warn!(
+                    in_files = self.tables.in_files,
+                    in_log = records_in(self.store),
+                    error = healed.err().map(|error| error.to_string()),
+                    "the commit log has fewer changes of tables than the files in config/"
+                );
+            }
+        }
+        if records_in(self.store) >= self.records_in_files() {
             self.follow_tables(&mut log, 0);
         }
+    }
+
+    /// Applies the whole log. Returns true if the log has a snapshot, and so all tables.
+    pub(crate) fn follow_to_end(&self) -> bool {
+        let mut log = lock(&self.tables.log);
+        self.follow_tables(&mut log, 0);
+        if self.tables.has_changes() || log.source == Source::Files {
+            log.source = Source::Unchecked;
+            self.follow_tables(&mut log, 0);
+        }
+        log.source == Source::Log
+    }
+
+    /// Whether this record is newer than the files.
+    fn counts(&self, record: &Message) -> bool {
+        record.physical_offset as u64 >= self.tables.founded.load(Ordering::SeqCst)
     }
 
     /// Applies all records that can be read. Tables that may differ from the log are then restored,
@@ -359,8 +456,10 @@ impl Agreement<'_> {
         }
         let (from, mut has_new_topics) = (log.next(), false);
         let (next, is_intact) = self.read_records(from..max, |change, message| {
-            log.read(change.snapshot, message.body.len() as u64);
-            has_new_topics |= self.follow_record(change, message);
+            if self.counts(message) {
+                log.read(change.snapshot, message.body.len() as u64);
+                has_new_topics |= self.follow_record(change, message);
+            }
         });
         log.took(next);
         if !is_intact {
@@ -373,8 +472,9 @@ impl Agreement<'_> {
         self.tables.followed.store(next, Ordering::SeqCst);
         if has_new_topics {
             if let Err(error) = self.tables.topics.changed() {
-                tracing::error!(%error, "topics from the group's log are not saved");
+                tracing::error!(%error, "topics from the log are not saved");
             }
+            self.scheduler.wake_to_export(self.clock.now());
             self.queues.tell_store_topic_kinds();
             drop(self.scheduler.register_topics());
         }
@@ -392,14 +492,17 @@ impl Agreement<'_> {
         let (next, mut named) = (log.next(), None);
         // The last records may be void.
         for at in (min..next).rev() {
-            if self.read_records(at..at + 1, |change, _| named = Some(change.snapshot)).0 == at {
+            let name = |change: Change, record: &Message| {
+                named = Some(change.snapshot.filter(|_| self.counts(record)));
+            };
+            if self.read_records(at..at + 1, name).0 == at {
                 return false;
             }
             if named.is_some() {
                 break;
             }
         }
-        let snapshot = named.flatten().filter(|it| it.position >= self.tables.founded);
+        let snapshot = named.flatten();
         let (mut whole, mut lens, mut is_read) = (Change::whole(), Lens::default(), false);
         if let Some(Snapshot { from, .. }) = snapshot.filter(|it| (min..next).contains(&it.from)) {
             let (end, is_intact) = self.read_records(from..next, |change, message| {
@@ -423,7 +526,8 @@ impl Agreement<'_> {
             if is_first {
                 tracing::info!(
                     bytes = lens.replay,
-                    "the tables are taken from the group's log; changes by hand in config/ do not count"
+                    "the tables are taken from the commit log, and changes by hand in config/ are \
+                     ignored; to use them, create the file config/useFiles before a start"
                 );
             }
         }
@@ -446,7 +550,15 @@ impl Agreement<'_> {
                 break;
             }
             for message in Message::decode_all(&read.body).unwrap_or_default() {
-                let Ok(change) = json::from_trusted::<Change>(&message.body) else { continue };
+                let change = json::from_trusted::<Change>(&message.body).ok();
+                let head = || json::from_trusted::<Head>(&message.body).map_or(0, |it| it.format);
+                let format = change.as_ref().map_or_else(head, |change| change.format);
+                if format > FORMAT {
+                    tracing::error!("{}", LeadError::Format(format));
+                    self.tables.unknown_format.store(format, Ordering::SeqCst);
+                    return ((message.queue_offset as u64).max(from), true);
+                }
+                let Some(change) = change else { continue };
                 parsed += 1;
                 if change.at as i64 == message.queue_offset {
                     visit(change, &message);
@@ -472,10 +584,10 @@ impl Agreement<'_> {
 
     /// Returns true if topics have changed.
     fn follow_record(&self, change: Change, message: &Message) -> bool {
-        if let Some(loss) = change.loss {
+        let is_of_pause = change.pause.is_some();
+        if is_of_pause {
             // The records that this follower waits for may be lost.
             self.tables.must_follow.store(0, Ordering::SeqCst);
-            self.tables.old_offsets.follow_loss(loss, self.clock.now());
         }
         let mut has_new_topics = false;
         self.tables.apply_logged(change, |deleted| {
@@ -490,48 +602,92 @@ impl Agreement<'_> {
                 }
             }
         });
+        if let Some(log_end) = self.tables.pause.log_end().filter(|_| is_of_pause) {
+            self.correct_local_commits(log_end);
+        }
         has_new_topics
     }
 
-    /// This broker becomes leader. Applies the whole log, and records its own changes from now on.
-    pub(crate) fn lead_tables(&self) -> Result<(), LeadError> {
-        if !self.tables.are_logged() {
-            return Ok(());
+    /// Consumers may have committed offsets of lost messages here while the master was away.
+    fn correct_local_commits(&self, log_end: PhysicalOffset) {
+        for LocalCommit { topic, group, queue, offset } in self.tables.offsets.local_commits() {
+            let Ok(id) = u32::try_from(queue) else { continue };
+            let end = self.store.offset_by_position(&topic, QueueId(id), log_end);
+            let end = end.map_or(0, |end| end.0 as i64);
+            if offset > end {
+                let key = GroupQueue { topic: &*topic, group: &*group, queue };
+                self.tables.offsets.commit(key, end, self.clock.now());
+            }
         }
-        let mut log = lock(&self.tables.log);
+    }
+
+    /// This broker becomes leader. Applies the whole log, calls `open` to open it for appends, and
+    /// records its own changes from then on. Returns false if the tables are from the files.
+    pub(crate) fn lead_tables(&self, open: impl FnOnce()) -> Result<bool, LeadError> {
         // Read the epoch first. If this broker loses and regains leadership meanwhile, it has not
         // read the records in between.
-        let epoch = self.store.epoch();
-        self.follow_tables(&mut log, 0);
-        if self.tables.has_own_entries() || log.source == Source::Files {
-            log.source = Source::Unchecked;
-            self.follow_tables(&mut log, 0);
-        }
+        let epoch = self.epoch();
+        self.tables.follows_java.store(false, Ordering::SeqCst);
+        self.tables.has_met_skua.store(true, Ordering::SeqCst);
+        let is_from_log = self.follow_to_end();
+        self.tables.trust_log_from(self.store.appended())?;
+        let mut log = lock(&self.tables.log);
         if log.next() < records_in(self.store) || log.source == Source::Unchecked && log.next() > 0
         {
-            return Err(LeadError::Tables);
+            return Err(match self.tables.unknown_format.load(Ordering::SeqCst) {
+                0 => LeadError::Tables,
+                format => LeadError::Format(format),
+            });
         }
+        open();
+        let epoch = if self.replica_set.quorum == Quorum::Majority { epoch } else { self.epoch() };
         log.lead(epoch);
         self.tables.must_follow.store(0, Ordering::SeqCst);
+        self.tables.snapshot_wanted_from.store(0, Ordering::SeqCst);
         self.tables.mastered.store(epoch.map_or(0, |epoch| epoch.0), Ordering::SeqCst);
         self.tables.offsets.lead();
-        if self.tables.users.lead() || log.source != Source::Log {
-            tracing::info!("the tables of this broker become those of its group");
-            // All entries are noted at once, so that no answer comes before the group has them.
-            log.draft =
-                Some(Draft { snapshot: self.next_snapshot(&log), len: 0, left: Vec::new() });
-            self.tables.progress.sample(self.delay, self.store);
-            self.tables.entry_names().into_iter().for_each(|entry| self.tables.note_entry(entry));
+        if self.is_blank() {
+            // The first record makes the snapshot due.
+            self.tables.snapshot_due_at.store(0, Ordering::Relaxed);
+            return Ok(is_from_log);
+        }
+        if self.tables.users.lead() || !is_from_log {
+            tracing::info!("the tables in config/ are written to the commit log");
+            self.begin_whole_snapshot(&mut log);
+        } else {
+            self.tables.topics.note_new_system_topics();
         }
         drop(log);
         self.scheduler.wake_to_log_tables(self.clock.now());
-        Ok(())
+        Ok(is_from_log)
+    }
+
+    /// Whether there is neither a record nor anything to write. A Raft leader always writes, because
+    /// its followers may have changes that nobody has agreed on.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.store.appended().0 == 0
+            && self.tables.are_blank()
+            && self.replica_set.quorum != Quorum::Majority
+    }
+
+    /// This broker stays leader after it had closed its log for a handover.
+    pub(crate) fn lead_tables_on(&self) {
+        if self.replica_set.quorum != Quorum::Majority {
+            lock(&self.tables.log).lead_on(self.epoch());
+            self.tables.mastered.store(self.epoch().map_or(0, |epoch| epoch.0), Ordering::SeqCst);
+        }
+    }
+
+    /// A slave that was empty gets the log from `start` on, so it needs a snapshot after that.
+    pub(crate) fn want_snapshot_from(&self, start: PhysicalOffset) {
+        self.tables.snapshot_wanted_from.fetch_max(start.0, Ordering::SeqCst);
+        self.scheduler.wake_to_log_tables(self.clock.now());
     }
 
     /// Writes all changes to the log now. Returns false if that fails.
     pub(crate) fn log_tables(&self, now: Millis) -> bool {
         let mut log = lock(&self.tables.log);
-        if log.leads(self.store.epoch())
+        if log.leads(self.epoch())
             && self.tables.has_changes()
             && let Err(cause) = self.append_changes(&mut log, now)
         {
@@ -550,8 +706,7 @@ impl Agreement<'_> {
             self.tables.topics.ensure(TopicConfig::new(topic, 1, PERM_READ | PERM_WRITE), now)?;
             drop(self.scheduler.register_topics());
         }
-        let is_logged = !self.tables.are_logged()
-            || !self.tables.has_config_changes()
+        let is_logged = !self.tables.has_config_changes()
             || self.log_tables(now) && !self.has_lost_leadership();
         if is_logged { Ok(()) } else { Err(WorkError::TopicNotLogged(topic.to_owned())) }
     }

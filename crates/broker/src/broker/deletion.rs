@@ -1,19 +1,18 @@
 //! Deletes topics, lite topics and subscription groups.
 //!
-//! A deletion cannot be undone. So an elected master first writes it to the log, and deletes only
-//! when that record is confirmed. A second record says that the work is done. If that record is
-//! missing, the next master does the work again. Nobody may send to the topics or create them
+//! A deletion cannot be undone. So a master first writes it to the log. An elected master deletes
+//! only when that record is confirmed. A second record says that the work is done. If that record is
+//! missing, the next master or the next start does the work again. Nobody may send to the topics or create them
 //! between the two records.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
-use arc_swap::ArcSwapOption;
 use serde::{Deserialize, Serialize};
 use skua_protocol::names::{RETRY_PREFIX, TABLES_TOPIC};
 use skua_protocol::record::{NewRecord, Record};
-use skua_protocol::sync::lock;
+use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{ReadLimits, Receipt, Store};
 
@@ -24,7 +23,6 @@ use super::revive::Pops;
 use super::scheduler::Scheduler;
 use super::statistics::Statistics;
 use crate::clock::is_due;
-use crate::deleted_topics::{DeletedTopics, Deletions};
 use crate::error::RequestError;
 use crate::filters::Filters;
 use crate::identity::Identity;
@@ -38,6 +36,7 @@ use crate::replica_set::ReplicaSetRules;
 use crate::role::RoleState;
 use crate::settings::LiveSettings;
 use crate::static_topics::StaticTopics;
+use crate::table_change::FORMAT;
 use crate::tables::Tables;
 
 /// The queue of [`TABLES_TOPIC`] that has the records.
@@ -60,13 +59,13 @@ pub(crate) struct Deletion {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Logged {
+    /// See [`FORMAT`].
+    format: u32,
     started: Option<Deletion>,
     /// The epoch or term of the master that started.
     epoch: i64,
     /// The deletions before this queue offset are done.
     done: u64,
-    /// The topics of the last of these, for slaves that have not copied the tables since.
-    deleted: Deletions,
 }
 
 /// The deletions of this master that are in the log but not done, by their queue offset.
@@ -75,9 +74,7 @@ pub(crate) struct StartedDeletions {
     all: Mutex<BTreeMap<u64, Started>>,
     /// Saves sends the lock.
     has_any: AtomicBool,
-    /// The deletion that a master without elections is doing now.
-    at_once: ArcSwapOption<Deletion>,
-    /// Held during that deletion.
+    /// Held during the work of a deletion.
     pub(super) turn: Mutex<()>,
 }
 
@@ -91,7 +88,6 @@ struct Started {
 impl StartedDeletions {
     fn any(&self, has: impl Fn(&Deletion) -> bool) -> bool {
         self.has_any.load(Ordering::SeqCst) && lock(&self.all).values().any(|it| has(&it.deletion))
-            || self.at_once.load().as_deref().is_some_and(has)
     }
 
     /// Refuses a topic or lite queue that is being deleted.
@@ -107,20 +103,11 @@ impl StartedDeletions {
     }
 }
 
-/// The topics whose deletion this record reports as done.
-pub(super) fn deleted_by(record: &Record<'_>) -> Deletions {
-    if record.topic() != TABLES_TOPIC || record.queue_id() != QUEUE.0 as i32 {
-        return Deletions::new();
-    }
-    json::from_trusted::<Logged>(record.body()).unwrap_or_default().deleted
-}
-
 /// Deletes topics, lite topics and subscription groups from every part that knows them.
 pub(crate) struct Deleter<'a> {
     pub(super) deletions: &'a StartedDeletions,
     pub(super) store: &'a Store,
     pub(super) tables: &'a Tables,
-    pub(super) deleted_topics: &'a DeletedTopics,
     pub(super) static_topics: &'a StaticTopics,
     pub(super) filters: &'a Filters,
     pub(super) limits: &'a Limits,
@@ -138,11 +125,6 @@ pub(crate) struct Deleter<'a> {
 }
 
 impl Deleter<'_> {
-    /// Whether a group or a controller chooses the master.
-    pub(crate) fn has_elections(&self) -> bool {
-        self.replica_set.has_elections
-    }
-
     /// The retry topics that are deleted together with `topics`.
     pub(crate) fn pop_retry_topics(&self, topics: &BTreeSet<String>) -> Vec<String> {
         let mut retries = Vec::new();
@@ -179,34 +161,44 @@ impl Deleter<'_> {
     }
 
     /// Deletes at once. An elected master only starts: it returns the receipt of the first record,
-    /// and a future for the end of the work.
+    /// and a future for the end of the work. A slave of RocketMQ deletes its own copy.
     pub(crate) fn delete(
         &self,
         deletion: Deletion,
         now: Millis,
     ) -> Result<Option<(Receipt, Receiver<()>)>, RequestError> {
-        if !self.has_elections() {
-            let _turn = lock(&self.deletions.turn);
-            let deletion = Arc::new(self.with_new_retry_topics(deletion));
-            self.deletions.at_once.store(Some(deletion.clone()));
-            let deleted = self.delete_here(&deletion, now);
-            self.deletions.at_once.store(None);
-            return deleted.map(|()| None);
+        if self.replica_set.has_elections {
+            return self.start(deletion, now).map(Some);
         }
+        let _turn = lock(&self.deletions.turn);
+        if self.role.is_slave() && self.tables.may_follow_java() {
+            return self.delete_here(&self.with_new_retry_topics(deletion), now).map(|()| None);
+        }
+        drop(self.start(deletion, now)?);
+        while self.finish_oldest(now)? {}
+        Ok(None)
+    }
+
+    fn start(
+        &self,
+        deletion: Deletion,
+        now: Millis,
+    ) -> Result<(Receipt, Receiver<()>), RequestError> {
         let epoch = self.tables.topics.version().state_version;
         let logged = Logged { started: Some(deletion.clone()), epoch, ..Logged::default() };
         let mut all = lock(&self.deletions.all);
         self.deletions.has_any.store(true, Ordering::SeqCst);
-        let receipt = self.log_deletion(&logged, now)?;
+        let receipt = self.log_deletion(logged, now)?;
         let (done, receiver) = oneshot();
         all.insert(
             receipt.queue_offset.0,
             Started { deletion, done: Some(done), ..Started::default() },
         );
-        Ok(Some((receipt, receiver)))
+        Ok((receipt, receiver))
     }
 
-    fn log_deletion(&self, logged: &Logged, now: Millis) -> Result<Receipt, RequestError> {
+    fn log_deletion(&self, logged: Logged, now: Millis) -> Result<Receipt, RequestError> {
+        let logged = &Logged { format: FORMAT, ..logged };
         self.check_may_delete()?;
         let record = NewRecord::own(TABLES_TOPIC, QUEUE, self.identity.store_host, now);
         Ok(self.store.append(&NewRecord { body: &json::to_vec(logged), ..record }, now)?)
@@ -215,33 +207,50 @@ impl Deleter<'_> {
     /// A former master must not go on, because its queues may belong to a new topic already.
     fn check_may_delete(&self) -> Result<(), RequestError> {
         let is_former = self.role.is_slave() || self.agreement.has_lost_leadership();
-        if self.has_elections() && is_former { Err(RequestError::NoMaster) } else { Ok(()) }
+        if self.replica_set.has_elections && is_former {
+            Err(RequestError::NoMaster)
+        } else {
+            Ok(())
+        }
     }
 
     /// Finishes the oldest deletion if its record is confirmed. Returns when to call this again.
     pub(super) fn run_deletions(&self, now: Millis) -> Option<Millis> {
-        let (at, deletion) = {
+        {
             let mut all = lock(&self.deletions.all);
             self.deletions.has_any.store(!all.is_empty(), Ordering::SeqCst);
             let (&at, first) = all.iter_mut().next()?;
-            // A queue has only confirmed records.
-            self.store.max_offset(TABLES_TOPIC, QUEUE).filter(|end| end.0 > at)?;
-            self.check_may_delete().ok()?;
+            if self.replica_set.has_elections {
+                // A queue has only confirmed records.
+                self.store.max_offset(TABLES_TOPIC, QUEUE).filter(|end| end.0 > at)?;
+            }
+            self.check_may_delete().ok().filter(|()| self.role.is_master())?;
             if !is_due(first.not_before, AGAIN_MS, now) {
                 return Some(first.not_before);
             }
             first.not_before = now.plus(AGAIN_MS);
-            (at, first.deletion.clone())
-        };
+        }
+        // A request may be doing the work.
+        let Some(_turn) = try_lock(&self.deletions.turn) else { return Some(now.plus(AGAIN_MS)) };
+        if let Err(error) = self.finish_oldest(now) {
+            tracing::warn!(%error, "a deletion is not finished yet");
+        }
+        Some(now)
+    }
+
+    /// Returns false if no deletion is left. The caller holds the turn.
+    fn finish_oldest(&self, now: Millis) -> Result<bool, RequestError> {
+        let oldest =
+            lock(&self.deletions.all).iter().next().map(|(at, it)| (*at, it.deletion.clone()));
+        let Some((at, deletion)) = oldest else { return Ok(false) };
         // This takes time, so it must not hold the lock that sends need.
         let deletion = self.with_new_retry_topics(deletion);
         lock(&self.deletions.all).entry(at).and_modify(|it| it.deletion = deletion.clone());
-        if let Err(error) = self.finish_deletion(at, &deletion, now) {
-            tracing::warn!(%error, "a deletion is not finished yet");
-        } else if let Some(done) = lock(&self.deletions.all).remove(&at).and_then(|it| it.done) {
+        self.finish_deletion(at, &deletion, now)?;
+        if let Some(done) = lock(&self.deletions.all).remove(&at).and_then(|it| it.done) {
             done.send(());
         }
-        Some(now)
+        Ok(true)
     }
 
     fn finish_deletion(
@@ -255,16 +264,11 @@ impl Deleter<'_> {
         if !self.agreement.log_tables(now) {
             return Err(RequestError::NotAgreed);
         }
-        let mut deleted = self.deleted_topics.all();
-        deleted.retain(|topic, _| !self.tables.are_logged() && deletion.topics.contains(topic));
-        self.log_deletion(&Logged { done: at + 1, deleted, ..Logged::default() }, now).map(drop)
+        self.log_deletion(Logged { done: at + 1, ..Logged::default() }, now).map(drop)
     }
 
     /// Finds the deletions that earlier masters have not finished. This broker leads in `epoch`.
     pub(super) fn resume_deletions(&self, epoch: i64) {
-        if !self.has_elections() {
-            return;
-        }
         let mut all = lock(&self.deletions.all);
         all.clear();
         let mut done = self.store.min_offset(TABLES_TOPIC, QUEUE).map_or(0, |min| min.0);
@@ -301,7 +305,8 @@ impl Deleter<'_> {
         let read = self.store.read(TABLES_TOPIC, QUEUE, at as i64, limits, &mut |_| true);
         let record = Record::parse(&read.body).ok().filter(|it| it.queue_offset() == at as i64)?;
         let position = PhysicalOffset(record.physical_offset() as u64);
-        Some((json::from_trusted(record.body()).ok()?, position))
+        let logged = json::from_trusted::<Logged>(record.body()).ok()?;
+        (logged.format <= FORMAT).then_some((logged, position))
     }
 
     /// Does the work. It may be repeated.
@@ -343,13 +348,9 @@ impl Deleter<'_> {
         self.static_topics.remove(topic, now)?;
         self.limits.forget_topic(topic);
         self.tables.offsets.remove_topic(topic);
-        self.tables.sent_back.remove_topic(topic);
         self.filters.topic_deleted(topic);
-        // Save at once. After a crash, groups would otherwise go on at offsets of the deleted
-        // topic.
-        self.tables.save_offsets(self.store)?;
         self.check_may_delete()?;
-        self.queues.delete_queues(topic)?;
+        self.store.delete_topic(topic)?;
         self.store.forget_timer_metrics(topic);
         tracing::info!(topic, "topic deleted");
         Ok(())

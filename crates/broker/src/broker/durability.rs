@@ -57,7 +57,7 @@ pub(crate) struct Safety {
 }
 
 impl Safety {
-    /// Leaves out `inSyncReplicas`, for a record that nobody reads.
+    /// Leaves out `inSyncReplicas`, because consumers go on with a sync-state set of any size.
     pub(crate) fn without_count_of_slaves(self) -> Self {
         Self { copies: CopiesWanted::Nothing, ..self }
     }
@@ -137,11 +137,39 @@ impl Durability<'_> {
         }
     }
 
+    /// Lets consumers of a master without elections see the records whose producers could be told
+    /// `SEND_OK`. Returns true if there are more records to dispatch.
+    pub(crate) fn update_high_watermark(&self) -> bool {
+        if self.quorum != Quorum::Slaves {
+            return false;
+        }
+        let wanted = match self.role.holds_epoch() {
+            true => self.wanted(&self.settings.load(), self.store.appended()),
+            false => CopiesWanted::Nothing,
+        };
+        let has_more = self.store.show_until(match wanted {
+            CopiesWanted::Nothing => None,
+            CopiesWanted::Slaves(copies) => Some(PhysicalOffset(self.replicas.held(copies))),
+            CopiesWanted::NotAvailable => Some(PhysicalOffset(0)),
+        });
+        if has_more && wanted == CopiesWanted::Nothing {
+            self.store.wake_dispatch();
+        }
+        has_more
+    }
+
     /// The conditions of a master whose role is in its configuration, for the records before `end`.
     #[inline]
     pub(crate) fn of_fixed_master(&self, end: PhysicalOffset, late: UnsafeAnswer) -> Safety {
         let settings = self.settings.load();
-        let (keys, copies) = (&settings.store, self.wanted(&settings, end));
+        let keys = &settings.store;
+        let copies = match (self.wanted(&settings, end), late) {
+            // Operators make changes just after they have started both brokers.
+            (CopiesWanted::NotAvailable, UnsafeAnswer::Change { awaits_slave: true }) => {
+                CopiesWanted::Slaves(Copies::AtLeast(SYNC_COPIES - 1))
+            }
+            (wanted, _) => wanted,
+        };
         let disk = match keys.flush_disk_type {
             FlushDiskType::SyncFlush => DiskWait::Separate(self.limit(keys.sync_flush_timeout)),
             FlushDiskType::AsyncFlush => DiskWait::No,
@@ -247,6 +275,8 @@ pub(crate) enum UnsafeAnswer {
     Status,
     /// By an error, so that the client tries again. It knows only success and failure.
     Error,
+    /// By an error, also if no slave is connected, because the tables are as safe as messages.
+    Change { awaits_slave: bool },
     /// By [`RequestError::NotAgreed`], because the next leader may not have the records.
     NotAgreed,
 }
@@ -263,7 +293,7 @@ impl UnsafeAnswer {
     ) {
         let no_slave = wanted == CopiesWanted::NotAvailable;
         let code = match self {
-            Self::Status if no_slave => ResponseCode::SlaveNotAvailable,
+            Self::Status | Self::Change { .. } if no_slave => ResponseCode::SlaveNotAvailable,
             Self::NotAgreed if !copied => {
                 *answer = RequestError::NotAgreed.answer();
                 return;
@@ -280,6 +310,8 @@ impl UnsafeAnswer {
             answer.remark = Some(cause.to_string().into());
         } else if matches!(self, Self::Error) {
             answer.remark = Some(LATE.into());
+        } else if matches!(self, Self::Change { .. }) {
+            answer.remark = Some(LATE_CHANGE.into());
         }
         if matches!(self, Self::Error) {
             // Popped messages must not reach the client before their check point is safe.
@@ -290,6 +322,9 @@ impl UnsafeAnswer {
 
 /// The remark if the answer is an error for this reason.
 const LATE: &str = "the record is stored, but not safe yet: the disk or a slave did not confirm it in time; try again";
+
+const LATE_CHANGE: &str = "the master has made the change, but it is not safe yet, because the disk or a \
+    slave did not confirm it; a SYNC_MASTER needs a running slave (see mqadmin haStatus); try again";
 
 /// The number of slaves that must have a record, whether they are in the sync-state set or not.
 fn slaves_wanted(settings: &Settings, late: UnsafeAnswer) -> usize {

@@ -38,6 +38,8 @@ pub struct BrokerMetrics {
     /// For each topic and group that read messages since the start.
     pub handed_out: Vec<HandedOut>,
     pub sends_failed: u64,
+    /// Refused commits whose consumers were not told.
+    pub commits_dropped: u64,
     /// The time in which 99 of 100 sends were served.
     pub send_latency_ms: f64,
     pub transactions: Vec<TopicTransactions>,
@@ -159,6 +161,7 @@ impl Broker {
             sent,
             handed_out,
             sends_failed: self.counters.put_failed.load(Ordering::Relaxed),
+            commits_dropped: self.tables.offsets.dropped(),
             send_latency_ms: self.counters.put_latency.within(0.99),
             transactions: transaction_metrics(
                 &self.tables,
@@ -352,8 +355,7 @@ mod tests {
             1,
             test.now,
         );
-        let pulled = crate::consumer_offsets::Pulled { queue: 0, next: 2, by: None };
-        test.broker.tables.offsets.note_pull("g", "T", pulled);
+        test.broker.tables.offsets.note_pull(GroupQueue { topic: "T", group: "g", queue: 0 }, 2);
         test.pass(5000);
         let metrics = test.broker.metrics(test.now);
         let lag = Lag {

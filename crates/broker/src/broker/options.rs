@@ -11,10 +11,12 @@ use skua_store::{ConfigFiles, DiskError, Store};
 use crate::delay::DelayLevelError;
 use crate::files::{ConfigFile, Files, LoadError, SaveError};
 use crate::pop::modes;
-use crate::replica_set::ReplicaSetOptions;
+use crate::replica_set::ReplicaSetRules;
+use crate::role::{LeadError, Succession};
 use crate::runtime::BrokerRuntime;
 use crate::sql92::bloom::BloomError;
 use crate::sql92::consumer_filters;
+use crate::static_topics;
 use crate::tables::{GROUPS_FILE, TOPICS_FILE};
 use crate::users::{self, UsersError};
 
@@ -26,7 +28,12 @@ pub struct BrokerOptions {
     pub address: SocketAddr,
     /// The address for clients, as name servers give it: `host:port`.
     pub broker_addr: String,
-    pub replica_set: ReplicaSetOptions,
+    pub replica_set: ReplicaSetRules,
+    /// The files in `config/` count, and not the tables in the log, because another server or an
+    /// operator has changed them.
+    pub takes_files: bool,
+    /// For a broker that is master from its start.
+    pub succession: Succession,
     /// The slaves of this broker.
     pub replicas: Arc<Replicas>,
     /// The address for slaves: `brokerIP2:haListenPort`.
@@ -51,22 +58,23 @@ pub enum OpenError {
     Users(#[from] UsersError),
     #[error(transparent)]
     Queues(#[from] DiskError),
+    #[error(transparent)]
+    Lead(#[from] LeadError),
 }
 
 /// Files that say what exists, and nothing about progress in the log.
-const DEFINITIONS: [&str; 5] =
-    [TOPICS_FILE, GROUPS_FILE, users::FILE, modes::FILE, consumer_filters::FILE];
+const DEFINITIONS: [&str; 6] = [
+    TOPICS_FILE,
+    GROUPS_FILE,
+    users::FILE,
+    modes::FILE,
+    static_topics::FILE,
+    consumer_filters::FILE,
+];
 
-/// A file in `config/`. Each write flushes the log first, so that the file is never ahead of it.
-///
-/// Definitions do not wait, because a slow flush would stop every new consumer and topic. They do
-/// wait if tables are logged, because then they follow from the log.
-pub(super) fn config_file(
-    store: &Store,
-    tables_are_logged: bool,
-    name: &'static str,
-) -> ConfigFile {
-    let files = if DEFINITIONS.contains(&name) && !tables_are_logged {
+/// A file in `config/`. A write of progress flushes the log first, so that the file is never ahead of it.
+pub(super) fn config_file(store: &Store, name: &'static str) -> ConfigFile {
+    let files = if DEFINITIONS.contains(&name) {
         store.config_files().without_log_flush()
     } else {
         store.config_files()

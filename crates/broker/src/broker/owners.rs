@@ -9,13 +9,12 @@ use super::delay::Delays;
 use super::deletion::Deleter;
 use super::durability::Durability;
 use super::lite_topics::LiteTopics;
-use super::lost_offsets::LostOffsets;
+use super::loss::LossGuard;
 use super::queues::TopicQueues;
 use super::revive::Pops;
 use super::scheduler::Scheduler;
 use super::slave::Slave;
 use super::statistics::Statistics;
-use super::table_copy::TableCopier;
 use super::transactions::TransactionContext;
 
 impl Broker {
@@ -54,22 +53,14 @@ impl Broker {
 
     #[inline]
     pub(crate) fn queues(&self) -> TopicQueues<'_> {
-        TopicQueues {
-            store: &self.store,
-            tables: &self.tables,
-            deleted_topics: &self.deleted_topics,
-            role: &self.role,
-            settings: &self.settings,
-        }
+        TopicQueues { store: &self.store, tables: &self.tables, settings: &self.settings }
     }
 
     #[inline]
     pub(crate) fn slave(&self) -> Slave<'_> {
         Slave {
             slave_state: &self.slave_state,
-            store: &self.store,
             tables: &self.tables,
-            deleted_topics: &self.deleted_topics,
             role: &self.role,
             clock: &self.clock,
         }
@@ -90,21 +81,6 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn table_copier(&self) -> TableCopier<'_> {
-        TableCopier {
-            store: &self.store,
-            tables: &self.tables,
-            deleted_topics: &self.deleted_topics,
-            system_topics: &self.system_topics,
-            revive_topic: &self.pop.revive_topic,
-            role: &self.role,
-            settings: &self.settings,
-            queues: self.queues(),
-            scheduler: self.scheduler(),
-        }
-    }
-
-    #[inline]
     pub(crate) fn agreement(&self) -> Agreement<'_> {
         Agreement {
             tables: &self.tables,
@@ -113,6 +89,7 @@ impl Broker {
             delay: &self.delay,
             identity: &self.identity,
             role: &self.role,
+            replica_set: self.replica_set,
             clock: &self.clock,
             queues: self.queues(),
             scheduler: self.scheduler(),
@@ -183,7 +160,6 @@ impl Broker {
             deletions: &self.deletions,
             store: &self.store,
             tables: &self.tables,
-            deleted_topics: &self.deleted_topics,
             static_topics: &self.tables.static_topics,
             filters: &self.filters,
             limits: &self.limits,
@@ -202,15 +178,8 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn lost_offsets(&self) -> LostOffsets<'_> {
-        LostOffsets {
-            store: &self.store,
-            tables: &self.tables,
-            consumers: &self.consumers,
-            role: &self.role,
-            settings: &self.settings,
-            clock: &self.clock,
-        }
+    pub(crate) fn loss_guard(&self) -> LossGuard<'_> {
+        LossGuard { store: &self.store, tables: &self.tables, delay: &self.delay, role: &self.role }
     }
 
     #[inline]

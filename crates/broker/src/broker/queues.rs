@@ -7,8 +7,6 @@ use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{Store, is_lmq};
 
 use crate::delay::DelayLevels;
-use crate::deleted_topics::{DeletedTopics, Deletions, EmptyError};
-use crate::role::RoleState;
 use crate::settings::LiveSettings;
 use crate::tables::Tables;
 
@@ -35,8 +33,6 @@ impl RoundRobin {
 pub(crate) struct TopicQueues<'a> {
     pub(super) store: &'a Store,
     pub(super) tables: &'a Tables,
-    pub(super) deleted_topics: &'a DeletedTopics,
-    pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
 }
 
@@ -74,32 +70,6 @@ impl TopicQueues<'_> {
     /// Whether the topic has messages at `position` of the log or later. True if that is unknown.
     pub(crate) fn has_messages_from(&self, topic: &str, position: PhysicalOffset) -> bool {
         !self.store.end_of_topic(topic).is_ok_and(|end| end <= position)
-    }
-
-    /// Deletes the topic's queues, here and at slaves.
-    pub(crate) fn delete_queues(&self, topic: &str) -> Result<(), EmptyError> {
-        let end = self.store.delete_topic(topic)?;
-        if !self.tables.are_logged() {
-            let deletion = Deletions::from([(topic.to_owned(), end.0)]);
-            self.deleted_topics.add(deletion, self.store.min_physical_offset())?;
-        }
-        Ok(())
-    }
-
-    /// Empties the queues of topics that were deleted at the master of this slave, and forgets the
-    /// offsets of their groups. The log here must have everything that the master's had.
-    pub(crate) fn take_deletions(&self, masters: Deletions) -> Result<(), EmptyError> {
-        let known = self.deleted_topics.all();
-        let is_new = |(topic, end): &(String, u64)| known.get(topic) != Some(end);
-        let new: Deletions = masters.into_iter().filter(is_new).collect();
-        if new.is_empty() || self.role.is_master() {
-            return Ok(());
-        }
-        for (topic, end) in &new {
-            self.store.empty_deleted_topic(topic, PhysicalOffset(*end))?;
-            self.tables.offsets.remove_topic(topic);
-        }
-        Ok(self.deleted_topics.add(new, self.store.min_physical_offset())?)
     }
 
     /// The smallest physical offset that an existing group, or the delivery of delayed messages,

@@ -73,7 +73,7 @@ pub(crate) struct Pops<'a> {
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
     pub(super) clock: &'a Clock,
-    /// Held while a master without elections deletes.
+    /// Held during the work of a deletion.
     pub(super) deletion_turn: &'a Mutex<()>,
     pub(super) agreement: Agreement<'a>,
     pub(super) scheduler: Scheduler<'a>,
@@ -533,8 +533,7 @@ impl Pops<'_> {
         }
     }
 
-    /// Keeps a master without elections from deleting; `None` if it is deleting now. An elected
-    /// master deletes only in the timed work.
+    /// Keeps requests from deleting; `None` if one is deleting now.
     fn pause_deletions(&self) -> Option<MutexGuard<'_, ()>> {
         try_lock(self.deletion_turn)
     }

@@ -16,7 +16,6 @@ use skua_protocol::{Millis, PhysicalOffset};
 use super::Broker;
 use crate::error::SettingsError;
 use crate::role::{Changed, LeadError, Leadership, MasterAddresses, Role, Succession};
-use crate::table_change::LoggedTable;
 
 impl Broker {
     pub fn role(&self) -> Role {
@@ -118,7 +117,7 @@ impl Broker {
             self.role.note_loss();
         }
         self.role.set(Role::Neither(id), |next| next.holds_epoch = false);
-        self.controlled.note_topics_known(self.store.dispatched().0);
+        self.durability().update_high_watermark();
         self.agreement().yield_tables();
         drop(self.scheduler().register_all());
         self.store.set_timer_delivers(false);
@@ -129,11 +128,13 @@ impl Broker {
     /// become master.
     pub fn resume_accepting(&self, now: Millis) {
         let _changing = lock(&self.role.changing);
+        self.store.become_own();
+        self.agreement().lead_tables_on();
         self.start_accepting(self.leadership().epoch, now);
     }
 
     /// Makes this broker the master. Delayed messages, timers, transactions and pops go on from the
-    /// state that was copied from the old master. `epoch` is the lowest state version of the
+    /// state in the log. `epoch` is the lowest state version of the
     /// topics, so that name servers ignore older masters. Reads the disk.
     ///
     /// The registration at the name servers begins before this returns. The future ends when it is
@@ -144,8 +145,6 @@ impl Broker {
         succession: Succession,
         now: Millis,
     ) -> Result<BoxFuture<()>, LeadError> {
-        let may_have_lost =
-            succession == Succession::MayLackRecords || self.tables.old_offsets.log_end().is_some();
         let _changing = lock(&self.role.changing);
         if self.is_master() {
             return Ok(Box::pin(std::future::ready(())));
@@ -156,51 +155,74 @@ impl Broker {
         if dispatched < appended {
             return Err(LeadError::Behind { appended, dispatched });
         }
-        self.agreement().lead_tables()?;
-        // Deletions that the log has not reached are lost with the old master's last records.
-        let reached = self.deleted_topics.reached(PhysicalOffset(appended));
-        if let Err(error) = self.queues().take_deletions(reached) {
-            tracing::error!(%error, "the queues of a deleted topic are not empty");
-        }
-        self.deleted_topics.announce(Default::default());
-        self.deleter().resume_deletions(epoch);
-        self.tables.locks.lead(self.runtime.monotonic(now));
-        // A Java broker that is elected next registers with its epoch, which must be greater.
-        let next = self.tables.topics.version().state_version.saturating_add(1);
-        let state = if self.replica_set.may_elect_java { epoch } else { next.max(epoch) };
-        self.tables.topics.begin_state(state, now)?;
-        self.tables.offsets.become_master();
-        self.delay.rescan();
-        // The consumer offsets may be older than the last pops.
-        self.pops().recover_pops(true, now);
-        if self.tables.are_logged() {
-            // The log has the offsets, each after the messages that it depends on.
-            self.lost_offsets().lead_after_loss(now);
-        } else {
-            self.lost_offsets().correct_offsets(&self.delay, self.scheduler(), now)?;
-            // Consumers may have seen messages of the old master that were not copied.
-            self.tables.offsets.forget_pulls();
-            if may_have_lost {
-                self.tables.old_offsets.begin(self.store.appended(), now);
-            }
-        }
+        self.take_over_state(Some(epoch), succession, now)?;
         self.start_accepting(epoch, now);
-        if self.tables.old_offsets.has_changes() {
-            // Before the next messages, so that the members know of the loss if they keep those.
-            self.agreement().log_tables(now);
-        }
         let told = self.scheduler().register_all();
         tracing::info!(end = appended, "this broker is the master now");
         Ok(told)
     }
 
+    /// Takes the tables and the unfinished work from the log, and opens the log. `epoch` is `None` for a
+    /// broker that is master from its start.
+    pub(super) fn take_over_state(
+        &self,
+        epoch: Option<i64>,
+        succession: Succession,
+        now: Millis,
+    ) -> Result<(), LeadError> {
+        let (agreement, end) = (self.agreement(), self.store.appended());
+        let is_from_log = agreement.lead_tables(|| self.store.become_own())?;
+        let may_lack_records = succession == Succession::MayLackRecords;
+        let taken = (|| {
+            self.deleter().resume_deletions(epoch.unwrap_or(0));
+            if let Some(epoch) = epoch {
+                self.tables.locks.lead(self.runtime.monotonic(now));
+                // A Java broker that is elected next registers with its epoch, which must be greater.
+                let next = self.tables.topics.version().state_version.saturating_add(1);
+                let state = if self.replica_set.may_elect_java { epoch } else { next.max(epoch) };
+                self.tables.topics.begin_state(state, !agreement.is_blank(), now)?;
+            } else {
+                // As in RocketMQ, locks end with a master that has no successor.
+                self.tables.locks.clear();
+            }
+            self.tables.offsets.become_master();
+            self.tables.offsets.forget_pulls();
+            self.delay.rescan();
+            // The consumer offsets may be older than the last pops.
+            self.pops().recover_pops(epoch.is_some() || self.store.recovered().was_killed, now);
+            // In the log, each offset comes after its messages. But queues may have been rebuilt.
+            if may_lack_records || !is_from_log || epoch.is_none() {
+                self.loss_guard().correct_offsets(now)?;
+            }
+            Ok(())
+        })();
+        if taken.is_err() {
+            self.store.become_copy();
+            agreement.yield_tables();
+            return taken;
+        }
+        let pauses = may_lack_records && self.settings().broker.pause_after_loss_ms > 0;
+        self.tables.pause.lead(pauses.then_some(end));
+        if let Some(log_end) = self.tables.pause.log_end() {
+            tracing::warn!(
+                log_end = log_end.0,
+                pauseAfterLossMillis = self.settings().broker.pause_after_loss_ms,
+                "messages may have been lost, so consumers that pull get newer messages only after a pause"
+            );
+        }
+        // Before the next messages, so that whoever has those knows of the pause and the corrections.
+        self.tables.progress.sample(&self.delay, &self.store);
+        agreement.log_tables(now);
+        Ok(())
+    }
+
     fn start_accepting(&self, epoch: i64, now: Millis) {
         self.transactions.reload();
-        self.store.become_own();
         self.role.set(Role::Master, |next| {
             next.advance_epoch(epoch);
             next.holds_epoch = true;
         });
+        self.durability().update_high_watermark();
         self.store.set_timer_delivers(true);
         self.runtime.wake(now);
     }
@@ -216,13 +238,9 @@ impl Broker {
         }
         self.store.set_timer_delivers(false);
         self.agreement().yield_tables();
-        if self.replica_set.has_elections {
-            // An operator may have set offsets back at the new master meanwhile.
-            self.tables.offsets.keep_local_commits();
-        } else {
-            self.tables.offsets.become_slave();
-        }
+        self.tables.offsets.keep_local_commits();
         self.role.set(Role::Slave(id), |next| next.holds_epoch = false);
+        self.durability().update_high_watermark();
         self.agreement().tables_arrived();
         drop(self.scheduler().register_all());
         self.runtime.wake(now);

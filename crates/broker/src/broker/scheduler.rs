@@ -12,6 +12,8 @@ use crate::tables::Tables;
 
 /// How long changes are collected if no answer waits for them.
 pub const GATHER_MS: i64 = 50;
+/// The files of topics and groups wait for one millisecond for so many entries.
+const EXPORTED_PER_MS: usize = 10;
 
 /// Sets the times at which changed tables are saved, logged and registered.
 #[derive(Clone, Copy)]
@@ -48,11 +50,37 @@ impl Scheduler<'_> {
     /// Writes table changes to the log soon, even if no answer waits for them.
     #[inline]
     pub(crate) fn wake_to_log_tables(&self, now: Millis) {
-        if self.tables.are_logged() && self.clock.log_tables.at().is_none() {
+        if self.clock.log_tables.at().is_none() {
             let at = now.plus(GATHER_MS);
             self.clock.log_tables.set(at);
             self.clock.wake_at(at);
         }
+    }
+
+    /// Writes the files of changed topics and groups soon, because RocketMQ would have written them.
+    pub(crate) fn wake_to_export(&self, now: Millis) {
+        if self.clock.export_tables.at().is_none() {
+            let at = now.plus(self.export_pause_ms());
+            self.clock.export_tables.set(at);
+            self.clock.wake_at(at);
+        }
+    }
+
+    /// Large tables are written less often, so that the cost of a change does not grow with them.
+    fn export_pause_ms(&self) -> i64 {
+        let entries = self.tables.topics.count() + self.tables.groups.count();
+        (entries / EXPORTED_PER_MS) as i64
+    }
+
+    /// Writes those files if that is due. Returns when to call this again.
+    pub(super) fn export_due(&self, now: Millis) -> Option<Millis> {
+        self.clock.export_tables.at()?;
+        self.clock.export_tables.run_due(self.export_pause_ms(), now, || {
+            if let Err(error) = self.tables.export_definitions() {
+                tracing::error!(%error, "topics and groups are only in the commit log for now");
+                self.wake_to_save_offsets(now);
+            }
+        })
     }
 
     /// Registers the changed topics soon. The future ends when that is done; callers need not wait

@@ -1,15 +1,13 @@
 //! A slave's link to its master, and what the slave may serve meanwhile.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use skua_config::Settings;
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
-use skua_store::Store;
 
 use crate::clock::Clock;
-use crate::deleted_topics::DeletedTopics;
 use crate::role::{Role, RoleState};
 use crate::runtime::BrokerRuntime;
 use crate::tables::Tables;
@@ -18,8 +16,8 @@ use crate::tables::Tables;
 #[derive(Default)]
 pub(crate) struct SlaveState {
     sees_master: AtomicBool,
-    /// The copied topics may be newer than the queues here, and it is unknown which were deleted.
-    queues_are_old: AtomicBool,
+    /// A Java master's table has the topics of all records before this offset.
+    pub topics_known_until: AtomicU64,
     /// Until this time a new master waits for slaves, although none is connected.
     grace_until: AtomicI64,
     view: Mutex<SlaveView>,
@@ -35,10 +33,6 @@ impl SlaveState {
         let acting_timeout_ms =
             keys.enable_slave_acting_master.then_some(keys.broker_not_active_timeout_millis);
         Self { acting_timeout_ms, ..Self::default() }
-    }
-
-    pub fn set_old_queues(&self, are_old: bool) {
-        self.queues_are_old.store(are_old, Ordering::Relaxed);
     }
 
     pub fn view(&self) -> SlaveView {
@@ -72,9 +66,7 @@ pub struct SlaveView {
 /// Knows whether this broker sees its master, and whether its queues are current.
 pub(crate) struct Slave<'a> {
     pub(super) slave_state: &'a SlaveState,
-    pub(super) store: &'a Store,
     pub(super) tables: &'a Tables,
-    pub(super) deleted_topics: &'a DeletedTopics,
     pub(super) role: &'a RoleState,
     pub(super) clock: &'a Clock,
 }
@@ -85,17 +77,16 @@ impl Slave<'_> {
         self.slave_state.sees_master.load(Ordering::Relaxed) && !self.has_silent_master()
     }
 
-    /// Whether the queues of this slave may still have the messages of a deleted topic with this
-    /// name, because its log does not reach the deletion yet. Consumers must not see them.
+    /// Whether the queues of this slave may still have the messages of a deleted topic, because its
+    /// log does not reach the deletion yet. Consumers must not see them.
     #[inline]
-    pub(crate) fn has_old_queues(&self, topic: &str) -> bool {
-        if self.role.is_master() {
-            return false;
-        }
-        // A dead master will not name its deletions any more, and consumers need this slave then.
-        self.sees_master() && self.slave_state.queues_are_old.load(Ordering::Relaxed)
-            || self.tables.lacks_records()
-            || self.deleted_topics.is_pending(topic, self.store.min_physical_offset())
+    pub(crate) fn has_old_queues(&self) -> bool {
+        self.tables.lacks_records() && self.role.is_slave()
+    }
+
+    /// Whether this slave's master is a RocketMQ broker.
+    pub(crate) fn follows_java(&self) -> bool {
+        self.tables.follows_java.load(Ordering::SeqCst)
     }
 
     /// Whether this is a slave without a live master. A broker whose role is changing does not

@@ -123,7 +123,11 @@ impl Broker {
         next = earlier(next, self.filters.run_due(span_ms, now));
         next = earlier(next, self.producers.run_due(now));
         next = earlier(next, self.deleter().run_deletions(now));
-        next = earlier(next, self.agreement().run_tables(now));
+        self.durability().update_high_watermark();
+        let (sees_master, pause_ms) =
+            (self.slave().sees_master(), self.settings().broker.pause_after_loss_ms);
+        next = earlier(next, self.agreement().run_tables(sees_master, pause_ms, now));
+        next = earlier(next, self.scheduler().export_due(now));
         next = earlier(next, self.scheduler().save_offsets_due(&self.role, now));
         next = earlier(next, self.stats().sample_due(now));
         next = earlier(next, lock(&self.cold_data).run_due(&self.settings.cold_rules(), now));
@@ -155,6 +159,11 @@ impl Broker {
         self.waiting.shutdown();
         let span_ms = self.settings.dead_filters_ms();
         self.transactions.shutdown(&self.transaction_context(), now);
+        if self.is_master() {
+            self.store.set_timer_delivers(false);
+            self.tables.progress.sample(&self.delay, &self.store);
+            self.agreement().log_tables(now);
+        }
         self.audit_log.save();
         let saved = [
             ("filters of consumers", self.filters.save(span_ms, now)),

@@ -1,5 +1,5 @@
-//! Limits the length of the table. A slave gets the table in one answer, so the table must fit into
-//! a frame. A copied group or a pop can add thousands of offsets with one small request.
+//! Limits the memory of the table, because a copied group or a pop can add thousands of offsets with
+//! one small request.
 //!
 //! The length is that of the longest JSON text that the entries can have. So a commit for an entry
 //! that exists needs no room.
@@ -14,9 +14,9 @@ use skua_protocol::sync::lock;
 
 use super::{ConsumerOffsets, GroupOffsets};
 
-/// The longest table. The rest of the frame is for requests that add entries at the same time.
-const LEN_MAX: u64 = FRAME_LEN_MAX as u64 - (2 << 20);
-/// The longest answer for a slave. The frame also has a header.
+/// The longest table: about a million queues.
+const LEN_MAX: u64 = 32 << 20;
+/// The longest answer with a table. The frame also has a header.
 pub const ANSWER_LEN_MAX: usize = FRAME_LEN_MAX - (64 << 10);
 /// The longest text of one queue: `"1023":-9223372036854775808,`.
 const QUEUE_LEN: u64 = 28;
@@ -47,6 +47,8 @@ pub(super) struct Charge {
 pub(super) struct Room {
     taken: AtomicU64,
     holders: Mutex<HashMap<Holder, u64>>,
+    /// Refused commits whose clients were not told.
+    dropped: AtomicU64,
 }
 
 impl Room {
@@ -108,6 +110,24 @@ fn pair_len(topic: &str, group: &str) -> u64 {
 }
 
 impl ConsumerOffsets {
+    /// Counts a refused commit whose client gets no answer. The log names fewer and fewer of them.
+    pub fn note_dropped(&self, group: &str, topic: &str, cause: &dyn std::fmt::Display) {
+        let dropped = self.room.dropped.fetch_add(1, Ordering::Relaxed) + 1;
+        if dropped.is_power_of_two() {
+            tracing::warn!(group, topic, %cause, dropped, "a consumer's commit is dropped");
+        }
+    }
+
+    /// The calls of [`note_dropped`](Self::note_dropped) since the start.
+    pub fn dropped(&self) -> u64 {
+        self.room.dropped.load(Ordering::Relaxed)
+    }
+
+    /// How much of its room the table takes, from 0 to 100. From 87 on, one client may get no more.
+    pub fn percent_taken(&self) -> u64 {
+        self.room.taken.load(Ordering::Relaxed) * 100 / LEN_MAX
+    }
+
     /// Adds entries for the queues if they are missing, at the expense of the client that asks for
     /// them. Call this before a client's request stores offsets.
     pub fn make_room(
@@ -151,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn one_client_cannot_fill_the_table_and_a_slave_gets_all_of_it() {
+    fn one_client_cannot_fill_the_table() {
         let table = ConsumerOffsets::new(1, Millis(0));
         let fill = |by: u8| {
             (0..).find(|number| {
@@ -169,14 +189,14 @@ mod tests {
                 full
             })
         };
-        assert!(fill(1) > Some(100));
+        assert!(fill(1) > Some(640_000 / 4096));
         assert!(fill(2) > Some(5), "others have room");
         assert!(table.make_room("g", "T", 0..8, || holder(3)).is_ok());
         // Entries that exist need no room.
         assert!(table.make_room("group-1-0", "wide", 0..4096, || holder(1)).is_ok());
         let error = table.make_room("more", "wide", 0..4096, || holder(1)).expect_err("full");
         assert!(error.to_string().contains(&LEN_MAX.to_string()), "{error}");
-        assert!(table.encode_for_slaves().len() <= ANSWER_LEN_MAX);
+        assert!(table.percent_taken() > 87);
 
         table.remove_topic("wide");
         assert!(table.make_room("more", "wide", 0..4096, || holder(1)).is_ok());

@@ -38,6 +38,8 @@ fn levels_are_read_as_java_reads_them() {
 #[test]
 fn a_message_is_delivered_at_its_time_and_not_before() {
     let mut test = with_topic();
+    let topics = &test.broker.tables.topics;
+    topics.set_known(topics.last_change());
     test.run_after(0);
     delay(&test, 2, "five seconds");
     assert_eq!(test.asked.wake.load(Ordering::SeqCst), test.now.plus(5_000).0);
@@ -139,7 +141,7 @@ fn what_a_group_has_not_agreed_on_is_delivered_again() {
         assert!(test.store.open_appends().is_some());
         drop(
             test.broker
-                .lead(term, crate::Succession::MayLackRecords, test.now)
+                .lead(term, crate::Succession::Clean, test.now)
                 .expect("nothing fails on this disk"),
         );
     };

@@ -22,6 +22,7 @@ impl RequestError {
             | E::SendQueue { .. }
             | E::PullQueue { .. }
             | E::CommitQueue { .. }
+            | E::OffsetOfLostMessage { .. }
             | E::PopTooMany { .. }
             | E::InvisibleTime { .. }
             | E::BlankTopic
@@ -154,7 +155,6 @@ impl RequestError {
             | E::BitSet(_)
             | E::Read(_)
             | E::Disk(_)
-            | E::EmptyQueues(_)
             | E::NoConsumer(_)
             | E::NoProducer(_)
             | E::ClientOffline { .. }

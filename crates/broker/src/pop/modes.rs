@@ -2,7 +2,6 @@
 //! `messageRequestMode.json`.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use skua_protocol::body::{DataVersion, MessageRequestModeConfig, MessageRequestModes};
 use skua_protocol::json;
@@ -18,19 +17,13 @@ pub struct Modes {
     modes: Mutex<MessageRequestModes>,
     /// Locked after `modes`.
     journal: Mutex<Journal>,
-    changes: AtomicU64,
     file: ConfigFile,
 }
 
 impl Modes {
     pub fn open(file: ConfigFile) -> Result<Self, LoadError> {
         let modes = file.load(json::from_trusted::<MessageRequestModes>)?.unwrap_or_default();
-        Ok(Self {
-            modes: Mutex::new(modes),
-            journal: Mutex::default(),
-            changes: AtomicU64::new(0),
-            file,
-        })
+        Ok(Self { modes: Mutex::new(modes), journal: Mutex::default(), file })
     }
 
     pub fn get(&self, topic: &str, group: &str) -> Option<MessageRequestModeConfig> {
@@ -45,13 +38,7 @@ impl Modes {
             let groups = modes.message_request_mode_map.entry(mode.topic.clone()).or_default();
             groups.insert(mode.consumer_group.clone(), mode);
         }
-        self.changes.fetch_add(1, Ordering::Relaxed);
         self.file.changed(|| self.encode())
-    }
-
-    /// A number that changes with every change of a mode.
-    pub fn changes(&self) -> u64 {
-        self.changes.load(Ordering::Relaxed)
     }
 
     /// Makes this table equal to the master's.

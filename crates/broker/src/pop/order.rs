@@ -455,9 +455,9 @@ impl Orders {
         table.changes != table.saved
     }
 
-    /// A number that changes with every change of an entry.
-    pub fn changes(&self) -> u64 {
-        lock(&self.table).changes
+    #[cfg(test)]
+    pub fn snapshot(&self) -> File {
+        lock(&self.table).copy()
     }
 
     /// Writes the file if anything has changed.
@@ -475,28 +475,6 @@ impl Orders {
         }
         lock(&self.table).saved = changes;
         Ok(())
-    }
-
-    /// All entries, for a slave.
-    pub fn snapshot(&self) -> File {
-        lock(&self.table).copy()
-    }
-
-    /// Makes this table equal to the master's.
-    pub fn copy_from_master(&self, masters: File) {
-        let mut table = lock(&self.table);
-        if table.copy() == masters {
-            return;
-        }
-        table.infos.clear();
-        table.releases.clear();
-        table.planned.clear();
-        for (key, queues) in masters.table {
-            for (queue, info) in queues {
-                table.set(&name(&key, queue), Some(info));
-            }
-        }
-        table.changes += 1;
     }
 }
 

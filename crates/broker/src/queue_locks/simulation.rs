@@ -148,7 +148,9 @@ impl World {
                 // not their times.
                 let holders = self.locks.snapshot();
                 self.locks = QueueLocks::default();
-                self.locks.copy_from_master(&holders);
+                for (name, client) in &holders {
+                    skua_protocol::sync::lock(&self.locks.0).set(name, Some(client));
+                }
                 self.locks.lead(Millis(self.now));
                 for (at, group) in GROUPS.into_iter().enumerate() {
                     for id in 0..QUEUES {

@@ -6,12 +6,11 @@ use skua_acl::{ACCESS_KEY, AclTable, AclTableError, PolicyType, Resource, User, 
 use skua_protocol::body::{AclInfo, UserInfo};
 use skua_protocol::request::{
     AuthCreateAcl, AuthCreateUser, AuthDeleteAcl, AuthDeleteUser, AuthGetAcl, AuthGetUser,
-    AuthListAcl, AuthListUser, AuthUpdateAcl, AuthUpdateUser, GetSealedUsers,
+    AuthListAcl, AuthListUser, AuthUpdateAcl, AuthUpdateUser,
 };
 use skua_protocol::{Command, json};
 
 use super::call::{Answer, Call};
-use crate::broker::Broker;
 use crate::error::RequestError;
 
 fn body<T: DeserializeOwned + Default>(request: &Command) -> Result<T, RequestError> {
@@ -22,27 +21,12 @@ fn named(name: Option<&str>) -> Result<&str, RequestError> {
     name.filter(|name| !name.is_empty()).ok_or(RequestError::BlankUser)
 }
 
-/// Whether this broker changes its users without its master. A broker that clients may take for the
-/// master does not, because the master would undo the change.
-pub(super) fn has_own_users(broker: &Broker) -> bool {
-    !broker.role.forwards_to_master()
-        || !broker.tables.users.are_shared()
-        || broker.runtime.follows_java()
-}
-
 fn change(
     call: &Call<'_>,
     change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
 ) -> Answer {
     let Call { broker, now, .. } = *call;
-    let is_master = broker.is_master();
-    // The master may refuse the change. An older version makes this slave copy the users again.
-    let is_provisional = !is_master && !has_own_users(broker);
-    broker.tables.users.change_by_request(is_master, now, |old| {
-        let mut new = change(old)?;
-        new.version = new.version.saturating_sub(i64::from(is_provisional));
-        Ok(new)
-    })?;
+    broker.tables.users.change_by_request(broker.is_master(), now, change)?;
     Ok(Command::success())
 }
 
@@ -52,15 +36,6 @@ fn may_come_twice(Call { broker, .. }: &Call<'_>) -> bool {
     let has_slaves = || broker.replicas.in_sync(broker.store.appended().0) > 0;
     broker.tables.users.are_shared()
         && (broker.replica_set.has_elections || !broker.is_master() || has_slaves())
-}
-
-/// All users and rules for a slave that has older ones (770040).
-pub fn sealed(call: &Call<'_>, request: Command) -> Answer {
-    let GetSealedUsers { version } = request.header()?;
-    let acl_table = call.broker.tables.users.acl_table().load();
-    let seal = call.broker.tables.users.seal().filter(|_| acl_table.version > version);
-    Ok(Command::success()
-        .with_body(seal.and_then(|seal| seal.close(&acl_table)).unwrap_or_default()))
 }
 
 pub fn create_user(call: &Call<'_>, request: Command) -> Answer {

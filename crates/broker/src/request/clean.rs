@@ -1,10 +1,11 @@
 //! Deletes unused files and queues (306, 316 and 329).
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
-use skua_protocol::Command;
 use skua_protocol::names::LMQ_PREFIX;
 use skua_protocol::service::Outcome;
+use skua_protocol::{Command, PhysicalOffset};
 
 use super::call::{Answer, Call, Served};
 use super::deletion;
@@ -31,10 +32,12 @@ pub fn unused_topics(call: &Call<'_>, _: Command) -> Served {
     let broker = call.broker;
     let mut topics: BTreeSet<_> =
         broker.store.queue_list()?.into_iter().map(|queue| queue.topic).collect();
-    let (is_master, known_until) = (broker.is_master(), broker.controlled.topics_known_until());
-    // A slave gets the messages of a new topic before the topic. Followers obey their leader alone.
+    let is_master = broker.is_master();
+    // A slave gets the messages of a new topic before the topic. A Skua master's log has deletions.
     let may_be_new = |topic: &str| {
-        broker.tables.are_logged() || broker.queues().has_messages_from(topic, known_until)
+        let known_until = broker.slave_state.topics_known_until.load(Ordering::SeqCst);
+        !broker.slave().follows_java()
+            || broker.queues().has_messages_from(topic, PhysicalOffset(known_until))
     };
     topics.retain(|topic| {
         !broker.tables.topics.contains(topic)
@@ -42,12 +45,12 @@ pub fn unused_topics(call: &Call<'_>, _: Command) -> Served {
             && !topic.starts_with(LMQ_PREFIX)
             && (is_master || !may_be_new(topic))
     });
-    if is_master && broker.deleter().has_elections() && !topics.is_empty() {
+    if is_master && !topics.is_empty() {
         return deletion::serve(broker, Deletion { topics, ..Deletion::default() }, call.now);
     }
     for topic in topics {
         tracing::info!(topic, "queues of an unused topic are deleted by request");
-        broker.queues().delete_queues(&topic)?;
+        broker.store.delete_topic(&topic)?;
     }
     Ok(Outcome::Reply(Command::success()))
 }

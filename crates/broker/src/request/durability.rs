@@ -1,6 +1,6 @@
 //! A successful answer promises three things, whichever handler gives it:
 //!
-//! - The records that the request stored are as safe as the configuration says (`SYNC_FLUSH`,
+//! - The records that the request stored, and its changes of tables, are as safe as the configuration says (`SYNC_FLUSH`,
 //!   `SYNC_MASTER`).
 //! - The name servers know the topics that the request made or used.
 //! - No other broker was the master when the request changed shared state.
@@ -13,20 +13,16 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use futures_util::future::{join, select};
-use skua_protocol::names::TABLES_TOPIC;
-use skua_protocol::record::NewRecord;
-use skua_protocol::request::QueryConsumerOffsetResponse;
 use skua_protocol::right::Right;
-use skua_protocol::service::{BoxFuture, ConnectionId, Outcome};
-use skua_protocol::{Command, PhysicalOffset, QueueId, ResponseCode, TopicQueue};
-use skua_store::{AppendError, Epoch, note_appends};
+use skua_protocol::service::{BoxFuture, Outcome};
+use skua_protocol::{Command, PhysicalOffset, ResponseCode};
+use skua_store::{Epoch, note_appends};
 
 use super::call::Call;
-use super::row::About::{ByTime, Committed, Last};
-use super::row::{Agrees, Row, Runs};
+use super::row::{Agrees, Row, Runs, Share};
 use crate::broker::Broker;
+use crate::broker::agreement::NotLogged;
 use crate::broker::durability::UnsafeAnswer;
-use crate::broker::lost_offsets::is_new;
 use crate::error::RequestError;
 use crate::replica_set::Quorum;
 use crate::topic_table::note_new_topics;
@@ -34,9 +30,6 @@ use crate::topic_table::note_new_topics;
 /// Longest wait of an answer until the name servers know its topics. Clients give up after 3
 /// seconds, and a name server that hangs must not fail the first send to a topic.
 const KNOWN_WITHIN_MS: i64 = 2_000;
-
-/// The queue of [`TABLES_TOPIC`] for the records of [`when_still_master`].
-const CONFIRMATIONS: QueueId = QueueId(2);
 
 /// The work of a request so far that its answer has to wait for.
 #[derive(Clone, Copy, Default)]
@@ -62,8 +55,16 @@ impl Done {
 struct RequestKind {
     late: UnsafeAnswer,
     is_one_way: bool,
-    /// This broker serves the request as the master, and the request may change state beside the log.
+    /// This broker serves the request as the master.
+    is_masters: bool,
+    /// It does, and the request may change shared state without a record of its own.
     changes_tables: bool,
+    /// The answer promises such a change.
+    promises_tables: bool,
+    /// Consumers need the request, also to make room on a full disk.
+    is_for_consumers: bool,
+    /// This thread may wait for the disk.
+    may_block: bool,
     /// Its purpose is such a change, even if it also appends records.
     is_of_tables: bool,
     replication: Replication,
@@ -87,6 +88,9 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     }
     let late = match call.code.right() {
         Right::Send(_) | Right::Reply(_) => UnsafeAnswer::Status,
+        _ if matches!(row.agrees, Agrees::Tables) && row.runs != Runs::Polls => {
+            UnsafeAnswer::Change { awaits_slave: row.share != Share::Vital }
+        }
         _ => UnsafeAnswer::Error,
     };
     let replication = match call.broker.replica_set.quorum {
@@ -96,11 +100,20 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     };
     let changes_tables =
         call.is_in_flight && row.is_fenced(&request) && !matches!(row.agrees, Agrees::Log);
+    let promises_tables = changes_tables
+        && match row.agrees {
+            Agrees::LogOr(is_of_tables) => is_of_tables(call.broker, &request),
+            agrees => agrees.is_of_tables(),
+        };
     let asked = RequestKind {
         late,
         replication,
+        is_masters: call.is_in_flight,
         changes_tables,
+        promises_tables,
+        is_for_consumers: row.runs != Runs::Blocking,
         is_of_tables: changes_tables && row.agrees.is_of_tables(),
+        may_block: false,
         is_one_way: request.is_one_way(),
     };
     run(call.broker, asked, Done::default(), || handle(call, row, request))
@@ -108,9 +121,7 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
 
 /// Runs the handler on the thread that its row names.
 fn handle(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
-    let asked = row.queue.filter(|queue| matches!(queue.about, Committed | Last | ByTime));
-    let asked = asked.and_then(|_| asked_offset(call.broker, &request));
-    let outcome = match row.runs {
+    match row.runs {
         Runs::Here | Runs::Polls | Runs::Reads => (row.handler)(call, request),
         Runs::Blocking => {
             let (broker, peer) = (call.broker.clone(), call.peer.clone());
@@ -121,10 +132,6 @@ fn handle(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
                 handler(call, request)
             }))
         }
-    };
-    match asked {
-        Some(queue) => remember_answer(call.broker, call.peer.id(), queue, outcome),
-        None => outcome,
     }
 }
 
@@ -143,7 +150,7 @@ fn run(
             let broker = broker.clone();
             Outcome::Later(Box::pin(async move {
                 let answer = poll_fn(|context| done.note(|| later.as_mut().poll(context))).await;
-                match when_true(&broker, asked, done, answer) {
+                match when_true(&broker, RequestKind { may_block: false, ..asked }, done, answer) {
                     Ok(answer) => answer,
                     Err(later) => later.await,
                 }
@@ -151,6 +158,7 @@ fn run(
         }
         Outcome::Blocking(work) => {
             let broker = broker.clone();
+            let asked = RequestKind { may_block: true, ..asked };
             Outcome::Blocking(Box::new(move || run(&broker, asked, done, work)))
         }
     }
@@ -160,7 +168,7 @@ fn run(
 fn when_true(
     broker: &Arc<Broker>,
     asked: RequestKind,
-    done: Done,
+    mut done: Done,
     answer: Command,
 ) -> Result<Command, BoxFuture<Command>> {
     let known = done.new_topics.then(|| topics_registered(broker));
@@ -168,6 +176,23 @@ fn when_true(
     // promises nothing.
     if asked.is_one_way || answer.code != ResponseCode::Success as i32 {
         return Ok(answer);
+    }
+    let has_records = done.end.is_some();
+    match log_tables(broker, asked, done) {
+        Ok(end) => done.end = done.end.max(end),
+        Err(cause) if cause.is_full() && asked.is_for_consumers => {}
+        Err(NotLogged::Append(cause)) => return Ok(RequestError::from(cause).answer()),
+        Err(NotLogged::Files(cause)) => return Ok(RequestError::from(cause).answer()),
+        Err(NotLogged::Lost) => return Ok(RequestError::NotAgreed.answer()),
+    }
+    // An operator's change outlives a power cut also with `ASYNC_FLUSH`, as RocketMQ's files do.
+    if asked.promises_tables
+        && asked.may_block
+        && !asked.is_for_consumers
+        && !matches!(asked.replication, Replication::Group)
+        && let Err(cause) = broker.store.flush_now()
+    {
+        return Ok(RequestError::from(cause).answer());
     }
     let durability = broker.durability();
     let safe: Result<_, BoxFuture<Command>> = match (done.end, asked.replication) {
@@ -177,17 +202,22 @@ fn when_true(
         {
             Ok(no_lease(broker))
         }
-        (None, Replication::SyncStateSet(epoch)) if asked.changes_tables => {
-            when_still_master(broker, epoch, answer)
+        // The sync-state set cannot confirm a record.
+        (None, Replication::SyncStateSet(_)) if asked.changes_tables => {
+            Err(when_controller_confirms(broker, answer))
         }
         (None, _) | (_, Replication::Group) => Ok(answer),
         (Some(end), Replication::Fixed) => {
             durability.when_safe(answer, end, durability.of_fixed_master(end, asked.late))
         }
         (Some(end), Replication::SyncStateSet(Some(epoch))) => {
-            let safe =
-                durability.when_safe(answer, end, durability.of_sync_state_set(epoch, asked.late));
-            if asked.is_of_tables && !broker.settings().store.all_ack_in_sync_state_set {
+            let mut safety = durability.of_sync_state_set(epoch, asked.late);
+            if !has_records && asked.is_for_consumers {
+                safety = safety.without_count_of_slaves();
+            }
+            let safe = durability.when_safe(answer, end, safety);
+            let is_of_tables = asked.is_of_tables || asked.changes_tables && !has_records;
+            if is_of_tables && !broker.settings().store.all_ack_in_sync_state_set {
                 let broker = broker.clone();
                 Err(Box::pin(
                     async move { when_controller_confirms(&broker, wait(safe).await).await },
@@ -213,31 +243,34 @@ pub(super) fn no_lease(broker: &Broker) -> Command {
     RequestError::NoLease(broker.settings().broker.controller_timeout_ms).answer()
 }
 
-/// Lets the sync-state set confirm an empty record. The lease is not enough, because an operator can
-/// have another member elected before its end. That member confirms nothing more. If the set cannot
-/// confirm a record, the controller is asked.
-fn when_still_master(
+/// Writes the table changes that an answer depends on to the log, and returns their end.
+fn log_tables(
     broker: &Broker,
-    epoch: Option<Epoch>,
-    answer: Command,
-) -> Result<Command, BoxFuture<Command>> {
-    if !broker.settings().store.all_ack_in_sync_state_set {
-        return Err(when_controller_confirms(broker, answer));
-    }
-    let now = broker.clock.now();
-    let record = NewRecord::own(TABLES_TOPIC, CONFIRMATIONS, broker.identity.store_host, now);
-    match (broker.store.append(&record, now), epoch) {
-        (Ok(receipt), Some(epoch)) => {
-            let durability = broker.durability();
-            let safety = durability.of_sync_state_set(epoch, UnsafeAnswer::Error);
-            durability.when_safe(answer, receipt.end, safety.without_count_of_slaves())
+    asked: RequestKind,
+    done: Done,
+) -> Result<Option<PhysicalOffset>, NotLogged> {
+    // The lease is not enough, because an operator can have another member elected before its end.
+    // That member confirms no further record.
+    let must_write = match asked.replication {
+        Replication::Group => return Ok(None),
+        Replication::Fixed => false,
+        Replication::SyncStateSet(_) => {
+            asked.changes_tables
+                && done.end.is_none()
+                && broker.runtime.has_lease()
+                && broker.settings().store.all_ack_in_sync_state_set
         }
-        // Consumers and operators must be able to make room.
-        (Err(AppendError::NoSpace(_) | AppendError::DiskFull(_)), Some(_)) => {
-            Err(when_controller_confirms(broker, answer))
-        }
-        _ => Ok(RequestError::NotAgreed.answer()),
+    };
+    // Messages and pops must not outlive their topic or their group.
+    let needs_definitions = asked.is_masters
+        && done.end.is_some()
+        && (done.new_topics
+            || !matches!(asked.late, UnsafeAnswer::Status) && broker.tables.has_config_changes());
+    if !(must_write || asked.promises_tables || needs_definitions) {
+        return Ok(None);
     }
+    let end = broker.agreement().log_for_answer(must_write)?;
+    Ok(Some(end).filter(|end| end.0 > 0))
 }
 
 fn when_controller_confirms(broker: &Broker, answer: Command) -> BoxFuture<Command> {
@@ -247,36 +280,6 @@ fn when_controller_confirms(broker: &Broker, answer: Command) -> BoxFuture<Comma
     }
     let is_master = broker.runtime.confirm_master();
     Box::pin(async { if is_master.await { answer } else { RequestError::NotAgreed.answer() } })
-}
-
-/// The queue whose offset a client asks for; `None` if that does not matter.
-fn asked_offset(broker: &Broker, request: &Command) -> Option<TopicQueue<String, i32>> {
-    broker.tables.old_offsets.log_end()?;
-    let queue = request.fields.get("queueId")?.parse().ok()?;
-    Some(TopicQueue { topic: request.fields.get("topic")?.to_owned(), queue })
-}
-
-/// Remembers the offset in the answer for this connection, if it is from after the loss.
-fn remember_answer(
-    broker: &Arc<Broker>,
-    connection: ConnectionId,
-    TopicQueue { topic, queue }: TopicQueue<String, i32>,
-    outcome: Outcome,
-) -> Outcome {
-    let Some(log_end) = broker.tables.old_offsets.log_end() else { return outcome };
-    let broker = broker.clone();
-    outcome.inspect(move |answer: &Command| {
-        if answer.code != ResponseCode::Success as i32 {
-            return;
-        }
-        // Three answers have this field, with the same meaning.
-        let Ok(QueryConsumerOffsetResponse { offset }) = answer.header() else { return };
-        if let Some(id) = broker.queues().find(&topic, queue)
-            && is_new(&broker.store, &topic, id, offset, log_end)
-        {
-            broker.tables.old_offsets.remember(connection, &topic, queue, offset);
-        }
-    })
 }
 
 /// Registers all topics. The future ends when the name servers know them, or after

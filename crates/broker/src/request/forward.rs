@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures_util::future::select;
 use skua_acl::forwarded;
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
+use skua_protocol::{Command, Millis, RequestCode};
 
 use super::call::Call;
 use super::offset;
@@ -63,27 +63,6 @@ pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
             (None, None) => RequestError::NoMaster.answer(),
         }
     }))
-}
-
-/// Forwards a request after it has succeeded `here`. The client gets the master's answer.
-pub(super) fn after(call: &Call<'_>, request: Command, here: Outcome) -> Outcome {
-    match here {
-        Outcome::Reply(answer) if answer.code == ResponseCode::Success as i32 => {
-            serve(call, request)
-        }
-        Outcome::Blocking(work) => {
-            let (broker, peer) = (call.broker.clone(), call.peer.clone());
-            let Call { code, now, is_in_flight, .. } = *call;
-            Outcome::Blocking(Box::new(move || {
-                after(
-                    &Call { broker: &broker, peer: &peer, code, now, is_in_flight },
-                    request,
-                    work(),
-                )
-            }))
-        }
-        refused => refused,
-    }
 }
 
 /// Returns `None` if there is no master.

@@ -9,14 +9,12 @@ use skua_protocol::request::{
     ResetMasterFlushOffset, TakeOver,
 };
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
+use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, TopicQueue, json};
 use skua_store::Fetched;
 
 use super::call::{Answer, Call, Served, reply};
 use crate::broker::Broker;
 use crate::broker::controlled::{IS_LEARNER, IS_SKUA, LACKS_SPACE};
-use crate::broker::queue_state::{self, ONLY_DELETIONS};
-use crate::broker::replication::ENDED_QUEUES;
 use crate::error::RequestError;
 
 /// Answers a slave with this master's address. If the request has an address, this slave notes it as
@@ -200,27 +198,16 @@ pub fn reset_flushed(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success())
 }
 
-/// The state of ordered pops, and the clients that hold queue locks. A slave can also ask for the
-/// queues whose messages have all expired; the broker then looks at every queue.
-pub fn queue_state_for_slave(call: &Call<'_>, request: Command) -> Outcome {
-    let broker = call.broker;
-    let answer = |broker: &Broker, with_ended| -> Answer {
-        let body =
-            queue_state::encode(&broker.tables, &broker.deleted_topics, &broker.store, with_ended)?;
-        Ok(Command::success().with_body(body))
-    };
-    if request.fields.get(ONLY_DELETIONS).is_some() {
-        let body = queue_state::encode_deletions(
-            &broker.tables,
-            &broker.deleted_topics,
-            broker.clock.now(),
-        );
-        return reply(Ok(Command::success().with_body(body)));
+/// The queues whose messages have all expired, as triples of topic, queue id and next offset. A new
+/// slave's log has no message that says where they go on. Looks at every queue.
+pub fn ended_queues(call: &Call<'_>, _: Command) -> Answer {
+    let (store, mut ended) = (&call.broker.store, Vec::new());
+    let min = store.min_physical_offset();
+    for TopicQueue { topic, queue } in store.queue_list()? {
+        let next = store.ended_queue(&topic, queue, min)?.map(|ended| ended.next.0);
+        ended.extend(next.map(|next| (topic, queue.0, next)));
     }
-    if request.fields.get(ENDED_QUEUES).is_none() {
-        return reply(answer(broker, false));
-    }
-    call.blocking(move |broker| answer(broker, true))
+    Ok(Command::success().with_body(json::to_vec(&ended)))
 }
 
 /// Sends bytes of the log to a broker or a tool that heals a damaged copy.

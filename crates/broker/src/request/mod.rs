@@ -11,7 +11,6 @@ mod call;
 mod clean;
 mod client;
 mod config;
-mod copied;
 mod deletion;
 mod durability;
 #[cfg(test)]
@@ -47,12 +46,15 @@ use std::sync::Arc;
 
 use skua_acl::forwarded;
 use skua_protocol::command::VERSION_WITHOUT_GO_AWAY;
+use skua_protocol::right::Right;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
-use skua_protocol::{Command, Millis, RequestCode};
+use skua_protocol::{Command, Millis, RequestCode, sync};
 
 use crate::broker::Broker;
 use crate::error::RequestError;
+use crate::replica_set::Quorum;
 use crate::role::Role;
+use crate::tables::{SET_BACK_AT, TABLES_AT};
 use call::{Call, reply};
 use row::{About, Agrees, Row, ServedBy, Share};
 
@@ -78,7 +80,6 @@ impl Service for Broker {
     fn closed(&self, peer: ConnectionId, now: Millis) {
         self.waiting.closed(peer);
         self.limits.closed(peer);
-        self.tables.old_offsets.closed(peer);
         // Java: when a connection ends, all its groups are notified, whatever their own setting.
         self.consumers.closed(peer, |_| self.settings.notifies_clients());
         self.clients().expire_filters(now);
@@ -104,46 +105,40 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
     if is_fenced && broker.lacks_lease() {
         return Outcome::Reply(durability::no_lease(broker));
     }
-    let is_masters = match row.served_by {
-        ServedBy::Master => true,
-        ServedBy::EachReplica if !auth::has_own_users(broker) => is_fenced,
-        _ => is_fenced && broker.replica_set.has_elections,
-    };
     let call = &Call { broker, peer, code, now, is_in_flight: false };
-    let are_logged = broker.tables.are_logged();
     if row.served_by == ServedBy::EachReplica && matches!(broker.role(), Role::Slave(_)) {
-        return if auth::has_own_users(broker) && !forwarded::is_forwarded(&request) {
-            run(call, &row, request)
-        } else if are_logged || forwarded::is_forwarded(&request) {
-            forward::serve(call, request)
-        } else {
-            // The master may fail before this slave has copied the change.
-            forward::after(call, request.clone(), run(call, &row, request))
-        };
+        let is_own = has_own_copy(broker, code) && !forwarded::is_forwarded(&request);
+        return if is_own { run(call, &row, request) } else { forward::serve(call, request) };
     }
-    // One-way commits promise nothing, so a follower accepts them and passes them to the leader
-    // later.
-    let is_leaders = are_logged && row.agrees.is_of_tables() && !request.is_one_way();
+    // One-way commits promise nothing, so a slave accepts them and passes them to the master later.
+    let is_masters = matches!(row.served_by, ServedBy::Master | ServedBy::EachReplica)
+        || is_fenced && broker.replica_set.has_elections
+        || row.agrees.is_of_tables() && !request.is_one_way();
     match row.agrees {
-        _ if is_masters || is_leaders => serve_as_master(call, &row, request),
+        _ if is_masters => serve_as_master(call, &row, request),
         // This broker has lost messages. Slaves must not copy its tables.
         Agrees::CopiedTable if broker.role.is_incomplete() => reply(Err(RequestError::NoMaster)),
-        Agrees::CopiedTable => copied::serve(call, &row, request),
-        _ if asks_old_queue(broker, &row, &request) => forward::serve(call, request),
+        _ if asks_old_queue(broker, &row) => forward::serve(call, request),
         _ => run(call, &row, request),
     }
 }
 
+/// Whether this slave makes a change itself, because it will not get it from its master's log.
+fn has_own_copy(broker: &Broker, code: RequestCode) -> bool {
+    let is_users = matches!(code.right(), Right::Users(_));
+    let is_java = match broker.replica_set.has_elections {
+        true => is_users && broker.slave().follows_java(),
+        false => broker.tables.may_follow_java(),
+    };
+    is_java || is_users && !broker.tables.users.are_shared()
+}
+
 /// Whether a follower is asked for an offset of a queue that may belong to a deleted topic.
-fn asks_old_queue(broker: &Broker, row: &Row, request: &Command) -> bool {
+fn asks_old_queue(broker: &Broker, row: &Row) -> bool {
     row.queue.is_some_and(|queue| {
         matches!(queue.about, About::First | About::Last | About::ByTime)
-            && broker.tables.are_logged()
             && broker.role.forwards_to_master()
-            && request
-                .fields
-                .get(queue.topic)
-                .is_some_and(|topic| broker.slave().has_old_queues(topic))
+            && broker.slave().has_old_queues()
     })
 }
 
@@ -151,7 +146,6 @@ fn asks_old_queue(broker: &Broker, row: &Row, request: &Command) -> bool {
 /// request is done.
 fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
     let broker = call.broker;
-    let are_logged = broker.tables.are_logged();
     let leads = || {
         let agreement = broker.agreement();
         if row.agrees.is_of_tables() {
@@ -161,13 +155,16 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
         }
     };
     match broker.role.begin_request() {
-        Some(in_flight) if !are_logged || request.is_one_way() || leads() => {
+        Some(in_flight) if request.is_one_way() || leads() => {
             let call = &Call { is_in_flight: true, ..*call };
-            let outcome = if are_logged {
-                raft_durability::serve(call, row, request)
-            } else {
-                run(call, row, request)
+            let is_forwarded = row.agrees.is_of_tables() && forwarded::is_forwarded(&request);
+            let mut outcome = match broker.replica_set.quorum {
+                Quorum::Majority => raft_durability::serve(call, row, request),
+                Quorum::Slaves | Quorum::SyncStateSet => run(call, row, request),
             };
+            if is_forwarded {
+                outcome = with_position(broker.clone(), row, outcome);
+            }
             match outcome {
                 Outcome::Blocking(work) => {
                     let kept = in_flight.keep(&broker.role);
@@ -186,6 +183,21 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
         }
         _ => run(call, row, request),
     }
+}
+
+/// Tells the replica that has forwarded a request how many records it needs for this answer.
+fn with_position(broker: Arc<Broker>, row: &Row, outcome: Outcome) -> Outcome {
+    let is_change = row.served_by == ServedBy::EachReplica;
+    if !is_change && !matches!(row.agrees, Agrees::TableEntries) {
+        return outcome;
+    }
+    outcome.map(move |mut answer| {
+        let log = sync::lock(&broker.tables.log);
+        let (field, at) =
+            if is_change { (TABLES_AT, log.next()) } else { (SET_BACK_AT, log.set_back_at()) };
+        answer.fields.push(field, at.to_string());
+        answer
+    })
 }
 
 /// Serves a request here or, if its topic is static, on the broker that has the queue.

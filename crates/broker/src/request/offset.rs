@@ -1,7 +1,6 @@
 //! Offsets of queues and groups (14, 15, 29 to 32, 43, 45, 222, 308 and 314).
 
 use std::collections::HashSet;
-use std::sync::Arc;
 
 use skua_protocol::body::{CorrectionOffsets, MessageQueue, ResetOffsets};
 use skua_protocol::request::{
@@ -10,18 +9,19 @@ use skua_protocol::request::{
     QueryConsumerOffset, QueryConsumerOffsetResponse, QueryCorrectionOffset,
     SearchOffsetByTimestamp, SearchOffsetByTimestampResponse, UpdateConsumerOffset,
 };
-use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, ResponseCode, json};
 use skua_store::Boundary;
 
-use super::bounds::{max_of, min_of, offset_at};
+use super::bounds::{min_of, offset_at, readable, readable_max_of};
 use super::call::{Answer, Call, Served, reply};
 use super::{starts, to_client};
 use crate::broker::Broker;
+use crate::consumer_offsets::ANSWER_LEN_MAX;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::lite;
 use crate::pop::resume::Mark;
+use crate::replica_set::Quorum;
 
 /// A group's offset. For a group without one, [`starts`] finds the start, or the client decides.
 pub fn query(call: &Call<'_>, request: Command) -> Served {
@@ -33,7 +33,7 @@ pub fn query(call: &Call<'_>, request: Command) -> Served {
     let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
     broker.tables.offsets.log_committed(key);
     Ok(match broker.tables.offsets.committed(key) {
-        Some(offset) if offset >= 0 => reply(found(offset)),
+        Some(offset) if offset >= 0 => reply(found(readable(broker, &topic, queue_id, offset))),
         _ if set_zero_if_not_found == Some(false) => reply(Err(RequestError::OffsetUnknown)),
         _ => call.blocking(move |broker| {
             let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
@@ -57,28 +57,20 @@ pub fn known_here(broker: &Broker, request: &Command) -> Command {
     answer.unwrap_or_else(|error| error.answer())
 }
 
-/// Commits a group's offset. An offset that goes back is saved before the answer. Otherwise a crash
-/// would bring the larger offset back, and the group would skip messages that it wants again.
-pub fn update(call: &Call<'_>, request: Command) -> Outcome {
-    let Call { broker, peer, now, .. } = *call;
-    match commit(broker, peer, &request, now) {
-        Ok((answer, true)) if !request.is_one_way() && !broker.tables.are_logged() => call
-            .blocking(move |broker| {
-                broker.tables.save_offsets(&broker.store)?;
-                Ok(answer)
-            }),
-        done => reply(done.map(|(answer, _)| answer)),
-    }
+/// Commits a group's offset. An offset that goes back is flushed before the answer, like a reset.
+/// Otherwise a power cut could bring the larger offset back, and the group would skip messages.
+pub fn update(call: &Call<'_>, request: Command) -> Served {
+    let header: UpdateConsumerOffset = request.header()?;
+    let (group, topic) = (header.consumer_group.clone(), header.topic.clone());
+    commit(call, &request, header).inspect_err(|cause| {
+        if request.is_one_way() {
+            call.broker.tables.offsets.note_dropped(&group, &topic, cause);
+        }
+    })
 }
 
-/// Returns the answer, and whether the offset goes back.
-fn commit(
-    broker: &Broker,
-    peer: &Arc<dyn Peer>,
-    request: &Command,
-    now: Millis,
-) -> Result<(Command, bool), RequestError> {
-    let header: UpdateConsumerOffset = request.header()?;
+fn commit(call: &Call<'_>, request: &Command, header: UpdateConsumerOffset) -> Served {
+    let Call { broker, peer, now, .. } = *call;
     let UpdateConsumerOffset { consumer_group, topic, queue_id, commit_offset } = header;
     if !broker.tables.groups.contains(&consumer_group) {
         return Err(RequestError::NoGroupToCommit(consumer_group.to_string()));
@@ -91,41 +83,44 @@ fn commit(
     };
     let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue };
     if broker.tables.offsets.is_reset(key.into()) {
-        return Ok((Command::success().with_remark("Offset has been previously reset"), false));
+        return Ok(reply(Ok(Command::success().with_remark("Offset has been previously reset"))));
     }
-    if broker.lost_offsets().is_old_commit(peer.id(), key, commit_offset, now) {
-        let remark = "The offset is of a message that was lost in a crash, so it is ignored";
-        return Ok((Command::success().with_remark(remark), false));
+    let read = request.fields.get(crate::tables::TABLES_AT).and_then(|at| at.parse().ok());
+    if read.is_some_and(|read| broker.agreement().offsets_set_back_since(read)) {
+        return Err(RequestError::Other("the offset was set back meanwhile".to_owned()));
     }
-    let commit_offset = broker.lost_offsets().safe_commit(peer.id(), key, commit_offset, now);
+    if let Some(end) =
+        broker.loss_guard().paused_end(&topic, queue).filter(|end| commit_offset > *end)
+    {
+        return Err(RequestError::OffsetOfLostMessage { offset: commit_offset, end });
+    }
     let queues = std::iter::once(queue_id);
     broker.tables.offsets.make_room(&consumer_group, &topic, queues, || peer.holder())?;
     let before = broker.tables.offsets.committed(key.into());
+    let mut goes_back = call.is_in_flight && !request.is_one_way();
     // A slave sends an offset that was committed there while the master was away.
-    if request.fields.get(crate::broker::table_copy::ONLY_FORWARD).is_some() {
-        let read = request.fields.get(crate::tables::TABLES_AT).and_then(|at| at.parse().ok());
-        if read.is_some_and(|read| broker.agreement().offsets_set_back_since(read)) {
-            return Err(RequestError::Other("the offset was set back meanwhile".to_owned()));
-        }
-        // The slave may have messages that this master lost in a power cut.
-        let commit_offset = if broker.tables.are_logged() {
-            commit_offset
-        } else {
-            commit_offset.min(max_of(broker, &topic, queue_id))
-        };
-        let offsets = &broker.tables.offsets;
-        offsets.commit_forward(key.into(), commit_offset, now);
+    if request.fields.get(crate::tables::ONLY_FORWARD).is_some() {
+        broker.tables.offsets.commit_forward(key.into(), commit_offset, now);
+        goes_back = false;
     } else {
+        goes_back &= before.is_some_and(|before| commit_offset < before);
         broker.tables.offsets.commit(key.into(), commit_offset, now);
     }
     broker.scheduler().wake_to_save_offsets(now);
-    Ok((Command::success(), before.is_some_and(|before| commit_offset < before)))
+    if !goes_back || broker.replica_set.quorum == Quorum::Majority {
+        return Ok(reply(Ok(Command::success())));
+    }
+    Ok(call.blocking(move |broker| {
+        broker.agreement().log_tables(now);
+        broker.store.flush_now()?;
+        Ok(Command::success())
+    }))
 }
 
 pub fn max(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetMaxOffset = request.header()?;
-    let offset = max_of(broker, &header.topic, header.queue_id);
+    let offset = readable_max_of(broker, &header.topic, header.queue_id);
     Ok(Command::success().with_header(&GetMaxOffsetResponse { offset }))
 }
 
@@ -160,8 +155,15 @@ pub fn earliest_time(call: &Call<'_>, request: Command) -> Answer {
 
 /// The content of `consumerOffset.json`, for a slave.
 pub fn all(call: &Call<'_>, _: Command) -> Answer {
-    let offsets = &call.broker.tables.offsets;
-    Ok(Command::success().with_body(offsets.encode_for_slaves()))
+    let body = call.broker.tables.offsets.encode_for_slaves();
+    if body.len() > ANSWER_LEN_MAX {
+        return Err(RequestError::Other(format!(
+            "the offsets of all groups take {} bytes, and an answer can have {ANSWER_LEN_MAX}; ask \
+             for single groups, and use Skua as slave, because it does not need this request",
+            body.len()
+        )));
+    }
+    Ok(Command::success().with_body(body))
 }
 
 /// The content of `delayOffset.json`, for a slave.
@@ -195,11 +197,11 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
     }
     let by_time = |queue: i32| match header.timestamp {
         time @ 0.. => offset_at(broker, topic, queue, Millis(time), Boundary::Lower),
-        _ => max_of(broker, topic, queue),
+        _ => readable_max_of(broker, topic, queue),
     };
     let targets: Vec<(i32, i64)> = match (header.queue_id, header.offset) {
         (Some(queue @ 0..), Some(offset)) if offset != -1 => {
-            let (min, max) = (min_of(broker, topic, queue), max_of(broker, topic, queue));
+            let (min, max) = (min_of(broker, topic, queue), readable_max_of(broker, topic, queue));
             if offset < min || offset > max + 1 {
                 let text =
                     format!("Target offset {offset} not in consume queue range [{min}-{max}]");
@@ -231,9 +233,6 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
         let queue = MessageQueue { broker_name, queue_id, topic: topic.to_owned() };
         body.offset_table.insert(queue, offset);
     }
-    // Save at once. After a crash, the group would otherwise go on after the messages that it got
-    // before.
-    broker.tables.save_offsets(&broker.store)?;
     broker.pops().mark_pops(Mark { topic, group: Some(group), queue: marked }, now)?;
     drop(guards);
     Ok(Command::success().with_body(body.to_json()))

@@ -5,23 +5,24 @@ pub mod filter;
 use std::sync::Arc;
 
 use skua_config::Settings;
-use skua_protocol::body::{ConsumeType, EXPRESSION_TAG, PERM_READ, SubscriptionGroupConfig};
+use skua_protocol::body::{
+    ConsumeType, EXPRESSION_TAG, MessageModel, PERM_READ, SubscriptionGroupConfig,
+};
 use skua_protocol::names::{self, MASTER_ID};
 use skua_protocol::record::Record;
 use skua_protocol::request::{
     PULL_COMMIT_OFFSET, PULL_SUBSCRIPTION, PULL_SUSPEND, PullMessage, PullMessageResponse,
 };
-use skua_protocol::service::{ConnectionId, Outcome, Peer};
+use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId, RequestCode, ResponseCode};
 use skua_store::{Entry, MoreFilters, Read, ReadLimits, ReadStatus, is_lmq};
 
-use super::bounds::{max_of, min_of};
+use super::bounds::{max_of, min_of, readable_max_of};
 use super::call::Call;
 use super::retries::RetryUser;
 use crate::broker::Broker;
 use crate::client::sender;
-use crate::consumer_offsets::Pulled;
 use crate::error::RequestError;
 use crate::filter::{Filter, SubscriptionLength};
 use crate::group_queue::GroupQueue;
@@ -41,7 +42,6 @@ struct Pull {
     max_messages: u32,
     /// When the request arrived.
     began: Millis,
-    by: ConnectionId,
     /// The offset to commit with the first attempt.
     commit: Option<i64>,
     /// How long to wait for a message; `None`: answer at once.
@@ -102,8 +102,8 @@ fn start(
         return refuse(&RequestError::LimitedPull(exceeded));
     }
     let is_long = !may_block && is_long(broker, &pull);
-    if broker.slave().has_old_queues(&pull.topic.config.topic_name) {
-        return nothing_yet(broker, &pull, now);
+    if broker.slave().has_old_queues() {
+        return nothing_yet(broker, &pull, OLD_QUEUES_MS, now);
     }
     let found = match may_block {
         true => Some(read(broker, &pull)),
@@ -252,7 +252,6 @@ fn check(
         queue,
         from: header.queue_offset,
         began: now,
-        by: peer.id(),
         retry_user: None,
         max_messages: u32::try_from(header.max_msg_nums).unwrap_or(0).max(1),
         commit: (header.sys_flag & PULL_COMMIT_OFFSET != 0).then_some(header.commit_offset),
@@ -303,50 +302,91 @@ fn first_attempt(
     if let Some(offset) = broker.tables.offsets.take_reset(key) {
         return Outcome::Reply(sent_to(broker, &pull, (offset, ReadStatus::OffsetReset), now));
     }
-    if broker.lost_offsets().may_learn_of_loss(pull.by, pull.group_queue()) {
-        return nothing_yet(broker, &pull, now);
-    }
-    let waits = pull.suspend_ms.is_some();
-    let back = broker.lost_offsets().old_offset_of_pull(
-        pull.by,
-        pull.group_queue(),
-        pull.from,
-        pull.commit,
-        waits,
-    );
-    if let Some(back) = back {
-        let answer = sent_to(broker, &pull, back, now);
-        if !broker.tables.sent_back.is_changed() {
-            return Outcome::Reply(answer);
-        }
-        // Save first, because the consumer's next pulls no longer show its old offset.
-        let broker = broker.clone();
-        return Outcome::Blocking(Box::new(move || {
-            broker.tables.sent_back.save();
-            Outcome::Reply(answer)
-        }));
+    if let Some(back) = way_back(broker, &pull) {
+        return Outcome::Reply(sent_to(broker, &pull, back, now));
     }
     // Consumers may pull from light queues that do not exist. Offsets there would only cost memory.
     let exists = read.max_offset > 0 || !is_lmq(topic);
     let queues = std::iter::once(queue);
-    let has_room =
-        exists && broker.tables.offsets.make_room(group, topic, queues, || peer.holder()).is_ok();
+    let room =
+        exists.then(|| broker.tables.offsets.make_room(group, topic, queues, || peer.holder()));
+    if let (Some(Err(full)), Some(_)) = (&room, pull.commit) {
+        broker.tables.offsets.note_dropped(group, topic, full);
+    }
     let is_ahead = pull.from > read.max_offset;
-    let answer = answer_of(broker, &pull, read, now);
+    let guard = broker.loss_guard();
     if let Some(offset) = pull.commit.take()
-        && has_room
-        && !broker.lost_offsets().is_behind(topic, pull.queue, offset)
+        && room == Some(Ok(()))
+        && !guard.is_behind(topic, pull.queue, offset)
+        && guard.paused_end(topic, pull.queue).is_none_or(|end| offset <= end)
     {
-        let offset = broker.lost_offsets().safe_commit(pull.by, pull.group_queue(), offset, now);
         broker.tables.offsets.commit(key, offset, now);
         broker.scheduler().wake_to_save_offsets(now);
     }
+    let Some(read) = without_held(broker, &pull, read) else {
+        let is_paused = broker.tables.pause.log_end().is_some();
+        return nothing_yet(broker, &pull, if is_paused { PAUSED_MS } else { UNREAD_MS }, now);
+    };
+    let answer = answer_of(broker, &pull, read, now);
     match pull.suspend_ms {
         Some(suspend_ms) if answer.code == ResponseCode::PullNotFound as i32 => {
             park(broker, peer, pull, broker.clock.monotonic(now).plus(suspend_ms.max(0)), is_ahead)
         }
         _ => Outcome::Reply(answer),
     }
+}
+
+/// If the pull asks for an offset from before a loss, returns where the consumer must go back to, and
+/// the status for the answer.
+fn way_back(broker: &Broker, pull: &Pull) -> Option<(i64, ReadStatus)> {
+    let GroupQueue { topic, group, queue } = pull.group_queue();
+    let end = broker.loss_guard().paused_end(topic, queue).filter(|end| pull.from > *end)?;
+    let (is_broadcast, is_push) = broker.consumers.get(group).map_or((false, false), |it| {
+        let is_broadcast = it.message_model == MessageModel::Broadcasting;
+        (is_broadcast, !is_broadcast && it.consume_type == ConsumeType::Passively)
+    });
+    let committed = broker.tables.offsets.committed(pull.group_queue().into());
+    let consumed = pull.commit.max(committed.filter(|_| !is_broadcast));
+    // A push consumer whose offset is moved drops the messages that it has not consumed yet.
+    let first = || min_of(broker, topic, queue.0 as i32);
+    let (next, how) = match consumed.or_else(|| is_push.then(first)) {
+        Some(consumed) => (consumed.clamp(0, end), ReadStatus::OffsetReset),
+        // The consumer's progress is unknown, so the answer must not make it drop messages.
+        None if pull.suspend_ms.is_some() => (end, ReadStatus::NoMatchedMessage),
+        None => (end, ReadStatus::OffsetReset),
+    };
+    tracing::warn!(
+        group,
+        topic,
+        queue = queue.0,
+        offset = pull.from,
+        next,
+        "a consumer comes back with an offset of a message that was lost; it goes on at an earlier offset"
+    );
+    Some((next, how))
+}
+
+/// Removes the messages that consumers must not pull yet. `None` if the pull begins with those.
+fn without_held(broker: &Broker, pull: &Pull, mut read: Read) -> Option<Read> {
+    let guard = broker.loss_guard();
+    let Some(held_from) = guard.held_from() else { return Some(read) };
+    let end = guard.end_at(&pull.topic.config.topic_name, pull.queue, held_from)?.0 as i64;
+    if read.next_offset.min(read.max_offset) <= end {
+        read.max_offset = read.max_offset.min(end);
+        return Some(read);
+    }
+    if pull.from >= end {
+        return None;
+    }
+    let (mut len, mut count) = (0, 0);
+    while let Ok(record) = Record::parse_with(&read.body[len..], false)
+        && (record.physical_offset() as u64) < held_from.0
+    {
+        (len, count) = (len + record.size(), count + 1);
+    }
+    read.body.truncate(len);
+    let status = if count > 0 { ReadStatus::Found } else { ReadStatus::NoMatchedMessage };
+    Some(Read { status, next_offset: end, max_offset: end, count, ..read })
 }
 
 /// `is_ahead`: the pull starts after the end of this broker's queue.
@@ -392,7 +432,10 @@ fn park(
             _ if is_ahead => nothing(&broker, &pull, broker.clock.now()),
             // The message that woke the pull is new, so it is still in memory.
             Woken::Arrival | Woken::Timeout | Woken::Shutdown => {
-                answer_of(&broker, &pull, read(&broker, &pull), broker.clock.now())
+                match without_held(&broker, &pull, read(&broker, &pull)) {
+                    Some(read) => answer_of(&broker, &pull, read, broker.clock.now()),
+                    None => nothing(&broker, &pull, broker.clock.now()),
+                }
             }
         }
     }))
@@ -400,6 +443,9 @@ fn park(
 
 /// How long a consumer waits before it asks a slave again whose queues are too old.
 const OLD_QUEUES_MS: i64 = 200;
+/// The same during a pause after a loss, and while a replica applies a record of tables.
+const PAUSED_MS: i64 = 500;
+const UNREAD_MS: i64 = 10;
 
 /// Tells the consumer that there is no new message, and sends it to the master if there is one.
 fn nothing(broker: &Broker, pull: &Pull, now: Millis) -> Command {
@@ -412,18 +458,17 @@ fn nothing(broker: &Broker, pull: &Pull, now: Millis) -> Command {
         count: 0,
         bytes: 0,
         is_far_behind: false,
-        is_accepted: false,
     };
     answer(broker, pull, &nothing, now)
 }
 
 /// Like [`nothing`], after a pause.
-fn nothing_yet(broker: &Broker, pull: &Pull, now: Millis) -> Outcome {
+fn nothing_yet(broker: &Broker, pull: &Pull, pause_ms: i64, now: Millis) -> Outcome {
     let answer = nothing(broker, pull, now);
     if answer.code != ResponseCode::PullNotFound as i32 || pull.suspend_ms.is_none() {
         return Outcome::Reply(answer);
     }
-    let sleep = broker.clock.sleep(OLD_QUEUES_MS);
+    let sleep = broker.clock.sleep(pause_ms.min(pull.suspend_ms.unwrap_or(0)));
     Outcome::Later(Box::pin(async move {
         sleep.await;
         answer
@@ -439,11 +484,10 @@ fn sent_to(broker: &Broker, pull: &Pull, (offset, how): (i64, ReadStatus), now: 
         status: how.name(),
         next_offset: offset,
         min_offset: min_of(broker, topic, queue),
-        max_offset: max_of(broker, topic, queue),
+        max_offset: readable_max_of(broker, topic, queue),
         count: 0,
         bytes: 0,
         is_far_behind: false,
-        is_accepted: false,
     };
     answer(broker, pull, &moved, now)
 }
@@ -504,7 +548,6 @@ fn answer_of(broker: &Broker, pull: &Pull, read: Read, now: Millis) -> Command {
         count: read.count,
         bytes: read.body.len() as u64,
         is_far_behind: read.suggest_slave,
-        is_accepted: !is_ahead,
     };
     answer(broker, pull, &found, now).with_body(read.body)
 }
@@ -519,17 +562,13 @@ struct Found {
     count: u32,
     bytes: u64,
     is_far_behind: bool,
-    /// False if the consumer's offset must be checked again at its next pull.
-    is_accepted: bool,
 }
 
 fn answer(broker: &Broker, pull: &Pull, found: &Found, now: Millis) -> Command {
     let group = &*pull.group;
     let topic = &pull.topic.config;
     let queue = pull.queue.0 as i32;
-    let by = (found.is_accepted && found.code != ResponseCode::PullOffsetMoved).then_some(pull.by);
-    let noted = Pulled { queue, next: found.next_offset, by };
-    broker.tables.offsets.note_pull(&group.group_name, &topic.topic_name, noted);
+    broker.tables.offsets.note_pull(pull.group_queue().into(), found.next_offset);
     broker.counters.get(found.count, now);
     if found.count > 0 {
         let got = Traffic { queue, messages: u64::from(found.count), bytes: found.bytes };

@@ -6,20 +6,18 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::future::{Either, select};
-use skua_acl::forwarded;
 use skua_protocol::body::LockBatch;
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, ResponseCode, sync};
+use skua_protocol::{Command, ResponseCode};
 use skua_store::Epoch;
 
 use super::call::Call;
-use super::row::{Agrees, Row, ServedBy};
+use super::row::{Agrees, Row};
 use super::{forward, lock, run};
 use crate::broker::Broker;
 use crate::broker::agreement::{TableAnswer, WAIT_MS};
 use crate::broker::durability::Safety;
 use crate::error::RequestError;
-use crate::tables::{SET_BACK_AT, TABLES_AT};
 
 /// The promise of an answer. The group must agree before the client gets it.
 #[derive(Debug, PartialEq)]
@@ -67,25 +65,7 @@ pub(super) fn serve(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
         };
     };
     let promised = Promised::of(broker, row.agrees, &request);
-    let is_forwarded = forwarded::is_forwarded(&request);
-    let mut outcome = run(call, row, request);
-    if is_forwarded && promised == Promised::TableEntries {
-        let broker = broker.clone();
-        outcome = outcome.map(move |mut answer| {
-            let at = sync::lock(&broker.tables.log).set_back_at();
-            answer.fields.push(SET_BACK_AT, at.to_string());
-            answer
-        });
-    }
-    let outcome = when_agreed(broker, epoch, promised, outcome);
-    if !(is_forwarded && row.served_by == ServedBy::EachReplica) {
-        return outcome;
-    }
-    let broker = broker.clone();
-    outcome.map(move |mut answer| {
-        answer.fields.push(TABLES_AT, sync::lock(&broker.tables.log).next().to_string());
-        answer
-    })
+    when_agreed(broker, epoch, promised, run(call, row, request))
 }
 
 fn when_agreed(

@@ -42,8 +42,8 @@ pub enum ServedBy {
     /// The request changes state that all brokers of the name share. If the master is elected, this is
     /// like `Master`. Otherwise a slave changes its own copy.
     Replica,
-    /// Like `Replica`, but tools send the request to each broker. A slave whose users do not follow
-    /// its master's changes only its own.
+    /// Like `Master`, but tools send the request to each broker. So every slave forwards it, unless
+    /// it will not get the change from its master's log.
     EachReplica,
     Anyone,
 }
@@ -59,14 +59,14 @@ impl Row {
     /// nothing.
     pub(super) fn is_fenced(&self, request: &Command) -> bool {
         match self.served_by {
-            ServedBy::Master => true,
-            ServedBy::Replica | ServedBy::EachReplica => !request.is_one_way(),
+            ServedBy::Master | ServedBy::EachReplica => true,
+            ServedBy::Replica => !request.is_one_way(),
             ServedBy::Anyone => false,
         }
     }
 }
 
-/// A group that elects its leader has to agree on this before the broker answers.
+/// The replicas have to agree on this before the broker answers.
 #[derive(Clone, Copy)]
 pub enum Agrees {
     Nothing,
@@ -82,7 +82,7 @@ pub enum Agrees {
     TableEntries,
     /// The queue locks of the client: no newer leader may have given them to another client.
     QueueLocks,
-    /// Nothing. The answer is a table that slaves copy.
+    /// Nothing. The answer is a table that slaves of RocketMQ copy.
     CopiedTable,
 }
 

@@ -83,6 +83,11 @@ pub fn info(call: &Call<'_>, _: Command) -> Answer {
         put(&format!("scheduleMessageOffset_{level}"), format!("{next},{max}"));
     }
     store_info(&broker.store, &mut put);
+    // Java has no such key, so it appears only if it is of interest.
+    let percent = broker.tables.offsets.percent_taken();
+    if percent >= 50 {
+        put("consumerOffsetTablePercent", percent.to_string());
+    }
     Ok(Command::success().with_body(json::to_vec(&KvTable { table })))
 }
 

@@ -13,7 +13,7 @@ use skua_protocol::body::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageMo
 use skua_protocol::names::RETRY_PREFIX;
 use skua_store::{ReadLimits, ReadStatus};
 
-use super::bounds::{max_of, min_of};
+use super::bounds::{min_of, readable_max_of};
 use crate::broker::Broker;
 use crate::group_queue::GroupQueue;
 
@@ -48,7 +48,7 @@ pub fn of_new_group(broker: &Broker, key: GroupQueue<&str>) -> Option<i64> {
         return None;
     }
     // Read the end first. A message that arrives now is then after it.
-    let max = max_of(broker, topic, queue);
+    let max = readable_max_of(broker, topic, queue);
     let min = min_of(broker, topic, queue);
     if min >= max {
         // The queue is empty, so every start is the same offset.

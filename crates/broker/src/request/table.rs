@@ -124,7 +124,7 @@ table! {
     GetMinOffset => offset::min, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", First);
     SearchOffsetByTimestamp => offset::by_time, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", ByTime);
     GetEarliestMsgStoreTime => offset::earliest_time, Blocking, Anyone, Nothing, Counted, queue("topic", "queueId", FirstTime);
-    GetAllConsumerOffset => offset::all, Here, Anyone, CopiedTable, Counted;
+    GetAllConsumerOffset => offset::all, Blocking, Anyone, CopiedTable, Counted;
     GetAllDelayOffset => offset::all_delay, Here, Anyone, CopiedTable, Counted;
     InvokeBrokerToResetOffset => offset::reset, Blocking, Replica, Tables, Counted [Offsets];
     CloneGroupOffset => offset::clone_group, Blocking, Replica, Tables, Counted [ClonedOffsets];
@@ -149,8 +149,8 @@ table! {
     UpdateAndCreateTopic => topic::update, Blocking, Master, Tables, Counted [Topic];
     UpdateAndCreateTopicList => topic::update_list, Blocking, Master, Tables, Counted [TopicList];
     UpdateAndCreateStaticTopic => static_topic::update, Blocking, Replica, Tables, Counted [Topic];
-    DeleteTopicInBroker => topic::delete, Blocking, Master, Tables, Counted [Topic];
-    DeleteTopicInBrokerList => topic::delete_list, Blocking, Master, Tables, Counted [DeletedTopics];
+    DeleteTopicInBroker => topic::delete, Blocking, EachReplica, Tables, Counted [Topic];
+    DeleteTopicInBrokerList => topic::delete_list, Blocking, EachReplica, Tables, Counted [DeletedTopics];
     GetTopicConfig => topic::get, Here, Anyone, Nothing, Counted;
     GetAllTopicConfig => topic::get_all, Here, Anyone, CopiedTable, Counted;
     GetSystemTopicListFromBroker => topic::system_list, Here, Anyone, Nothing, Counted;
@@ -159,8 +159,8 @@ table! {
 
     UpdateAndCreateSubscriptionGroup => group::update, Blocking, Master, Tables, Counted [Group];
     UpdateAndCreateSubscriptionGroupList => group::update_list, Blocking, Master, Tables, Counted [GroupList];
-    DeleteSubscriptionGroup => group::delete, Blocking, Master, Tables, Counted [NamedGroup];
-    DeleteSubscriptionGroupList => group::delete_list, Blocking, Master, Tables, Counted [DeletedGroups];
+    DeleteSubscriptionGroup => group::delete, Blocking, EachReplica, Tables, Counted [NamedGroup];
+    DeleteSubscriptionGroupList => group::delete_list, Blocking, EachReplica, Tables, Counted [DeletedGroups];
     GetSubscriptionGroupConfig => group::get, Blocking, Anyone, Nothing, Counted;
     GetAllSubscriptionGroupConfig => group::get_all, Here, Anyone, CopiedTable, Counted;
     UpdateAndGetGroupForbidden => group::forbidden, Blocking, Replica, Tables, Counted [Readable];
@@ -175,7 +175,7 @@ table! {
     GetBrokerHaStatus => ha::status, Here, Anyone, Nothing, Counted;
     ResetMasterFlushOffset => ha::reset_flushed, Blocking, Anyone, Nothing, Counted [Files("reset master flush offset")];
     ReadLog => ha::read_log, Blocking, Anyone, Nothing, Counted;
-    GetAllHeld => ha::queue_state_for_slave, Here, Anyone, CopiedTable, Counted;
+    GetEndedQueues => ha::ended_queues, Blocking, Anyone, CopiedTable, Counted;
     GetEscaped => ha::escaped, Blocking, Anyone, Nothing, Vital;
     RaftControl => ha::raft_control, Here, Anyone, Nothing, Counted [Members];
     HandOver => ha::hand_over, Here, Anyone, Nothing, Counted [Role("hand over master")];
@@ -212,7 +212,6 @@ table! {
     AuthCreateAcl => auth::create_acl, Blocking, EachReplica, Tables, Counted [Rules];
     AuthUpdateAcl => auth::update_acl, Blocking, EachReplica, Tables, Counted [Rules];
     AuthDeleteAcl => auth::delete_acl, Blocking, EachReplica, Tables, Counted [Rules];
-    GetSealedUsers => auth::sealed, Blocking, Anyone, Nothing, Counted;
     AuthGetUser => auth::get_user, Here, Anyone, Nothing, Counted;
     AuthListUser => auth::list_users, Here, Anyone, Nothing, Counted;
     AuthGetAcl => auth::get_acl, Here, Anyone, Nothing, Counted;

@@ -14,7 +14,7 @@ use skua_protocol::service::{Outcome, PeerError};
 use skua_protocol::{Command, Millis, json};
 use skua_store::Boundary;
 
-use super::bounds::{max_of, offset_at};
+use super::bounds::{offset_at, readable_max_of};
 use super::call::{Answer, Call, Served, reply};
 use crate::broker::Broker;
 use crate::broker::denied::open_record;
@@ -110,7 +110,7 @@ pub fn reset_offsets(broker: &Broker, language: Language, request: &Command) -> 
             return Err(RequestError::Other(format!("THe consumer group <{group}> not exist")));
         };
         let target = match header.timestamp {
-            -1 => max_of(broker, topic, queue_id),
+            -1 => readable_max_of(broker, topic, queue_id),
             time => offset_at(broker, topic, queue_id, Millis(time), Boundary::Lower),
         };
         let broker_name = broker.identity.name.clone();

@@ -19,6 +19,7 @@ fn filled() -> TestBroker {
     for _ in 0..10 {
         assert_eq!(test.send("TopicA", 0, "", &body).code, ResponseCode::Success as i32);
     }
+    test.settle_tables();
     test
 }
 
@@ -97,7 +98,8 @@ fn queues_of_topics_in_no_table_go_when_asked_for() {
     assert_eq!(code(&test, RequestCode::CleanUnusedTopic), ResponseCode::Success as i32);
     let left = test.store.queue_list().expect("listed");
     let left: Vec<_> = left.iter().map(|queue| queue.topic.as_str()).collect();
-    assert_eq!(left, ["%LMQ%kept", "TopicA"]);
+    assert_eq!(left[..2], ["%LMQ%kept", "TopicA"]);
+    assert!(left[2..].iter().all(|topic| *topic == skua_protocol::names::TABLES_TOPIC));
 }
 
 #[test]

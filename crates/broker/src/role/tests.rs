@@ -10,21 +10,10 @@ use crate::test_broker::{TestBroker, poll, ready};
 fn pair() -> (TestBroker, TestBroker) {
     let (a, b) = (TestBroker::new(), TestBroker::with("brokerRole=SLAVE\nbrokerId=1\n"));
     a.create_topic(TopicConfig::new("T", 1, 6));
-    let topics = a.broker.tables.topics.snapshot();
-    b.broker.table_copier().take_topics(topics).expect("saved");
+    b.copy_log(&a);
     lock(&a.asked.others).insert("b".to_owned(), (b.broker.clone(), b.peer.clone()));
     lock(&b.asked.others).insert("a".to_owned(), (a.broker.clone(), a.peer.clone()));
     (a, b)
-}
-
-/// Copies the log, like the link between master and slave.
-fn replicate(from: &TestBroker, to: &TestBroker) {
-    let (start, end) = (to.store.appended(), from.store.appended());
-    if start < end {
-        let bytes = from.store.log_bytes(start, (end.0 - start.0) as usize).expect("in the log");
-        to.store.append_copy(start, &bytes).expect("goes on there");
-    }
-    to.dispatch();
 }
 
 /// `a` hands the role of master to `b`.
@@ -33,14 +22,8 @@ fn switch(a: &TestBroker, b: &TestBroker, name_of_b: &str) {
     a.broker.stop_accepting();
     assert!(a.broker.is_idle());
     a.broker.close_log(a.now);
-    replicate(a, b);
-    b.broker.table_copier().take_offsets(
-        skua_protocol::json::from_slice(&a.broker.tables.offsets.encode_for_slaves())
-            .expect("its own"),
-        b.now,
-    );
-    b.broker.delay.copy_from_master(&a.broker.delay.encode()).expect("its own");
-    drop(b.broker.lead(0, crate::Succession::MayLackRecords, b.now).expect("it has the whole log"));
+    b.copy_log(a);
+    drop(b.broker.lead(0, crate::Succession::Clean, b.now).expect("it has the whole log"));
     a.broker.set_master(None, |master| master.address = Some(name_of_b.to_owned()));
     a.broker.follow(1, a.now);
 }
@@ -69,12 +52,13 @@ fn a_send_during_a_change_of_roles_is_stored_once_by_the_new_master() {
     let stored = b.stored("T", 0);
     assert_eq!(stored.len(), 3);
     assert_eq!(stored[2].born_host, skua_protocol::service::Peer::remote_addr(&*a.peer));
-    replicate(&b, &a);
+    let old_state = a.broker.tables.topics.version().state_version;
+    a.copy_log(&b);
     assert_eq!(a.stored("T", 0).len(), 3);
     assert_eq!((a.broker.role(), b.broker.role()), (Role::Slave(1), Role::Master));
     let (old, new) = (a.broker.registration(), b.broker.registration());
     assert_eq!((old.header.broker_id, new.header.broker_id), (1, 0));
-    assert!(new.version.state_version > a.broker.tables.topics.version().state_version);
+    assert!(new.version.state_version > old_state);
 }
 
 #[test]
@@ -85,7 +69,7 @@ fn the_role_of_master_can_move_and_come_back() {
         switch(&a, &b, "b");
         assert_eq!(a.call(message(&a, "")).code, 0, "round {round}");
         switch(&b, &a, "a");
-        replicate(&b, &a);
+        b.copy_log(&a);
     }
     a.dispatch();
     assert_eq!(a.stored("T", 0).len(), 6);
@@ -116,11 +100,12 @@ fn a_forwarded_request_is_not_forwarded_again() {
         test.broker.set_master(None, |master| master.address = Some(other.to_owned()));
     }
     a.broker.follow(2, a.now);
+    let end = a.store.appended();
     let Err(mut waiting) = a.start(&a.peer, message(&a, "")) else { panic!("there is no master") };
     let mut a = a;
     a.run_after(2_600);
     assert!(poll(&mut waiting).is_ready(), "it does not wait without end");
-    assert_eq!((a.store.appended().0, b.store.appended().0), (0, 0));
+    assert_eq!((a.store.appended(), b.store.appended()), (end, end));
 }
 
 #[test]
@@ -171,22 +156,21 @@ fn a_delayed_message_is_delivered_once_by_the_master_of_that_time() {
     a.run_after(1_100);
     assert_eq!(b.stored("T", 0).len(), 3);
     b.run_after(60_000);
-    replicate(&b, &a);
+    a.copy_log(&b);
     assert_eq!(a.stored("T", 0).len(), 3);
 }
 
 #[test]
 fn offsets_do_not_go_back_when_the_new_master_has_older_ones() {
     let (a, b) = pair();
+    (0..9).for_each(|_| drop(a.send("T", 0, "", "x")));
     a.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 7, a.now);
-    b.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 7, a.now);
+    b.copy_log(&a);
     a.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 9, a.now);
     a.broker.demote(1);
     a.broker.follow(1, a.now);
-    drop(b.broker.lead(0, crate::Succession::MayLackRecords, b.now).expect("it has the whole log"));
-    let table = skua_protocol::json::from_slice(&b.broker.tables.offsets.encode_for_slaves())
-        .expect("its own");
-    a.broker.table_copier().take_offsets(table, a.now);
+    drop(b.broker.lead(0, crate::Succession::Clean, b.now).expect("it has the whole log"));
+    a.copy_log(&b);
     assert_eq!(
         a.broker.tables.offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }),
         Some(9)

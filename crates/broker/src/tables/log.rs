@@ -105,6 +105,11 @@ impl TableLog {
         self.kept
     }
 
+    /// The end of this leader's newest record in the commit log.
+    pub fn end(&self) -> PhysicalOffset {
+        self.end
+    }
+
     /// Whether this broker leads in `epoch`.
     pub fn leads(&self, epoch: Option<Epoch>) -> bool {
         self.leads.is_some() && self.leads == epoch
@@ -125,6 +130,11 @@ impl TableLog {
     /// The newest snapshot that the group has agreed on.
     pub fn kept_snapshot(&self) -> Option<Snapshot> {
         self.kept_snapshot
+    }
+
+    /// Whether the log has no snapshot, and none is being written.
+    pub fn lacks_snapshot(&self) -> bool {
+        self.snapshot.is_none() && self.draft.is_none()
     }
 
     /// From where the commit log must stay. `None` if it has no snapshot.
@@ -170,8 +180,12 @@ impl TableLog {
 
     /// The end of the commit log from which a new snapshot is due. A snapshot keeps its file from
     /// expiring, and a restore reads all records after it.
-    pub fn snapshot_due_at(&self, file_len: u64) -> u64 {
-        let Some(Snapshot { position, .. }) = self.snapshot else { return 0 };
+    ///
+    /// An empty log stays empty, so that its broker can still join any replica set. A snapshot before
+    /// `wanted_from` is of no use to some slave.
+    pub fn snapshot_due_at(&self, file_len: u64, wanted_from: u64) -> u64 {
+        let snapshot = self.snapshot.filter(|snapshot| snapshot.position >= wanted_from);
+        let Some(Snapshot { position, .. }) = snapshot else { return 1 };
         let spacing = self.lens.snapshot.saturating_mul(SNAPSHOT_SPACING);
         if self.lens.replay > spacing.max(REPLAY_MIN) {
             return 0;
@@ -204,6 +218,11 @@ impl TableLog {
         self.full_since = None;
         // Offsets that earlier leaders set back are not looked for.
         self.set_back = self.next;
+    }
+
+    /// This broker has kept its role after a handover that failed. Its store may have a new epoch.
+    pub fn lead_on(&mut self, epoch: Option<Epoch>) {
+        self.leads = self.leads.and(epoch);
     }
 
     /// This broker does not write any more. Records may be gone that the group has not agreed on.

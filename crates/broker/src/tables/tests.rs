@@ -7,12 +7,11 @@ use skua_protocol::body::{
     LockBatch, LockBatchResponse, MessageQueue, SubscriptionGroupConfig, TopicConfig,
 };
 use skua_protocol::header::Fields;
-use skua_protocol::names::TABLES_TOPIC;
 use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::request::{
     AckMessage, DeleteTopicInBroker, PopMessage, QueryConsumerOffset, UpdateConsumerOffset,
 };
-use skua_protocol::{Command, PhysicalOffset, RequestCode, ResponseCode};
+use skua_protocol::{Command, RequestCode, ResponseCode};
 use skua_store::Store;
 
 use super::simulation::make_topic;
@@ -40,11 +39,13 @@ fn leader() -> TestBroker {
 
 fn lead(test: &TestBroker, term: i64) {
     assert!(test.store.open_appends().is_some());
-    // The first master that a controller elects has no predecessor whose records it could lack.
-    let is_first = test.store.is_controlled() && term == 1 && !test.store.recovered().was_killed;
-    let succession =
-        if is_first { crate::Succession::Clean } else { crate::Succession::MayLackRecords };
-    drop(test.broker.lead(term, succession, test.now).expect("nothing fails on this disk"));
+    drop(
+        test.broker
+            .lead(term, crate::Succession::Clean, test.now)
+            .expect("nothing fails on this disk"),
+    );
+    // A new leader writes its first record at once.
+    agree(&test.store);
 }
 
 fn commit(offset: i64) -> Command {
@@ -150,9 +151,10 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
     );
     let groups = ["kept", "dropped"].map(SubscriptionGroupConfig::new).to_vec();
     leader.broker.tables.groups.update(groups, leader.now).expect("saved");
+    let before = records_in(&leader.store);
     leader.run_after(GATHER_MS);
     agree(&leader.store);
-    assert_eq!(leader.store.max_offset(TABLES_TOPIC, QUEUE).map(|max| max.0), Some(1));
+    assert_eq!(records_in(&leader.store), before + 1);
     replicate(&leader, &mut follower);
     assert_eq!(follower.broker.tables.offsets.committed_queues("g", "T").len(), 5);
     assert!(follower.broker.tables.groups.contains("dropped"));
@@ -174,7 +176,10 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
     );
     assert!(!follower.broker.tables.groups.contains("dropped"));
     assert!(!follower.broker.tables.groups.may_read("kept", "T"));
-    assert_eq!(follower.broker.tables.groups.version(), leader.broker.tables.groups.version());
+    assert_eq!(
+        follower.broker.tables.groups.snapshot().data_version,
+        leader.broker.tables.groups.snapshot().data_version
+    );
 
     // Nothing has changed, so nothing is written.
     let end = leader.store.appended();
@@ -242,7 +247,7 @@ fn a_master_that_has_lost_leadership_does_not_answer() {
     drop(
         leader
             .broker
-            .lead(3, crate::Succession::MayLackRecords, leader.now)
+            .lead(3, crate::Succession::Clean, leader.now)
             .expect("nothing fails on this disk"),
     );
     assert!(leader.broker.agreement().leads_tables());
@@ -499,20 +504,9 @@ fn a_slave_that_becomes_master_goes_on_with_locks_and_ordered_pops() {
     master.send("T", 0, "", "x");
     assert!(takes_lock(&master, "one"));
     assert_eq!(master.call(pop_in_order()).code, 0);
-    let held = master.call(Command::raw_request(RequestCode::GetAllHeld, Fields::new()));
     let slave = TestBroker::with("brokerRole=SLAVE\nbrokerId=1");
-    let (from, end) = (PhysicalOffset(0), master.store.appended().0 as usize);
-    let log = master.store.log_bytes(from, end).expect("readable");
-    slave.store.append_copy(from, &log).expect("the log is empty");
-    slave.dispatch();
-    slave.broker.table_copier().take_queue_state(&held.body, slave.now).expect("a table");
-    drop(
-        slave
-            .broker
-            .lead(0, crate::Succession::MayLackRecords, slave.now)
-            .expect("nothing fails on this disk"),
-    );
-    slave.create_topic(TopicConfig::new("T", 1, 6));
+    slave.copy_log(&master);
+    drop(slave.broker.lead(0, crate::Succession::Clean, slave.now).expect("the disk works"));
     assert!(!takes_lock(&slave, "two"));
     assert!(takes_lock(&slave, "one"));
     assert_ne!(slave.call(pop_in_order()).code, 0, "it is hidden");

@@ -1,4 +1,4 @@
-//! Users and rules in the log of a group. Each entry is encrypted, because it has a password.
+//! Users and rules in the log. Each entry is encrypted, because it has a password.
 //!
 //! The key follows from the configuration, so it can change. A leader encrypts the users with a new
 //! key only if its own table has the version of the log. Otherwise it passes the entries on unread.
@@ -29,6 +29,7 @@ pub(super) struct State {
     is_apart: bool,
     /// All entries of the log have been seen, so `unreadable` is complete.
     is_restored: bool,
+    has_warned: bool,
 }
 
 impl Users {
@@ -98,7 +99,7 @@ impl LoggedTable for Users {
 
     fn apply_logged(&self, change: &mut Change) {
         let Some(logged) = change.users.take() else { return };
-        let mut recent = lock(&self.changing);
+        let _changing = lock(&self.changing);
         let mut state = lock(&self.logged);
         state.journal.replaced_by(&logged);
         state.version = logged.version;
@@ -125,8 +126,11 @@ impl LoggedTable for Users {
         if state.unreadable.is_empty() && state.is_restored {
             (acl_table.version, acl_table.origin) =
                 (logged.version.counter, logged.version.timestamp);
-        } else if state.is_restored {
-            recent.warn("another initAuthenticationUser or innerClientAuthenticationCredentials");
+        } else if state.is_restored && !std::mem::replace(&mut state.has_warned, true) {
+            tracing::warn!(
+                "users and rules are not copied, because the master has another \
+                 initAuthenticationUser or innerClientAuthenticationCredentials"
+            );
         }
         self.acl_table.store(Arc::new(acl_table));
         self.file.note_change();

@@ -220,7 +220,9 @@ fn start(disk: &SimDisk) -> (Arc<Broker>, Arc<Store>) {
     }));
     let store = Arc::new(store);
     let options = BrokerOptions {
-        replica_set: skua_broker::ReplicaSetOptions::of(&settings),
+        replica_set: skua_broker::ReplicaSetRules::of(&settings),
+        takes_files: false,
+        succession: skua_broker::Succession::Clean,
         settings: Arc::new(settings),
         store: store.clone(),
         runtime: Arc::new(Alone),

@@ -346,6 +346,8 @@ config_table! {
     restart guarded @important namesrv_addr "namesrvAddr": String = env.namesrv_addr.clone(), checked addresses, shown "null";
     /// Tells the consumers of a group when a consumer joins or leaves.
     live open notify_consumer_ids_changed_enable "notifyConsumerIdsChangedEnable": bool = true;
+    /// Not a key of RocketMQ: milliseconds for which consumers that pull get no new messages after messages may have been lost. Consumers with offsets of lost messages are sent back meanwhile. It should be longer than the clients' `pollNameServerInterval`.
+    live open pause_after_loss_ms "pauseAfterLossMillis": i64 = 35_000, in 0..=3_600_000;
     /// Writes only changed offsets.
     needless open "persistConsumerOffsetIncrementally": bool = false;
     /// Check points of pop kept in memory.

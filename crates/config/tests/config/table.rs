@@ -7,7 +7,7 @@ use skua_config::{Effect, Environment, Key, Properties, Role, Settings, docs};
 
 /// Keys of the table that are in no class of RocketMQ: two that its start script reads, five from
 /// its examples, and Skua's own keys.
-const IN_NO_CLASS: [&str; 27] = [
+const IN_NO_CLASS: [&str; 28] = [
     "abortFile",
     "advertisedPort",
     "boundSignaturesOnly",
@@ -25,6 +25,7 @@ const IN_NO_CLASS: [&str; 27] = [
     "maxWaitForReplicasMillis",
     "maxWaitingPullsOfGroup",
     "ownAddresses",
+    "pauseAfterLossMillis",
     "protectUnconsumedData",
     "proxyProtocolFrom",
     "rmqAddressServerDomain",
@@ -145,6 +146,7 @@ fn listings_have_the_keys_that_javas_have() {
             "maxRequestsPerSecondOfConnection",
             "maxWaitForReplicasMillis",
             "maxWaitingPullsOfGroup",
+            "pauseAfterLossMillis",
             "protectUnconsumedData",
             "scanAvailableNameSrv",
             "scrubBytesPerSecond",

@@ -151,10 +151,6 @@ impl EpochLog {
         }
     }
 
-    pub fn follows_java(&self) -> bool {
-        self.master_is_java.load(Ordering::SeqCst)
-    }
-
     pub fn is_complete(&self) -> bool {
         self.is_complete.load(Ordering::Relaxed)
     }

@@ -23,7 +23,7 @@ use anyhow::{anyhow, bail, ensure};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use skua_broker::{MasterAddresses, SlaveView, Succession, log_age_ms};
+use skua_broker::{MasterAddresses, SlaveView};
 use skua_config::Settings;
 use skua_protocol::body::ClusterInfo;
 use skua_protocol::names::MASTER_ID;
@@ -35,7 +35,6 @@ use tokio::sync::watch;
 use super::link::End;
 use super::slave::Slave;
 use super::survey::survey;
-use super::truncation::CRASH_LOSES_MS;
 use super::{Shared, holders, tables};
 use crate::known_master::KnownMaster;
 use crate::name_servers::NameServers;
@@ -206,14 +205,9 @@ pub(super) async fn run(
     completion.take_all().await;
     let promotion = Promotion {
         epoch: 0,
-        succession: match lacks {
-            // This is most likely the first start, so no consumer has offsets of lost messages.
-            MissingLog::Unknown => Succession::Clean,
-            _ => Succession::MayLackRecords,
-        },
+        succession: shared.role.last_run.succession(),
         // The slaves that were asked will follow in a moment.
         slaves_come_ms: (!completion.asked.is_empty()).then_some(SLAVES_COME_MS),
-        adopts_topics: false,
     };
     let mut said = String::new();
     loop {
@@ -389,33 +383,20 @@ impl LogCompletion {
             Some(end) => return Err(anyhow!(end.to_string())),
         }
         let to = store.appended();
-        if self.must || self.is_old_copy(from, to.0).await? {
-            // The tables were lost with the store, or are as old as the restored copy.
+        if self.must {
+            // The lost store may have had more than this slave.
+            let last_run = self.shared.role.last_run.clone();
+            runtime.spawn_blocking(move |_| last_run.set(true)).await?;
             store.flushed(to).await?;
-            let broker = &self.shared.broker;
             while store.dispatched() < to {
                 runtime.sleep(LOOK).await;
             }
-            tables::copy_once(runtime, broker.clone(), addr).await?;
-        }
-        if self.must {
+            tables::complete_from(&self.shared, addr, survey.is_skua).await?;
             runtime.disk().remove(&self.root.join(FILLING))?;
             self.must = false;
         }
         tracing::warn!(slave = addr, from, to = to.0, "the log was completed from a slave");
         Ok(())
-    }
-
-    /// True if the store was restored from an older copy. A crash cannot explain why the records
-    /// from `from` to `to` were missing.
-    async fn is_old_copy(&self, from: u64, to: u64) -> anyhow::Result<bool> {
-        let store = self.shared.store.clone();
-        let runtime = &self.shared.runtime;
-        if !store.recovered().was_killed {
-            return Ok(true);
-        }
-        let age = runtime.spawn_blocking(move |_| log_age_ms(&store, from, to)).await?;
-        Ok(age? > CRASH_LOSES_MS)
     }
 }
 

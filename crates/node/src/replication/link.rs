@@ -39,8 +39,6 @@ pub(super) enum End {
     NoCut(LinkError, String),
     #[error("the master's address has changed")]
     Moved,
-    #[error("this slave has the tables now, and connects again to join the sync-state set")]
-    MayJoin,
 }
 
 /// Connects to the master. Also returns the address that `addr` stands for.

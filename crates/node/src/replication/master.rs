@@ -27,8 +27,6 @@ use crate::runtime::{Accepted, Listener, Stream, Task};
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// The most bytes that are written at a time.
 const PENDING_MAX: usize = 256 << 10;
-/// How often a slave is told about changed tables.
-const VERSIONS_MS: i64 = 200;
 
 pub(super) async fn listen(shared: Arc<Shared>, listener: Box<dyn Listener>) {
     let runtime = &shared.runtime;
@@ -148,6 +146,7 @@ async fn serve(shared: Arc<Shared>, to: Recipient, accepted: Accepted, permit: &
         }
     };
     let ended = run(&shared, to, stream, (addr, local), permit).await;
+    shared.broker.slaves_changed();
     if to == Recipient::Master {
         shared.master_asked.notify_waiters();
     }
@@ -204,7 +203,6 @@ async fn run(
     let (mut input, mut pending) = (vec![0; 16 << 10], BytesMut::new());
     let mut unflushed = false;
     let mut rate = Rate::default();
-    let mut told = Millis(-VERSIONS_MS);
     let mut was_told = false;
     loop {
         let grown = shared.grown.notify.notified();
@@ -222,6 +220,7 @@ async fn run(
         let mut wait = None;
         while wait.is_none() && pending.len() < PENDING_MAX {
             let now = runtime.monotonic();
+            link.accept();
             match link.act(span(shared), now) {
                 MasterAct::Write(bytes) => pending.extend_from_slice(&bytes),
                 MasterAct::Transfer { header, offset, len } => {
@@ -258,6 +257,7 @@ async fn run(
             bytes_per_second: rate.last(now),
         };
         let twins = replica.as_ref().and_then(|replica| replica.update(progress));
+        shared.broker.slaves_changed();
         if let Some(DuplicateId { broker_id, one, other }) = twins {
             tracing::error!(
                 broker_id,
@@ -269,16 +269,15 @@ async fn run(
         if link.requested().is_some() && !was_told {
             was_told = true;
             permit.prove();
+            // An empty slave may begin after the newest snapshot of the tables.
+            if let Some(start) = link.requested().filter(|_| link.reported() == Some(0))
+                && link.broker_id().is_some()
+            {
+                shared.broker.slave_begins_at(PhysicalOffset(start));
+            }
             tracing::info!(%addr, from = link.sent(), broker_id = link.broker_id(), "a slave follows");
         }
-        let mut until = wait.unwrap_or_else(|| now.plus(1000));
-        if link.broker_id().is_some() {
-            if now >= told.plus(VERSIONS_MS) {
-                told = now;
-                link.versions(shared.broker.table_versions());
-            }
-            until = until.min(told.plus(VERSIONS_MS));
-        }
+        let until = wait.unwrap_or_else(|| now.plus(1000));
         let writes = !pending.is_empty();
         tokio::select! {
             biased;

@@ -1,5 +1,5 @@
 //! The sockets and tasks of replication. A master sends its log to its slaves. A slave follows its
-//! master and copies its tables. The tasks follow the broker's role when it changes.
+//! master. The tasks follow the broker's role when it changes.
 
 mod epoch_log;
 pub(super) mod from_slaves;
@@ -22,7 +22,7 @@ use anyhow::Context;
 use bytes::BytesMut;
 use skua_broker::{Broker, Role, SlaveView};
 use skua_config::Settings;
-use skua_ha::{Key, Replicas, Versions, wire};
+use skua_ha::{Key, Replicas, wire};
 use skua_remoting::canonical;
 use skua_store::Store;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -41,10 +41,10 @@ use holders::Holders;
 /// News about the master from the link to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct MasterNews {
-    /// Counts the connections. After each new connection all tables are copied again.
+    /// Counts the connections.
     pub connection: u64,
-    /// The versions of a Skua master's tables, which say when a table has changed.
-    pub versions: Option<Versions>,
+    /// The master is a RocketMQ broker, so its log does not have the tables.
+    pub is_java: bool,
     /// True if this broker follows the master's log. Otherwise the master's tables do not fit this
     /// log. An empty master would remove all topics here, for example.
     pub follows: bool,
@@ -202,12 +202,7 @@ async fn follow_while_slave(shared: Arc<Shared>) {
         follows.send_replace(true);
         let news = Arc::new(watch::Sender::new(MasterNews::default()));
         let follow = slave::follow(shared.clone(), addresses.clone(), news.clone());
-        let copy = tables::copy(
-            shared.runtime.clone(),
-            broker.clone(),
-            addresses.clone(),
-            news.subscribe(),
-        );
+        let copy = tables::keep_in_step(shared.clone(), addresses.clone(), news.subscribe());
         tokio::select! {
             biased;
             () = until_role(&broker, |role| !matches!(role, Role::Slave(_))) => {}

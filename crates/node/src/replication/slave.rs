@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use skua_broker::SlaveView;
+use skua_broker::{MasterCalls, SlaveView};
 use skua_config::{FlushDiskType, SlaveRefill};
 use skua_ha::{LinkError, ReconnectPause, RefillRule, SlaveAct, SlaveLink, SlaveRules, Span};
 use skua_protocol::{Millis, PhysicalOffset};
@@ -53,9 +53,6 @@ pub(super) async fn follow(
             continue;
         };
         let (mut end, lasted) = slave.connection(&addr, &mut addresses).await;
-        if matches!(end, End::MayJoin) {
-            continue;
-        }
         if matches!(end, End::Link(LinkError::LateHello)) {
             slave.knock_ms = (slave.knock_ms * 2).min(KNOCK_MAX_MS);
         }
@@ -289,12 +286,8 @@ impl Slave {
         let own = Span { min: store.min_physical_offset().0, end: store.appended().0 };
         let mut link = SlaveLink::new(self.rules(to), own, runtime.monotonic())
             .in_replica_set(shared.replica_set.settled_id(store));
-        let mut lacks_tables = false;
         if let Some(log) = &shared.epoch_log {
-            let mut rules = log.slave_rules(&shared.settings, shared.broker.leadership().epoch);
-            lacks_tables =
-                !rules.is_learner && !shared.broker.has_current_tables(runtime.monotonic());
-            rules.is_learner |= lacks_tables;
+            let rules = log.slave_rules(&shared.settings, shared.broker.leadership().epoch);
             link = link.with_epochs(rules);
         }
         self.news.send_modify(|news| {
@@ -312,7 +305,13 @@ impl Slave {
         let mut flushing: Option<Flushed> = None;
         let mut said = false;
         let mut must_compare = own.min < own.end && shared.epoch_log.is_none();
+        let mut trusts_log = false;
         loop {
+            if link.is_skua() && link.is_accepted() && !std::mem::replace(&mut trusts_log, true) {
+                let (broker, end) = (shared.broker.clone(), PhysicalOffset(own.end));
+                let noted = runtime.spawn_blocking(move |_| MasterCalls::follow_log(&broker, end));
+                noted.await?.map_err(std::io::Error::other)?;
+            }
             while let Some(piece) = link.take() {
                 let offset = PhysicalOffset(piece.offset);
                 if let Some(log) = &shared.epoch_log {
@@ -335,9 +334,6 @@ impl Slave {
                 flushing = Some(store.flushed(appended));
             }
             let now = runtime.monotonic();
-            if lacks_tables && shared.broker.has_current_tables(now) {
-                return Err(End::MayJoin);
-            }
             let until = loop {
                 match link.act(held.0, now) {
                     SlaveAct::Write(bytes) => pending.extend_from_slice(&bytes),
@@ -374,10 +370,10 @@ impl Slave {
                 }
             }
             if link.is_accepted() {
-                self.news.send_if_modified(|news| !std::mem::replace(&mut news.follows, true));
-            }
-            if let Some(versions) = link.take_versions() {
-                self.news.send_modify(|news| news.versions = Some(versions));
+                self.news.send_if_modified(|news| {
+                    news.is_java = !link.is_skua();
+                    !std::mem::replace(&mut news.follows, true)
+                });
             }
             if now >= viewed.plus(VIEW_MS) {
                 viewed = now;

@@ -25,7 +25,7 @@ use super::link::{End, connect, tail};
 use crate::refill;
 
 /// A crash loses at most the records of this many milliseconds.
-pub(super) const CRASH_LOSES_MS: i64 = 60_000;
+const CRASH_LOSES_MS: i64 = 60_000;
 /// This file marks a folder with truncated records. It has their range.
 const RANGE_FILE: &str = "truncated";
 /// The most folders with truncated records. The oldest ones are deleted.

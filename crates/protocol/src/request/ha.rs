@@ -87,8 +87,9 @@ headers! {
         address: Option<ByteString>,
     }
 
-    /// Skua only: a slave asks its master. The answer's body is JSON.
-    request GetAllHeld => () {}
+    /// Skua only: the queues whose messages have all expired, for a new slave. The answer's body is
+    /// JSON.
+    request GetEndedQueues => () {}
 
     /// Skua only: bytes of the commit log. The answer's body has the first of them, at most 1 MiB.
     /// It is empty if the broker has no intact byte at that offset.
@@ -115,12 +116,6 @@ headers! {
         is_sending: bool,
         /// The slave has consumer offsets that its master lacks.
         has_offsets: bool,
-    }
-
-    /// Skua only: a slave asks for its master's users and rules. The body of the answer is empty
-    /// unless they have a later version.
-    request GetSealedUsers => () {
-        version: i64,
     }
 
     /// Skua only: a name server asks a broker who signed a request. The body is the frame of that

@@ -174,6 +174,8 @@ impl Group {
             copying: None,
             outgoing: BTreeMap::new(),
             target: None,
+            is_in_doubt: false,
+            doubtful_term: 0,
             lost_store_check: LostStoreCheck::after(previous),
             answered_origins: BTreeMap::new(),
             lost_leader: None,

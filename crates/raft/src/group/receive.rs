@@ -3,7 +3,7 @@
 use raft::eraftpb::{Message, MessageType};
 use skua_protocol::Millis;
 
-use super::Group;
+use super::{Group, IN_DOUBT};
 use crate::error::{FrameError, GroupError};
 use crate::frame::{self, Body, Head, Hello, NO_ORIGIN};
 use crate::members::Members;
@@ -342,6 +342,9 @@ impl Group {
         if kind == MsgAppendResponse && message.index > self.node.raft.raft_log.last_index() {
             // No peer can have entries that the leader does not have.
             return Ok(());
+        }
+        if kind == MsgRequestVoteResponse && !message.reject && message.context == IN_DOUBT {
+            self.doubtful_term = self.doubtful_term.max(message.term);
         }
         match self.node.step(message) {
             Ok(()) | Err(raft::Error::StepPeerNotFound | raft::Error::ProposalDropped) => Ok(()),

@@ -26,6 +26,12 @@ pub(super) struct Target {
 }
 
 impl Group {
+    /// Says whether this member may have lost committed entries, and no leader has made up for that
+    /// yet. Its votes then tell the candidate, whose own log may never have had these entries.
+    pub fn set_doubt(&mut self, is_in_doubt: bool) {
+        self.is_in_doubt = is_in_doubt;
+    }
+
     /// Asks the leader for its last entry, unless it has answered already.
     pub(super) fn ask_last_entry(&mut self, leader: u64, term: u64) {
         if !self.log.lock().state.suspect {

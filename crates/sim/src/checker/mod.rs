@@ -8,7 +8,7 @@ mod promises;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::history::{Down, Event, Kind, MessageId, Table, What};
+use crate::history::{Down, Event, Kind, MessageId, What};
 pub use promises::{Copies, Promises};
 
 /// A promise that was broken.
@@ -198,25 +198,19 @@ pub struct Checker {
     emptied: BTreeSet<String>,
     /// From when to when an operator's action has removed records, and whether it was a promotion.
     removals: Vec<(i64, i64, bool)>,
-    /// An operator has replaced the tables of the master by older ones.
-    has_older_tables: bool,
     /// A file that nothing checks was damaged.
     has_unchecked_damage: bool,
     /// The machine with a flipped bit in its commit log.
     damaged_log: Option<String>,
     /// Checksums are not synced. If a power cut removes them, only an operator can tell the right copy.
     may_lack_checksums: bool,
-    /// Acknowledged changes that are gone: the table, what, and when it was acknowledged.
-    undone: Vec<(Table, String, i64)>,
-    /// An operator has tried to move the role of master.
-    has_moved_lead: bool,
+    /// Acknowledged changes that are gone: what, and when it was acknowledged.
+    undone: Vec<(String, i64)>,
     /// True after an event that allows messages to come twice.
     disturbed: bool,
     faults_end: Option<i64>,
     served_since: bool,
     found: Vec<Violation>,
-    /// Violations that count only with [`Promises::has_state_in_log`].
-    found_beside_log: Vec<Violation>,
     read: usize,
 }
 
@@ -263,9 +257,11 @@ impl Checker {
                     known.commits = Some(*commits);
                 }
             }
-            What::Delivered { message, group, offset, .. } => {
+            What::Delivered { message, group, offset, is_retry, .. } => {
                 self.delivered(at, *message, group);
-                self.check_repeat(at, *message, group, *offset);
+                if !is_retry {
+                    self.check_repeat(at, *message, group, *offset);
+                }
             }
             What::OffsetMoved { group, from, to, .. } => {
                 let was_reset =
@@ -273,15 +269,14 @@ impl Checker {
                 self.disturbed |= to < from;
                 if to < from && self.power_cuts.is_empty() && self.removals.is_empty() && !was_reset
                 {
-                    self.found_beside_log
-                        .push(Violation::SentBackWithoutLoss { group: group.clone() });
+                    self.found.push(Violation::SentBackWithoutLoss { group: group.clone() });
                 }
             }
-            What::ChangeUndone { table, change, acknowledged } => {
-                self.undone.push((*table, change.clone(), *acknowledged));
+            What::ChangeUndone { change, acknowledged, .. } => {
+                self.undone.push((change.clone(), *acknowledged));
             }
             What::ByHand { lacks_since, is_promotion, .. } => {
-                (self.disturbed, self.has_older_tables) = (true, true);
+                self.disturbed = true;
                 self.removals.extend(lacks_since.map(|since| (since, at, *is_promotion)));
             }
             What::BitFlips { machine, file, can_heal, .. } => {
@@ -311,7 +306,7 @@ impl Checker {
                 self.disturbed |= std::mem::replace(&mut group.has_members, true);
             }
             What::MemberEnds { .. } => self.disturbed = true,
-            What::LeadMoves { .. } => (self.disturbed, self.has_moved_lead) = (true, true),
+            What::LeadMoves { .. } => self.disturbed = true,
             What::OfOtherServer(what) => self.disturbed |= !matches!(**what, What::Started { .. }),
             What::Stops { machine } => {
                 self.disturbed = true;
@@ -474,10 +469,7 @@ impl Checker {
                 && ends.is_some()
                 && message.sends == 1
         }) {
-            // The old master of a pair serves consumers, and hears of a deletion only later.
-            let is_beside_log = self.has_moved_lead && !self.roles.is_empty();
-            let found = if is_beside_log { &mut self.found_beside_log } else { &mut self.found };
-            found.push(Violation::Resurrected { message: id, group: own_group() });
+            self.found.push(Violation::Resurrected { message: id, group: own_group() });
         }
         let disturbed = self.disturbed;
         let progress = self.progress(group, id);
@@ -499,17 +491,14 @@ impl Checker {
     fn check_repeat(&mut self, at: i64, id: MessageId, group: &str, offset: i64) {
         let progress = self.progress(group, id);
         let (first_at, first_offset) = *progress.first.get_or_insert((at, offset));
-        if offset == first_offset || progress.sent_back.is_some() {
-            return;
-        }
-        let waits = |message: &Message| {
-            matches!(message.kind, Kind::Delayed(_) | Kind::Timer(_)) && message.sends == 1
-        };
-        let near = (first_at - 2 * SETTLED_MS).max(1)..first_at + SETTLED_MS;
-        if self.messages.get(&id).is_some_and(waits)
-            && !self.disruptions.iter().any(|(_, disruption)| near.contains(disruption))
-        {
-            self.found_beside_log.push(Violation::StoredAgain { message: id });
+        let Some(message) = self.messages.get(&id).filter(|it| it.sends == 1) else { return };
+        let (Kind::Delayed(ms) | Kind::Timer(ms)) = message.kind else { return };
+        // The first delivery was between its time and the consumer's pull.
+        let due = (message.first_sent + ms).min(first_at);
+        let near = (due - 2 * SETTLED_MS).max(1)..first_at + SETTLED_MS;
+        let is_near = |(_, disruption): &(String, i64)| near.contains(disruption);
+        if offset != first_offset && !self.disruptions.iter().any(is_near) {
+            self.found.push(Violation::StoredAgain { message: id });
         }
     }
 
@@ -585,15 +574,6 @@ impl Checker {
         is_stored && is_due && !is_deleted
     }
 
-    /// True if the master of a pair may have lost messages, and may have given its role to a slave
-    /// that has not heard of that.
-    fn may_have_moved_after_loss(&self, promises: &Promises) -> bool {
-        let moves_soon = |&(_, _, cut): &(String, i64, i64)| {
-            self.roles.iter().any(|&(_, at, _)| (cut..cut + SETTLED_MS).contains(&at))
-        };
-        promises.lost_before_power_cut_ms.is_some() && self.power_cuts.iter().any(moves_soon)
-    }
-
     /// All messages that groups must get and have not consumed.
     pub fn missing(&self, promises: &Promises) -> Vec<Violation> {
         let mut missing = Vec::new();
@@ -610,13 +590,7 @@ impl Checker {
                 let sent = (message.first_sent, message.acknowledged.unwrap_or(i64::MAX));
                 let counted = sent_back.map(|at| (at - 5000, at)).or(waits.then_some(sent));
                 let is_late = counted.is_some_and(|(from, to)| self.clock_error_ms(from, to) > 0);
-                // New messages get the offsets of removed ones, and consumers can skip them.
-                let is_new = waits || sent_back.is_some() || message.kind == Kind::Transaction;
-                let follows = |&(_, to, _): &(i64, i64, bool)| is_new || sent.1 > to;
-                let may_skip = !promises.has_state_in_log
-                    && (self.has_unchecked_damage
-                        || self.removals.iter().any(follows)
-                        || self.may_have_moved_after_loss(promises));
+                let may_skip = self.has_unchecked_damage;
                 if !may_miss && !is_late && !may_skip && self.must_be_there(message, promises) {
                     missing.push(Violation::Missing { message: id, group: name.clone() });
                 }
@@ -629,21 +603,12 @@ impl Checker {
     pub fn finish(mut self, promises: &Promises) -> Vec<Violation> {
         let missing = self.missing(promises);
         self.found.extend(missing);
-        for (table, change, acknowledged) in std::mem::take(&mut self.undone) {
-            let is_kept = promises.tables_kept.contains(&table)
-                && !self.has_older_tables
-                && !self.has_unchecked_damage;
-            if (is_kept || promises.has_state_in_log) && !self.may_be_lost(acknowledged, promises) {
+        for (change, acknowledged) in std::mem::take(&mut self.undone) {
+            if !self.may_be_lost(acknowledged, promises) {
                 self.found.push(Violation::Undone { change });
             }
         }
-        if promises.has_state_in_log {
-            self.found.append(&mut self.found_beside_log);
-        }
-        // A consumer with an offset of a removed message skips new ones, and may get them later.
-        let keeps_order = promises.has_state_in_log
-            || self.removals.is_empty() && !self.may_have_moved_after_loss(promises);
-        for name in promises.ordered_groups.iter().filter(|_| keeps_order) {
+        for name in &promises.ordered_groups {
             if let Some(group) = self.groups.get(name) {
                 let found = self.out_of_order(name, group);
                 self.found.extend(found);

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::history::Table;
-
 /// Milliseconds after a partition within which a send must be acknowledged.
 pub const SERVICE_BACK_MS: i64 = 5000;
 
@@ -28,11 +26,6 @@ pub struct Promises {
     /// lost, and earlier ones if the disk waited in between. `None` means that no message is lost.
     pub lost_before_power_cut_ms: Option<i64>,
     pub copies: Copies,
-    /// Users, and the progress of delays and consumers, are as safe as messages. No mode keeps all
-    /// of this promise yet. A Raft group lacks only the part about consumers that are sent back.
-    pub has_state_in_log: bool,
-    /// The tables whose changes are as safe as messages already.
-    pub tables_kept: Vec<Table>,
     /// True if consumers see only messages that a power cut cannot remove.
     pub shows_only_durable: bool,
     /// Groups that get the messages of a queue in order.
@@ -45,8 +38,6 @@ impl Promises {
         Self {
             lost_before_power_cut_ms: Some(FLUSHED_WITHIN_MS),
             copies: Copies::One,
-            has_state_in_log: false,
-            tables_kept: Vec::new(),
             shows_only_durable: false,
             ordered_groups: BTreeSet::new(),
         }
@@ -57,8 +48,6 @@ impl Promises {
         Self {
             lost_before_power_cut_ms: None,
             copies: Copies::One,
-            has_state_in_log: false,
-            tables_kept: Vec::new(),
             shows_only_durable: true,
             ordered_groups: BTreeSet::new(),
         }

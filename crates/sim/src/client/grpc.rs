@@ -163,7 +163,9 @@ pub async fn consume(client: Rc<Client>, habits: pop::Habits, topic: String, bro
         for message in messages {
             let system = message.system_properties.unwrap_or_default();
             let offset = system.queue_offset.unwrap_or_default();
-            let Some(id) = client.note_body(group, &message.body, system.queue_id, offset) else {
+            let (position, is_retry) =
+                ((system.queue_id, offset), system.delivery_attempt > Some(1));
+            let Some(id) = client.note_body(group, &message.body, position, is_retry) else {
                 continue;
             };
             let may_fail = habits.forgets_one_in > 0 && system.delivery_attempt <= Some(FAILS_MAX);

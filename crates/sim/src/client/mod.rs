@@ -95,10 +95,17 @@ impl Client {
 
     /// Records a delivery. Returns the message's id.
     pub fn note_delivery(&self, group: &str, message: &Message) -> Option<MessageId> {
-        self.note_body(group, &message.body, message.queue_id, message.queue_offset)
+        let position = (message.queue_id, message.queue_offset);
+        self.note_body(group, &message.body, position, message.reconsume_times > 0)
     }
 
-    fn note_body(&self, group: &str, body: &[u8], queue: i32, offset: i64) -> Option<MessageId> {
+    fn note_body(
+        &self,
+        group: &str,
+        body: &[u8],
+        (queue, offset): (i32, i64),
+        is_retry: bool,
+    ) -> Option<MessageId> {
         let text = String::from_utf8_lossy(body);
         let number = text.strip_prefix('m').and_then(|rest| rest.split(' ').next()?.parse().ok());
         match number {
@@ -110,6 +117,7 @@ impl Client {
                     client: self.number,
                     queue,
                     offset,
+                    is_retry,
                 });
                 Some(message_id)
             }

@@ -2,11 +2,9 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use bytes::Bytes;
 use skua_config::Role;
 use skua_protocol::body::{HeartbeatData, ProducerData};
 use skua_protocol::record::FLAG_TRANSACTION_PREPARED;
@@ -18,9 +16,6 @@ use skua_protocol::{Command, RequestCode, ResponseCode, json};
 
 use super::requests::routes_in;
 use super::{Scenario, Server, body_of, message, request};
-use crate::network::Socket;
-use crate::wire::StreamPort;
-use crate::world::World;
 use crate::world::channel::channel;
 
 /// The time limit of the official clients for a send.
@@ -208,49 +203,6 @@ impl Transactor {
                 msg_id: asked.msg_id,
                 transaction_id: asked.transaction_id,
             }));
-        }
-    }
-}
-
-/// Passes connections on to a port of a server, and can stall them alone.
-pub struct Relay {
-    pub addr: SocketAddr,
-    pub is_stalled: Cell<bool>,
-}
-
-impl Scenario {
-    pub fn relay(&self, to: SocketAddr) -> Rc<Relay> {
-        let (sender, sockets) = channel();
-        let (ports, endpoint) = (self.0.site.ports.clone(), self.0.client.endpoint(None));
-        let addr = SocketAddr::new(endpoint.host, to.port());
-        let accept = Box::new(move |socket| sender.send(socket));
-        let port = ports.listen(addr.port(), StreamPort { endpoint, accept });
-        let relay = Rc::new(Relay { addr, is_stalled: Cell::new(false) });
-        let (sim, own) = (self.clone(), relay.clone());
-        self.spawn(async move {
-            while let Some(near) = sockets.next().await {
-                let Ok(far) = ports.connect(&port.endpoint, to).await else { continue };
-                let (world, relay) = (sim.world().clone(), own.clone());
-                sim.spawn(async move {
-                    tokio::select! {
-                        biased;
-                        () = relay.pass(&world, &near, &far) => {}
-                        () = relay.pass(&world, &far, &near) => {}
-                    }
-                });
-            }
-        });
-        relay
-    }
-}
-
-impl Relay {
-    async fn pass(&self, world: &World, from: &Socket<Bytes>, to: &Socket<Bytes>) {
-        while let Some(bytes) = poll_fn(|context| from.poll_next(context)).await {
-            while self.is_stalled.get() {
-                world.sleep(10).await;
-            }
-            to.send(bytes);
         }
     }
 }

@@ -130,7 +130,6 @@ impl Server {
     #[track_caller]
     pub fn consume(&self, topic: &str, queue: i32) -> Vec<Message> {
         let mut all = Vec::new();
-        // One connection, because after a crash the broker doubts the first offset of each new one.
         let (pool, addr) = (Rc::new(self.sim.pool(drop)), self.addr());
         let next = |offset| {
             let (pool, asked) = (pool.clone(), pull(topic, queue, offset));

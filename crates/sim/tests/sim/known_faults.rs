@@ -187,9 +187,7 @@ fn a_master_that_is_cut_off_grants_no_lock_after_an_election() {
 /// A group in which one member leads whenever it can.
 fn group_with(seed: u64, fault: Fault) -> Plan {
     let (conf, faults) = ("preferredLeaderId=n2\n".to_owned(), vec![fault]);
-    let mut plan = Plan { brokers: Brokers::Group, conf, faults, ..Plan::plain(seed, Flush::Sync) };
-    plan.promises.has_state_in_log = true;
-    plan
+    Plan { brokers: Brokers::Group, conf, faults, ..Plan::plain(seed, Flush::Sync) }
 }
 
 #[test]
@@ -211,4 +209,29 @@ fn a_member_that_was_filled_again_repeats_no_old_delayed_message_or_timer() {
 #[test]
 fn a_damaged_offset_at_a_follower_does_not_make_the_group_skip_messages() {
     check(|seed| Plan { conf: String::new(), ..group_with(seed, Fault::OffsetFlips) });
+}
+
+#[test]
+fn a_planned_election_sends_no_consumer_back() {
+    check(|seed| {
+        let mut plan = Plan::plain(seed, Flush::Sync);
+        plan.groups[0].mode = ConsumeMode::OwnOffsets;
+        Plan { brokers: Brokers::Controlled, faults: vec![Fault::LeadMoves], ..plan }
+    });
+}
+
+#[test]
+fn the_old_master_of_a_pair_serves_no_topic_that_was_deleted() {
+    check(|seed| Plan {
+        brokers: Brokers::AsyncPair,
+        faults: vec![Fault::CrashInMove],
+        has_short_lived_topic: true,
+        fault_every_ms: 1000,
+        ..Plan::plain(seed, Flush::Sync)
+    });
+}
+
+#[test]
+fn consumers_skip_nothing_after_a_store_was_restored() {
+    check(|seed| Plan { faults: vec![Fault::CopyRestored], ..Plan::of(seed) });
 }

@@ -3,7 +3,6 @@
 mod directed;
 mod identity;
 mod known_faults;
-mod open_faults;
 mod planted;
 mod same_seed;
 mod seeds;

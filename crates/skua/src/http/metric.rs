@@ -123,6 +123,7 @@ metrics! {
     STORAGE_DISPATCH_BEHIND_BYTES = gauge "rocketmq_storage_dispatch_behind_bytes", "Bytes that are in no consume queue yet";
     STORAGE_APPENDED_BYTES = counter "skua_storage_appended_bytes", "End of the commit log";
     STORAGE_OPEN_FILES = gauge "skua_storage_open_files", "Open files of log and queues";
+    COMMITS_DROPPED = counter "skua_commits_dropped", "Commits of offsets that were refused without an answer to the consumer";
     STORAGE_DAMAGED = gauge "skua_storage_damaged", "Damaged blocks or records of the commit log that are not healed yet";
     STORAGE_HEALED_BYTES = counter "skua_storage_healed_bytes", "Bytes of the commit log that were replaced from other brokers";
     STORAGE_FAILED = gauge "skua_storage_failed", "1 if the store accepts no writes until the next start";

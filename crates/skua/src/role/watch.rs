@@ -173,6 +173,7 @@ impl WatchedBroker {
         }
         let families = vec![
             Family::of(metric::SENDS_FAILED).with(node, metrics.sends_failed),
+            Family::of(metric::COMMITS_DROPPED).with(node, metrics.commits_dropped),
             Family::of(metric::SEND_LATENCY).with(node, metrics.send_latency_ms),
             Family::of(metric::BROKER_PERMISSION).with(node, i64::from(metrics.permission)),
             Family::of(metric::TOPIC_NUMBER).with(node, metrics.topics),

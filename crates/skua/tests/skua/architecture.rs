@@ -167,7 +167,7 @@ fn the_broker_has_few_methods() {
     assert!((1..=METHODS_MAX).contains(&methods), "Broker has {methods} methods");
 }
 
-/// The node supplies the facts that differ between the modes, as `ReplicaSetOptions`.
+/// The node supplies the facts that differ between the modes, as `ReplicaSetRules`.
 #[test]
 fn the_broker_never_asks_for_its_mode() {
     const QUESTIONS: [&str; 4] =
@@ -181,7 +181,7 @@ fn the_broker_never_asks_for_its_mode() {
         let asked = QUESTIONS.iter().find(|question| code.contains(**question));
         assert!(
             asked.is_none() || EXEMPT.iter().any(|name| path.ends_with(name)),
-            "{path:?} asks {asked:?}; use a fact of `ReplicaSetOptions`"
+            "{path:?} asks {asked:?}; use a fact of `ReplicaSetRules`"
         );
     }
 }

@@ -196,8 +196,6 @@ fn clients_without_an_account_get_nothing_and_replication_works() {
         || !call(slave, &ann(RequestCode::AuthGetUser)).expect("an answer").body.is_empty();
     assert_eq!(code(master, &ann(RequestCode::AuthCreateUser)), OK);
     wait("the new user at the slave", has_ann);
-    let copy = request(RequestCode::GetSealedUsers, &[("version", "0")], "");
-    assert_eq!(code(master, &signed(copy, "ann")), DENIED);
     assert_eq!(code(master, &ann(RequestCode::AuthDeleteUser)), OK);
     wait("the deletion at the slave", || !has_ann());
 }

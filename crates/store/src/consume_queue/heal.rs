@@ -58,6 +58,12 @@ impl Queues {
         self.put(queue, first, &row)
     }
 
+    /// Like [`heal_end`](Self::heal_end), after the last entry.
+    pub(crate) fn heal_after_last(&self, queue: &Arc<Queue>) -> DiskResult<()> {
+        let from = queue.state().physical_end.max(self.log.min());
+        self.heal_end(queue, from)
+    }
+
     /// Rebuilds the entries in `wrong` whose records are in the log. Returns true if any was
     /// changed.
     pub(crate) fn heal_entries(&self, queue: &Arc<Queue>, wrong: &[Entry]) -> DiskResult<bool> {

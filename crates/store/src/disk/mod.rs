@@ -152,7 +152,18 @@ impl Space {
 }
 
 /// A locked file. Dropping this releases the lock.
-pub trait DiskLock: Send + Sync + fmt::Debug {}
+pub trait DiskLock: Send + Sync + fmt::Debug {
+    /// Whether RocketMQ or Skua 0.2.0 has held this lock since the last [`sign`](Self::sign). They
+    /// write `lock` into the file at a start (Java: `DefaultMessageStore.start`).
+    fn was_held_by_other(&self) -> bool {
+        false
+    }
+
+    /// Marks the file as Skua's, durably.
+    fn sign(&self) -> DiskResult<()> {
+        Ok(())
+    }
+}
 
 /// An open file system.
 pub trait FileSystem: Send + Sync + fmt::Debug + 'static {
@@ -205,6 +216,12 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
 
     /// The path of a file or directory without links; `None` if it does not exist.
     fn resolve(&self, path: &Path) -> Option<PathBuf>;
+
+    /// A number that a file keeps when it is written or renamed, and that a copy of it does not have.
+    /// `None` if the file does not exist, or if this disk has no such numbers.
+    fn identity(&self, _path: &Path) -> Option<u128> {
+        None
+    }
 
     fn exists(&self, path: &Path) -> bool {
         self.resolve(path).is_some()

@@ -23,6 +23,9 @@ use super::{
 /// Zeros for file systems that cannot zero or reserve blocks themselves.
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
+/// The content of a lock file that Skua has held last.
+const SIGNATURE: &[u8; 4] = b"skua";
+
 /// The machine's file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
@@ -194,6 +197,13 @@ impl Disk for RealDisk {
         open().map_err(|e| DiskError::new("open", dir, e))
     }
 
+    fn identity(&self, path: &Path) -> Option<u128> {
+        let metadata = std::fs::metadata(path).ok()?;
+        // File systems use the numbers of deleted inodes again, so the birth time is better.
+        let born = metadata.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+        Some(born.map_or(0, |born| born.as_nanos()) << 64 | u128::from(metadata.ino()))
+    }
+
     fn lock(&self, path: &Path) -> DiskResult<Option<Box<dyn DiskLock>>> {
         let fail = |e: io::Error| DiskError::new("lock", path, e);
         if let Some(dir) = path.parent() {
@@ -217,11 +227,13 @@ impl Disk for RealDisk {
         }
         let metadata = file.metadata().map_err(fail)?;
         if metadata.len() == 0 {
-            file.write_all(b"lock").map_err(fail)?;
+            file.write_all(SIGNATURE).map_err(fail)?;
         }
+        let mut content = [0; SIGNATURE.len()];
+        let was_held_by_other = file.read_exact_at(&mut content, 0).is_ok() && content == *b"lock";
         let id = (metadata.dev(), metadata.ino());
         held.insert(id);
-        Ok(Some(Box::new(RealLock { id, _file: file })))
+        Ok(Some(Box::new(RealLock { id, file, path: path.to_owned(), was_held_by_other })))
     }
 }
 
@@ -275,10 +287,21 @@ static HELD_LOCKS: std::sync::LazyLock<Mutex<HashSet<(u64, u64)>>> =
 #[derive(Debug)]
 struct RealLock {
     id: (u64, u64),
-    _file: File,
+    file: File,
+    path: PathBuf,
+    was_held_by_other: bool,
 }
 
-impl DiskLock for RealLock {}
+impl DiskLock for RealLock {
+    fn was_held_by_other(&self) -> bool {
+        self.was_held_by_other
+    }
+
+    fn sign(&self) -> DiskResult<()> {
+        let signed = self.file.write_all_at(SIGNATURE, 0).and_then(|()| self.file.sync_data());
+        signed.map_err(|e| DiskError::new("write", &self.path, e))
+    }
+}
 
 impl Drop for RealLock {
     fn drop(&mut self) {

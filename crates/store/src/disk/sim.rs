@@ -129,6 +129,7 @@ impl SimDisk {
     /// Returns a copy of the disk with the present content, like a backup.
     pub fn copy(&self) -> Self {
         let mut state = lock(&self.state).clone();
+        state.copies += 1;
         state.settle();
         state.reboot(Crash::Process);
         Self { state: Arc::new(Mutex::new(state)) }
@@ -257,6 +258,11 @@ impl Disk for SimDisk {
 
     fn resolve(&self, path: &Path) -> Option<PathBuf> {
         names_below(&lock(&self.state).names, path).next().map(|_| path.to_owned())
+    }
+
+    fn identity(&self, path: &Path) -> Option<u128> {
+        let state = lock(&self.state);
+        Some(u128::from(state.copies) << 64 | *state.names.get(path)? as u128)
     }
 
     fn create_dir(&self, dir: &Path) -> DiskResult<()> {

@@ -92,6 +92,12 @@ impl Scrub {
 }
 
 impl Store {
+    /// Searches the log for records of a queue after its last entry. For a caller who knows that the
+    /// queue was longer. Call this before the store dispatches or appends.
+    pub fn heal_end_of_queue(&self, topic: &str, queue: skua_protocol::QueueId) -> DiskResult<()> {
+        self.queues.heal_after_last(&self.queues.get(topic, queue)?)
+    }
+
     /// Does one round of the scrub, which reads about `bytes` of the old log. A broker whose log is
     /// replicated calls this every second. The call may wait for other brokers.
     pub fn scrub(&self, bytes: u64) -> DiskResult<()> {

@@ -5,7 +5,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 
 use super::Store;
-use crate::disk::{DiskError, DiskResult};
+use crate::disk::{DiskError, DiskResult, Wait};
 use crate::error::{Failure, ReplicateError, Unconfirmed};
 use crate::file_names::is_storable_topic;
 use crate::watermark::{Confirmed, Epoch, LeadershipCheck};
@@ -57,6 +57,53 @@ impl Store {
     /// had during one of these calls. Returns true if it has advanced.
     pub fn confirm_records(&self, until: PhysicalOffset) -> bool {
         self.watermark.confirm_records(until.0, || self.end.copyable())
+    }
+
+    /// The high watermark of a master without elections. Readers see no further records than those
+    /// before `held`, which may lie inside a record. With `None` they see all. The caller must call
+    /// [`dispatch_here`](Self::dispatch_here) soon if this returns true.
+    pub fn show_until(&self, held: Option<PhysicalOffset>) -> bool {
+        let before = self.watermark.confirmed();
+        let Some(PhysicalOffset(held)) = held else {
+            if before != u64::MAX {
+                self.watermark.hold(None);
+            }
+            return before != u64::MAX;
+        };
+        let end = self.log.appended();
+        if before == u64::MAX {
+            self.watermark.hold(Some(end));
+            return false;
+        }
+        let until = if held >= end { end } else { self.last_record_end(before, held) };
+        if until > before {
+            self.watermark.confirm(until);
+        }
+        until > before
+    }
+
+    /// The end of the last record from `from` on that ends at `limit` or earlier.
+    fn last_record_end(&self, mut from: u64, limit: u64) -> u64 {
+        const CHUNK: u64 = 256 << 10;
+        const SIZE_LEN: usize = 4;
+        let file_size = self.log.file_size();
+        while from < limit {
+            let len = (limit - from).min(file_size - from % file_size).min(CHUNK) as usize;
+            let Ok(bytes) = self.log.bytes(from, len, Wait::OnlyForDisk) else { break };
+            let mut at = 0;
+            while let Some(size) = bytes.get(at..).and_then(<[u8]>::first_chunk::<SIZE_LEN>) {
+                let size = u32::from_be_bytes(*size) as usize;
+                if size == 0 || from + (at + size) as u64 > limit {
+                    return from + at as u64;
+                }
+                at += size;
+            }
+            if at == 0 {
+                break;
+            }
+            from += at as u64;
+        }
+        from
     }
 
     /// Makes the dispatch thread look for confirmed records.

@@ -23,6 +23,16 @@ pub(super) fn examine(facts: &Facts, out: &mut Vec<Finding>) {
             let advice = "consumers get these messages late: check the disk";
             out.tell(Level::Warning, "dispatch-behind", key, what, advice);
         }
+        if let Some(percent) = answer.number("consumerOffsetTablePercent").filter(|it| *it >= 80.0)
+        {
+            let what = format!(
+                "the table of consumer offsets is {percent} % full; from 87 % on, commits for new \
+                 queues may be dropped"
+            );
+            let advice =
+                "delete groups or topics that are not used, or move some to another broker";
+            out.tell(Level::Warning, "offsets-full", key, what, advice);
+        }
         damage(key, answer, out);
         descriptors(key, answer, out);
     }

@@ -342,6 +342,13 @@ fn a_log_that_is_not_dispatched_is_told() {
 }
 
 #[test]
+fn a_table_of_offsets_that_is_nearly_full_is_told() {
+    assert_eq!(told_of(|a| run(a, "consumerOffsetTablePercent", "79")), []);
+    let full = told_of(|a| run(a, "consumerOffsetTablePercent", "87"));
+    assert_eq!(full, [(Level::Warning, "offsets-full")]);
+}
+
+#[test]
 fn file_descriptors_are_told_when_few_or_used_up() {
     let with = |open: f64, max: f64| {
         told_of(|answer| {

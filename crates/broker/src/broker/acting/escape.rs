@@ -64,7 +64,7 @@ impl Escape {
         let record = Record::parse(bytes).ok()?;
         let mut message = PropertiesEditor::from(record.properties());
         if !acting.tables.topics.contains(topic)
-            || acting.slave.has_old_queues(topic)
+            || acting.slave.has_old_queues()
             || topic == acting.pop.revive_topic
             || acting.static_topics.get(topic).is_some()
             || message.get(properties::INNER_MULTI_DISPATCH).is_some()

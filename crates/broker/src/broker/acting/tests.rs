@@ -9,7 +9,6 @@ use skua_protocol::{PhysicalOffset, RequestCode};
 use super::members::Members;
 use super::*;
 use crate::request::pop_tests;
-use crate::slave_tables::SlaveTables;
 use crate::test_broker::{TestBroker, ready};
 
 const MODE: &str = "enableSlaveActingMaster=true\nenableRemoteEscape=true\n\
@@ -79,9 +78,6 @@ impl World {
         self.master.run_timer();
         self.slave.copy_log(&self.master);
         self.slave.reach("master", &self.master);
-        let mut tables = SlaveTables::new(self.slave.broker.clone());
-        ready(tables.copy("master", Some(self.master.broker.table_versions()))).expect("copied");
-        tables.ready().expect("it has the log").apply(self.slave.now).expect("applied");
         self.slave.run_timer();
     }
 
@@ -171,6 +167,8 @@ fn the_master_repeats_a_message_that_the_other_master_could_not_make_safe() {
     world.replicate();
     (0..3).for_each(|_| world.act_after(5000));
     world.master_returns();
+    // As if the other master's slave had come back.
+    world.other.store.show_until(None);
     assert_eq!([bodies(&world.other, "T"), bodies(&world.master, "T")], ["level", "level"]);
 }
 

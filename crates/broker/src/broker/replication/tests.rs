@@ -5,8 +5,10 @@ use skua_protocol::request::{
     PULL_SUBSCRIPTION, PullMessage, PullMessageResponse, QueryConsumerOffset, UpdateConsumerOffset,
 };
 
+use skua_protocol::Command;
+
 use super::*;
-use crate::broker::table_copy::ONLY_FORWARD;
+use crate::tables::ONLY_FORWARD;
 use crate::test_broker::{TestBroker, ready};
 
 /// A slave that has the log before `held`.
@@ -54,14 +56,14 @@ fn a_sync_master_answers_when_a_slave_has_the_message() {
     let Err(waiting) = send(&test) else { panic!("no copy yet") };
     test.run_after(3000);
     assert_eq!(ready(waiting).code, ResponseCode::FlushSlaveTimeout as i32);
-    assert_eq!(
-        {
-            test.dispatch();
-            test.stored("T", 0).len()
-        },
-        3,
-        "it is kept"
-    );
+    let shown = || {
+        test.broker.slaves_changed();
+        test.dispatch();
+        test.stored("T", 0).len()
+    };
+    assert_eq!(shown(), 2, "consumers get it only when the slave has it");
+    holds(&replica, end(&test));
+    assert_eq!(shown(), 3, "it is kept");
     drop(replica);
     assert_eq!(code(send(&test)), ResponseCode::SlaveNotAvailable as i32);
 }
@@ -212,17 +214,17 @@ fn table(offset: i64) -> ConsumerOffsets {
 #[test]
 fn an_offset_committed_at_the_slave_stays_until_the_master_has_it() {
     let test = with_topic(SLAVE);
-    test.broker.table_copier().take_offsets(table(5), test.now);
+    test.broker.tables.offsets.copy_from_master(table(5));
     assert!(test.broker.tables.offsets.local_commits().is_empty());
     test.request(&commit(9));
-    test.broker.table_copier().take_offsets(table(6), test.now);
+    test.broker.tables.offsets.copy_from_master(table(6));
     assert_eq!(committed(&test), Some(9), "the master is behind");
     let local = test.broker.tables.offsets.local_commits();
     assert_eq!(local.iter().map(|commit| commit.offset).collect::<Vec<_>>(), [9]);
     test.broker.tables.offsets.mark_commit_known(&local[0]);
     assert!(test.broker.tables.offsets.local_commits().is_empty());
     // From now on the master's offsets replace the slave's, even smaller ones.
-    test.broker.table_copier().take_offsets(table(2), test.now);
+    test.broker.tables.offsets.copy_from_master(table(2));
     assert_eq!(committed(&test), Some(2));
 }
 

@@ -264,7 +264,8 @@ fn a_reset_of_offsets_which_is_marked_for_pops() {
         is_force: true,
         ..InvokeBrokerToResetOffset::default()
     };
-    asked(&test, &reset);
+    assert_eq!(test.request(&reset).code, ResponseCode::Success as i32);
+    assert_eq!(test.store.flushed_offset(), test.store.appended());
 }
 
 #[test]

@@ -121,7 +121,7 @@ fn a_slave_waits_for_what_a_consumer_has_seen_elsewhere() {
         assert_eq!(header(&answer).next_begin_offset, from);
     };
     holds(7);
-    drop(test.broker.lead(1, crate::Succession::MayLackRecords, test.now).expect("it has all"));
+    drop(test.broker.lead(1, crate::Succession::Clean, test.now).expect("it has all"));
     test.send("T", 0, "", "x");
     test.broker.follow(2, test.now);
     holds(7);
@@ -569,7 +569,8 @@ fn groups_that_read_cold_data_wait_for_the_next_period() {
     for _ in 0..60 {
         test.send("T", 0, "", &"x".repeat(10_000));
     }
-    // The store has no window on messages from before its start.
+    // The store has no window on messages from before its start, unless it reads tables from there.
+    test.settle_tables();
     test = test.restart();
     test.beat(&test.peer, "g", vec![SubscriptionData::by_tags("T", "*", Millis(1))]);
     let pull = || PullMessage { max_msg_nums: 1, sys_flag: 0, ..by_subscription(0) };

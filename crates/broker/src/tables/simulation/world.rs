@@ -244,7 +244,7 @@ impl World {
                 self.sent.push((topic, records));
             }
             Expected::HandedOn { of, commit } if self.group.is_up(of) => {
-                self.group.at(of).broker.table_copier().commit_answered(&commit, answer);
+                crate::master_calls::commit_answered(&self.group.at(of).broker, &commit, answer);
             }
             Expected::Held(asked) => self.held_answered(began, asked, answer),
             _ => {}
@@ -270,7 +270,8 @@ impl World {
             return;
         }
         for commit in self.group.at(to).broker.tables.offsets.local_commits() {
-            let request = self.group.at(to).broker.table_copier().commit_request(&commit);
+            let read = self.group.at(to).broker.tables.records_read();
+            let request = crate::master_calls::commit_request(&commit, read);
             self.begin(from, request, Expected::HandedOn { of: to, commit });
         }
     }

@@ -30,7 +30,6 @@ fn elect(at: &TestBroker, epoch: i64) {
     agree(&at.store);
     if at.store.is_controlled() {
         at.broker.set_sync_state(2);
-        at.broker.adopt_newest_topics(at.now).expect("the disk works");
     }
     lead(at, epoch);
 }
@@ -50,14 +49,6 @@ fn pair(conf: &str) -> (TestBroker, TestBroker) {
     send(&a, 3);
     ok(&a, commit(2));
     replicate(&a, &mut b);
-    if b.store.is_controlled() {
-        b.broker
-            .table_copier()
-            .take_topics(a.broker.tables.topics.snapshot())
-            .expect("the disk works");
-        b.broker.controlled.note_topics_known(b.store.dispatched().0);
-        b.broker.tables.offsets.commit(GroupQueue { topic: "T", group: GROUP, queue: 0 }, 2, b.now);
-    }
     (a, b)
 }
 
@@ -272,7 +263,8 @@ fn a_topic_stays_if_a_java_master_has_kept_it_in_its_table() {
     drop(a.start(&a.peer, delete()));
     agree(&a.store);
     step_down(&a);
-    a.broker.tables.topics.begin_state(2, a.now).expect("the disk works");
+    crate::JavaTables::overrule_log(&a.broker, a.store.appended()).expect("the disk works");
+    a.broker.tables.topics.begin_state(2, true, a.now).expect("the disk works");
     elect(&a, 3);
     a.run_after(1);
     assert_eq!(state(&a), (3, Some(2)));

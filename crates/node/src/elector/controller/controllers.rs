@@ -129,23 +129,23 @@ impl Controllers {
         header: &H,
         body: Vec<u8>,
     ) -> anyhow::Result<(H::Response, Bytes)> {
-        Ok(self.call_with_id(header, body).await?.0)
+        Ok(self.call_with_fields(header, body).await?.0)
     }
 
-    /// Like [`call`](Self::call). Also returns the replica set id in the answer.
-    pub async fn call_with_id<H: Request>(
+    /// Like [`call`](Self::call). Also returns the fields of the answer, because Skua's have more.
+    pub async fn call_with_fields<H: Request>(
         &self,
         header: &H,
         body: Vec<u8>,
-    ) -> anyhow::Result<((H::Response, Bytes), Option<ReplicaSetId>)> {
+    ) -> anyhow::Result<((H::Response, Bytes), skua_protocol::header::Fields)> {
         let leader = self.leader().await?;
         let mut request = Command::request(header).with_body(body);
         if let Some(id) = self.replica_set.settled_id(&self.store) {
             request.fields.push(ReplicaSetId::FIELD, id.to_string());
         }
         let answer = self.client.call(&leader, request, CALL_MS).await.and_then(|answer| {
-            let id = answer.fields.get(ReplicaSetId::FIELD).and_then(|id| id.parse().ok());
-            Ok((read_answer::<H>(&leader, answer)?, id))
+            let fields = answer.fields.clone();
+            Ok((read_answer::<H>(&leader, answer)?, fields))
         });
         answer.map_err(anyhow::Error::from).inspect_err(|error| {
             if refusal(error).is_none_or(|code| code == ResponseCode::ControllerNotLeader) {

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -132,13 +133,19 @@ pub(super) async fn begin(shared: &Arc<Shared>, id: i64, view: View) -> anyhow::
         shared.parts.replica_set.adopt(id).await?;
     }
     let (leading, epoch) = (shared.clone(), view.epoch);
-    let is_first = epoch == 1 && !shared.parts.store.recovered().was_killed;
-    let promotion = Promotion {
-        epoch: epoch.into(),
-        succession: if is_first { Succession::Clean } else { Succession::MayLackRecords },
-        slaves_come_ms: Some(SLAVES_COME_MS),
-        adopts_topics: true,
+    let Parts { role, store, broker, .. } = &shared.parts;
+    let end = store.appended().0;
+    // Without this key, consumers of the last master have seen records that no slave had.
+    let may_lag = !broker.current_settings().store.all_ack_in_sync_state_set && epoch > 1;
+    let succession = if role.handed_over_at.swap(u64::MAX, Ordering::SeqCst) == end {
+        Succession::Clean
+    } else if view.is_unclean || may_lag {
+        Succession::MayLackRecords
+    } else {
+        role.last_run.succession()
     };
+    let promotion =
+        Promotion { epoch: epoch.into(), succession, slaves_come_ms: Some(SLAVES_COME_MS) };
     let led = shared.parts.role.promote(promotion, move || begin_epoch(&leading, id, view)).await;
     drop(led.inspect_err(|_| shared.parts.log.stop_leading())?);
     Ok(vec![runtime.spawn(invite(shared.clone(), epoch)), runtime.spawn(watch(shared.clone()))])

@@ -7,7 +7,6 @@
 mod controllers;
 mod identity;
 mod master;
-mod power_loss;
 mod requests;
 mod roles;
 
@@ -26,7 +25,6 @@ use crate::role::RoleChanger;
 use crate::runtime::{Client, Runtime, Task};
 use controllers::{Controllers, refusal};
 use identity::Identity;
-use power_loss::PowerLoss;
 use roles::Roles;
 
 /// The shortest pause between two questions to the controller.
@@ -75,8 +73,6 @@ impl Member {
     pub fn start(parts: Parts, address: String) -> anyhow::Result<Self> {
         let runtime = parts.runtime.clone();
         let identity = Identity::open(runtime.clone(), &parts.settings, address)?;
-        let power_loss =
-            PowerLoss::at_start(&runtime, &parts.settings, parts.store.recovered().was_killed)?;
         let client = runtime.client();
         let controllers = Controllers::new(&parts, client.clone());
         let mut tasks = Vec::new();
@@ -84,7 +80,7 @@ impl Member {
             tasks.push(runtime.spawn(controllers.clone().follow_dns()));
         }
         let shared = Arc::new(Shared { parts, identity, controllers, client });
-        let roles = Arc::new(Mutex::new(Roles::new(shared.clone(), power_loss)));
+        let roles = Arc::new(Mutex::new(Roles::new(shared.clone())));
         tasks.push(runtime.spawn(run(shared.clone(), roles.clone())));
         Ok(Self { shared, roles, _tasks: tasks })
     }

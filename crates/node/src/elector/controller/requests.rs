@@ -1,6 +1,7 @@
 //! The requests of a registered broker to its controller.
 
 use anyhow::Context;
+use skua_controller::UNCLEAN_ELECTION;
 use skua_protocol::body::{BrokerReplicasInfo, ReplicaIdentity, SyncStateSet};
 use skua_protocol::request::{
     BrokerHeartbeat, ControllerAlterSyncStateSet, ControllerElectMaster, ControllerGetReplicaInfo,
@@ -21,6 +22,8 @@ pub(super) struct View {
     pub lease_from: Millis,
     /// Only the controllers of Skua record this id.
     pub replica_set_id: Option<ReplicaSetId>,
+    /// See [`UNCLEAN_ELECTION`].
+    pub is_unclean: bool,
 }
 
 /// The kinds of request 1002.
@@ -59,15 +62,15 @@ impl Shared {
         let asked_at = self.parts.log.now();
         let ask =
             ControllerGetReplicaInfo { broker_name: Some(self.identity.name.as_str().into()) };
-        let ((answer, body), replica_set_id) =
-            self.controllers.call_with_id(&ask, Vec::new()).await?;
+        let ((answer, body), fields) = self.controllers.call_with_fields(&ask, Vec::new()).await?;
         let epoch = answer.master_epoch.filter(|epoch| *epoch >= 0);
         Ok(View {
             epoch: epoch.context("the controller names no master epoch")?,
             master: answer.master_broker_id.zip(answer.master_address.map(String::from)),
             set: json::from_slice(&body)?,
             lease_from: self.lease_from(asked_at),
-            replica_set_id,
+            replica_set_id: fields.get(ReplicaSetId::FIELD).and_then(|id| id.parse().ok()),
+            is_unclean: fields.get(UNCLEAN_ELECTION).is_some(),
         })
     }
 

@@ -14,7 +14,6 @@ use skua_protocol::request::{ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse,
 use skua_protocol::{Command, ResponseCode};
 
 use super::controllers::{CALL_MS, Heartbeats, has_no_effect, refusal};
-use super::power_loss::PowerLoss;
 use super::requests::{Election, View};
 use super::{PAUSE_MIN, Parts, Shared, master};
 use crate::role::{ClosedLog, HandoverError};
@@ -34,13 +33,12 @@ pub(super) struct Roles {
     heartbeats: Option<Heartbeats>,
     /// The tasks of a master. Empty in all other roles.
     master_tasks: Vec<Task>,
-    power_loss: PowerLoss,
     /// True once this broker has handed its role over, because it stops.
     is_leaving: bool,
 }
 
 impl Roles {
-    pub fn new(shared: Arc<Shared>, power_loss: PowerLoss) -> Self {
+    pub fn new(shared: Arc<Shared>) -> Self {
         let epoch = (-1, shared.parts.runtime.instant());
         Self {
             shared,
@@ -48,7 +46,6 @@ impl Roles {
             epoch,
             heartbeats: None,
             master_tasks: Vec::new(),
-            power_loss,
             is_leaving: false,
         }
     }
@@ -62,8 +59,8 @@ impl Roles {
             Some(id) => id,
             None => *self.id.insert(shared.identity.register(&shared.controllers).await?),
         };
-        if shared.parts.log.is_complete() {
-            self.power_loss.rule_out()?;
+        if shared.parts.log.is_complete() && !shared.parts.broker.lacks_master() {
+            shared.parts.role.note_caught_up().await;
         }
         let proposed = self.propose(id).await;
         let questions = shared.parts.log.questions();
@@ -75,7 +72,7 @@ impl Roles {
         if is_forgotten {
             self.resign(id).await;
             shared.parts.role.restart_epochs();
-            *self = Self::new(shared, self.power_loss.clone());
+            *self = Self::new(shared);
             bail!("the controller has lost its data, so this broker registers again");
         }
         let view = view?;
@@ -165,7 +162,7 @@ impl Roles {
             self.resign(id).await;
             bail!("the log has epoch {last} already, so this broker asks for a later one");
         }
-        let is_in_doubt = self.power_loss.is_possible;
+        let is_in_doubt = shared.parts.role.last_run.may_lack_records();
         if let Some(better) = master::longer_log(&shared, self.epoch, is_in_doubt).await? {
             tracing::warn!(
                 better,
@@ -239,7 +236,6 @@ impl Roles {
         let Some(id) = self.id.filter(|_| has_slaves) else { return Ok(()) };
         self.elect_successor(&shared.others(self.epoch.0).await?).await?;
         self.is_leaving = true;
-        broker.note_tables_current(runtime.now());
         shared.parts.role.expect_late_requests();
         self.end_role(id).await;
         let began = runtime.instant();
@@ -289,14 +285,16 @@ impl Roles {
         role.wait_until(STEP, || ready().is_some()).await;
         let nobody = "no member of the sync-state set has the whole log";
         let successor = ready().ok_or(HandoverError::NothingDone(nobody.to_owned()))?;
-        // A Skua broker copies the tables once more. A Java broker does not know the request.
-        let copy = TakeOver {
+        // A Skua broker learns that it lacks nothing. A Java broker does not know the request.
+        let notice = TakeOver {
             master_address: shared.identity.address.as_str().into(),
             offset: closed.end.0 as i64,
             broker_role: "SYNC_MASTER".into(),
         };
-        let _ =
-            shared.client.request(&successor.broker_address, &copy, STEP.as_millis() as u64).await;
+        let _ = shared
+            .client
+            .request(&successor.broker_address, &notice, STEP.as_millis() as u64)
+            .await;
         let id = successor.broker_id;
         match shared.elect(Election::Of(id)).await {
             Ok(true) => Ok(()),

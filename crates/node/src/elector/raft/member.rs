@@ -35,6 +35,7 @@ enum Event {
     Read(u64),
     Transfer(PeerId, oneshot::Sender<Result<(), ChangeError>>),
     Change(Change, oneshot::Sender<Result<(), ChangeError>>),
+    EndDoubt,
     Stop,
 }
 
@@ -110,6 +111,11 @@ impl Handle {
     /// The member's status, which may be some milliseconds old.
     pub fn status(&self) -> Status {
         lock(&self.0.status).clone()
+    }
+
+    /// See [`Group::set_doubt`].
+    pub fn end_doubt(&self) {
+        let _ = self.0.events.send(Event::EndDoubt);
     }
 
     pub async fn transfer(&self, to: PeerId) -> Result<(), String> {
@@ -312,6 +318,7 @@ impl Inner {
             Event::Change(change, done) => {
                 let _ = done.send(core.group.propose_change(&change));
             }
+            Event::EndDoubt => core.group.set_doubt(false),
             Event::Stop => {}
         }
         Ok(())

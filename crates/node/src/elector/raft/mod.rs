@@ -40,7 +40,6 @@ pub fn prepare_store(
 ) -> anyhow::Result<()> {
     let hint = skua_raft::log_hint(runtime.disk().clone(), group).context("the group's files")?;
     options.confirmed = Some(hint.confirmed);
-    options.may_lack_confirmed = hint.confirmed == 0;
     options.void_from = hint.void_from;
     Ok(())
 }
@@ -53,6 +52,7 @@ async fn open_member(
     settings: &Settings,
     address: String,
     auth: &PeerAuth,
+    is_in_doubt: bool,
 ) -> anyhow::Result<(Member, Arc<PeerNetwork>, watch::Receiver<Role>)> {
     let configured = options.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
     let net = PeerNetwork::new(
@@ -68,7 +68,8 @@ async fn open_member(
     let opened = store.clone();
     let group =
         runtime.spawn_blocking(move |runtime| Group::open(options, disk, opened, runtime.now()));
-    let group = group.await?.context("the group's files")?;
+    let mut group = group.await?.context("the group's files")?;
+    group.set_doubt(is_in_doubt);
     let roles = watch::Sender::new(Role::Candidate);
     let changes = roles.subscribe();
     let member = Member::new(runtime, group, store.clone(), net.clone(), roles, tick)?;
@@ -103,12 +104,13 @@ impl Raft {
         let listener = runtime.network().listen(host, port).context("dLegerPeers")?;
         let address = role.broker.registration().header.broker_addr.to_string();
         let (id, syncs) = (options.id, options.sync);
+        let is_in_doubt = role.last_run.may_lack_records();
         let (member, net, changes) =
-            open_member(runtime, options, store, settings, address, auth).await?;
+            open_member(runtime, options, store, settings, address, auth, is_in_doubt).await?;
         let handle = member.handle();
         role.broker.forward_to_master();
         let mut tasks = vec![runtime.spawn(net.clone().listen(listener, handle.clone()))];
-        tasks.extend(roles::follow_group(runtime, id, role, &net, changes));
+        tasks.extend(roles::follow_group(runtime, id, role, &net, handle.clone(), changes));
         let control =
             Arc::new(Control::new(runtime.clone(), Some(role), handle.clone(), preferred));
         tasks.push(runtime.spawn(control.clone().move_to_preferred()));
@@ -137,7 +139,7 @@ impl Raft {
         auth: &PeerAuth,
     ) -> anyhow::Result<Self> {
         let (member, net, _) =
-            open_member(runtime, options, store, settings, String::new(), auth).await?;
+            open_member(runtime, options, store, settings, String::new(), auth, false).await?;
         let handle = member.handle();
         let control = Arc::new(Control::new(runtime.clone(), None, handle.clone(), Vec::new()));
         let tasks = vec![runtime.spawn(control.clone().hand_over_without_space())];

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skua_broker::{Broker, MasterAddresses, SlaveTables, SlaveView, Succession};
+use skua_broker::{MasterAddresses, MasterCalls, SlaveView, Succession};
 use skua_raft::{PeerId, Role};
 use tokio::sync::watch;
 
+use super::member::Handle;
 use super::net::PeerNetwork;
 use crate::role::{Promotion, RoleChanger};
 use crate::runtime::{Runtime, Task};
@@ -21,12 +22,19 @@ pub fn follow_group(
     id: PeerId,
     role: &Arc<RoleChanger>,
     net: &Arc<PeerNetwork>,
+    member: Handle,
     changes: watch::Receiver<Role>,
 ) -> Vec<Task> {
-    let applier = Applier { id, role: role.clone(), runtime: runtime.clone(), net: net.clone() };
+    let applier = Applier {
+        id,
+        role: role.clone(),
+        runtime: runtime.clone(),
+        net: net.clone(),
+        member: member.clone(),
+    };
     vec![
         runtime.spawn(applier.run(changes)),
-        runtime.spawn(forward_commits(runtime.clone(), role.broker.clone())),
+        runtime.spawn(as_follower(runtime.clone(), role.clone(), member)),
     ]
 }
 
@@ -35,6 +43,7 @@ struct Applier {
     role: Arc<RoleChanger>,
     runtime: Runtime,
     net: Arc<PeerNetwork>,
+    member: Handle,
 }
 
 impl Applier {
@@ -73,24 +82,39 @@ impl Applier {
             role.follow(id).await;
         }
         if let Some(epoch) = epoch.filter(|_| role.led_epoch().is_none()) {
-            let succession = Succession::MayLackRecords;
-            let promotion =
-                Promotion { epoch, succession, slaves_come_ms: None, adopts_topics: false };
+            let succession = if self.member.status().doubtful_term == epoch as u64 {
+                Succession::MayLackRecords
+            } else {
+                role.last_run.succession()
+            };
+            let promotion = Promotion { epoch, succession, slaves_come_ms: None };
             if let Err(error) = role.promote(promotion, || Ok(())).await {
                 tracing::warn!(%error, "this broker cannot become master yet");
                 return false;
             }
+            self.member.end_doubt();
         }
         is_known
     }
 }
 
-async fn forward_commits(runtime: Runtime, broker: Arc<Broker>) {
+/// Sends commits to the leader, and notes when this member has what it may have lost.
+async fn as_follower(runtime: Runtime, role: Arc<RoleChanger>, member: Handle) {
+    let broker = &role.broker;
     loop {
         runtime.sleep(COMMITS).await;
-        if let Some(leader) = broker.master_address().filter(|_| !broker.is_master())
-            && let Err(error) = SlaveTables::new(broker.clone()).send_back(&leader).await
-        {
+        let Some(leader) = broker.master_address().filter(|_| !broker.is_master()) else {
+            continue;
+        };
+        if role.last_run.may_lack_records() {
+            // The leader's first record begins the pause, if one is needed.
+            let status = member.status();
+            if status.whole && MasterCalls::has_tables_of(broker, status.term) {
+                role.note_caught_up().await;
+                member.end_doubt();
+            }
+        }
+        if let Err(error) = MasterCalls::new(broker.clone(), &leader).send_commits().await {
             tracing::debug!(leader, %error, "commits are sent to the leader later");
         }
     }

@@ -44,7 +44,7 @@ fn all_headers() -> Vec<Headers> {
         DeleteKvConfig, DeleteSubscriptionGroup, DeleteTopicInBroker, DeleteTopicInNamesrv,
         DeleteSubscriptionGroupList, DeleteTopicInBrokerList,
         EndTransaction, ExchangeBrokerHaInfo, ExportRocksDbConfigToJson, GetAllConsumerOffset,
-        GetAllDelayOffset, GetAllHeld, GetEscaped, GetSealedUsers,
+        GetAllDelayOffset, GetEndedQueues, GetEscaped,
         GetAllMessageRequestMode, GetAllProducerInfo,
         GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetAllTopicListFromNameServer,
         GetBrokerClusterInfo, GetBrokerConfig, GetBrokerConsumeStats, GetBrokerEpochCache,

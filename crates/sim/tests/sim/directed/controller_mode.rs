@@ -138,7 +138,7 @@ fn a_replica_that_has_lost_records_does_not_wipe_the_others() {
             }
             // A power cut keeps the file, because its name is synced before it gets a record.
             master.write(log_file(0), if loses_all { vec![0; older.len()] } else { older });
-            master.write("/store/lastBoot", "an earlier boot");
+            master.write("/store/lastRun", "of an earlier boot");
             // The master comes back first. It still waits for the slave after an orderly restart.
             for restarts in [true, false] {
                 let before = master.logged("waits up to 600000");

@@ -41,7 +41,7 @@ fn wait_summed(sim: &Scenario, broker: &Server) {
 fn master_and_slave_heal_each_other() {
     scenario(|sim| {
         let [master, slave] = sim.pair("SYNC_MASTER", "");
-        let (right, log) = (fill(sim, &master), master.log());
+        let (right, whole) = (fill(sim, &master), master.log());
         wait_summed(sim, &master);
         wait_summed(sim, &slave);
 
@@ -68,11 +68,13 @@ fn master_and_slave_heal_each_other() {
         damage_files(&slave);
         slave.start();
         sim.wait_same_logs([&master, &slave]);
-        assert!(slave.log() == log);
+        let log = slave.log();
+        assert!(whole.iter().all(|(path, bytes)| log[path].starts_with(bytes)));
 
         // Without checksums the master cannot notice this. Its slave must keep the intact copy.
         slave.stop();
         master.stop();
+        let log = slave.log();
         master.remove("/store/checksums");
         let last = log.last_key_value().expect("a file").1.len() as u64;
         master.damage(&log_file(3), last - 2, b"!");

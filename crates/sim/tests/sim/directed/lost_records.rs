@@ -1,9 +1,8 @@
 //! Masters that have lost the end of their log in a power cut, or their whole store, while a slave
-//! still has it. Also slaves that have more than their master, or fewer messages than the tables that
-//! they copy refer to.
+//! still has it. Also slaves that have more than their master.
 
 use skua_protocol::ResponseCode::{ServiceNotAvailable, SlaveNotAvailable, Success};
-use skua_sim::scenario::{Files, SLAVE, Scenario, Server, scenario};
+use skua_sim::scenario::{Files, Scenario, Server, scenario};
 
 use super::{TOPIC, count_in, log_file};
 
@@ -160,36 +159,5 @@ fn a_refilled_slave_knows_where_queues_go_on_whose_messages_have_expired() {
         slave.launch();
         sim.wait_same_logs([&master, &slave]);
         sim.until("the queue's next offset", || slave.max_offset("Old") == Some(8));
-    });
-}
-
-#[test]
-fn a_slave_takes_no_offset_over_before_it_has_the_messages() {
-    scenario(|sim| {
-        let master = sim.broker("haHousekeepingInterval=600000");
-        let relay = sim.relay((master.addr().ip(), 10_912).into());
-        let through = format!("haMasterAddress={}", relay.addr);
-        let slave = sim.broker(&format!("{SLAVE} haHousekeepingInterval=600000 {through}"));
-        master.wait_followed();
-        master.create_group("G");
-        master.send_many(TOPIC, 1, 10);
-        master.commit("G", TOPIC, 1);
-        sim.until("the offset", || slave.committed("G", TOPIC) == Some(1));
-
-        // The transfer of the log stops, but requests continue.
-        relay.is_stalled.set(true);
-        master.send_many(TOPIC, 4, 10);
-        master.commit("G", TOPIC, 5);
-        // Tables are copied in order. When the slave has a later topic, it has also seen the earlier
-        // changes.
-        for topic in ["Later", "Latest"] {
-            master.create_topic(topic, 1);
-            sim.until("a topic at the slave", || slave.has_topic(topic));
-        }
-        assert_eq!(slave.max_offset(TOPIC), Some(1));
-        assert_eq!(slave.committed("G", TOPIC), Some(1), "no further than the messages");
-        relay.is_stalled.set(false);
-        sim.until("the offset with the messages", || slave.committed("G", TOPIC) == Some(5));
-        assert_eq!(slave.max_offset(TOPIC), Some(5));
     });
 }

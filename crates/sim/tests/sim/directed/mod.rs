@@ -1,5 +1,6 @@
 //! Histories that are written by hand, on `skua_sim::scenario`.
 
+mod after_loss;
 mod clock_jumps;
 mod controller_mode;
 mod fence;

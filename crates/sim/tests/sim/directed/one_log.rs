@@ -1,4 +1,4 @@
-//! The log of a Raft group has its whole state. No file and no copy beside the log counts.
+//! The log has the whole state. No file and no copy beside the log counts.
 
 use serde_json::json;
 use skua_protocol::RequestCode as Code;
@@ -34,11 +34,17 @@ fn fill_tables(sim: &Scenario, leader: &Server) {
 
 #[track_caller]
 fn assert_tables(sim: &Scenario, leader: &Server) {
+    assert!(!locks(leader, "other"));
+    assert_unlocked_tables(sim, leader);
+}
+
+/// For a master from its start, which has no locks.
+#[track_caller]
+fn assert_unlocked_tables(sim: &Scenario, leader: &Server) {
     assert!(leader.has_topic(TOPIC) && leader.has_group("readers") && has_pop_mode(leader));
     assert!(has_user(leader, "hired") && !has_user(leader, "fired"));
     assert_eq!(leader.committed("readers", TOPIC), Some(2));
     assert!(leader.table(Code::GetAllTopicConfig).to_string().contains("mapped"));
-    assert!(!locks(leader, "other"));
     sim.sleep(3000);
     assert_eq!(leader.max_offset("later"), Some(2));
 }
@@ -285,5 +291,107 @@ fn files_of_an_earlier_group_do_not_keep_the_log_from_expiring() {
         sim.wait_same_logs(&group.members);
         follower.must(request(Code::DeleteExpiredCommitLog, ""));
         sim.until("the expiry", || !follower.exists(&log_file(0)));
+    });
+}
+
+#[test]
+fn a_slave_that_is_promoted_has_all_tables_without_any_file() {
+    scenario(|sim| {
+        let [master, slave] =
+            sim.pair("SYNC_MASTER", &format!("{ACCOUNTS} pauseAfterLossMillis=0"));
+        fill_tables(sim, &master);
+        master.kill();
+        slave.stop();
+        slave.remove("/store/config");
+        slave.write("/store/config/topics.json", "");
+        slave.set("brokerRole=ASYNC_MASTER brokerId=0");
+        slave.start();
+        assert_unlocked_tables(sim, &slave);
+    });
+}
+
+#[test]
+fn files_that_were_edited_count_only_if_the_operator_says_so() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("ASYNC_MASTER", "");
+        master.create_topic("before", 1);
+        for is_asked in [false, true] {
+            master.stop();
+            let path = "/store/config/topics.json";
+            master.write(path, master.read_text(path).replace("before", "edited"));
+            if is_asked {
+                master.write("/store/config/useFiles", "");
+            }
+            master.start();
+            master.wait_followed();
+            for broker in [&master, &slave] {
+                sim.until("the topic", || broker.has_topic("edited") == is_asked);
+                assert_eq!(broker.has_topic("before"), !is_asked);
+            }
+            // The wrong file must not stay for RocketMQ.
+            master.stop();
+            assert_eq!(master.read_text(path).contains("edited"), is_asked);
+            master.start();
+        }
+        assert!(!master.exists("/store/config/useFiles"));
+    });
+}
+
+#[test]
+fn a_sync_master_acknowledges_no_change_that_its_slave_lacks() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("SYNC_MASTER", ACCOUNTS);
+        master.must(create_user("first"));
+        slave.kill();
+        for change in [pop_mode(), create_user("second")] {
+            assert_ne!(master.code(change), Success);
+        }
+    });
+}
+
+#[test]
+fn the_log_of_an_idle_broker_does_not_grow_and_neither_does_that_of_an_idle_pair() {
+    scenario(|sim| {
+        let [master, _slave] = sim.pair("SYNC_MASTER", ACCOUNTS);
+        fill_tables(sim, &master);
+        master.must(message("later", 0, "waits", "TIMER_DELAY_SEC=3600"));
+        sim.sleep(3000);
+        let end = log_end(&master);
+        sim.sleep(20_000);
+        assert_eq!(log_end(&master), end);
+    });
+}
+
+#[test]
+fn a_queue_of_table_changes_that_has_lost_its_end_is_rebuilt() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        ["first", "second", "third"].iter().for_each(|topic| broker.create_topic(topic, 1));
+        sim.sleep(1000);
+        broker.stop();
+        broker.damage(
+            "/store/consumequeue/rmq_sys_GROUP_TABLES/0/00000000000000000000",
+            20,
+            &[0; 200],
+        );
+        broker.start();
+        assert!(broker.has_topic("third"));
+    });
+}
+
+#[test]
+fn a_broker_takes_its_files_on_a_full_disk() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        broker.send_many(TOPIC, 3, 10);
+        broker.stop();
+        broker.write("/store/config/useFiles", "");
+        broker.fill_disk();
+        broker.start();
+        assert_eq!(broker.bodies(TOPIC).len(), 3);
+        broker.free_disk();
+        broker.wait_send("new");
+        broker.crash();
+        assert!(broker.has_topic(TOPIC) && broker.has_topic("new"));
     });
 }

@@ -1,4 +1,4 @@
-//! A master and its slave. Their logs must be equal byte for byte, and the slave copies the tables.
+//! A master and its slave. Their logs must be equal byte for byte.
 
 use serde_json::{Value, json};
 use skua_protocol::RequestCode as Code;
@@ -141,6 +141,7 @@ fn clocks_are_apart(ahead_ms: i64) {
         assert_eq!(master.table(Code::GetBrokerHaStatus)["inSyncSlaveNums"], 1);
 
         master.kill();
+        slave.set("pauseAfterLossMillis=0");
         promote_by_hand(&slave);
         assert_eq!(slave.max_offset(TOPIC), Some(120));
         // The slave may deliver a message again that the master has delivered just before its end.
@@ -232,7 +233,7 @@ fn a_slave_gets_each_table_of_its_master_and_most_within_a_second() {
             });
             follows(Code::GetAllDelayOffset, "/offsetTable", "1");
             master.must(message(&topic, 0, "later", "TIMER_DELAY_SEC=3600"));
-            follows(Code::GetTimerMetrics, "/timingCount", &topic);
+            follows(Code::GetTimerMetrics, &format!("/timingCount/{topic}/count"), "1");
         }
         took.sort_unstable();
         assert!(took[took.len() / 2] < 1000, "{took:?}");

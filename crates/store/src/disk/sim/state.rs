@@ -22,6 +22,8 @@ pub(super) struct State {
     pub down: bool,
     /// Counts boots. Files that were opened before the last one cannot be used.
     pub boot: u64,
+    /// How often this content has been copied to another disk.
+    pub copies: u64,
     pub names: BTreeMap<PathBuf, usize>,
     pub durable_names: BTreeMap<PathBuf, usize>,
     /// Directories exist from the first file in them until they are deleted.
@@ -130,6 +132,7 @@ impl State {
             stall: None,
             down: false,
             boot: 0,
+            copies: 0,
             names: BTreeMap::new(),
             durable_names: BTreeMap::new(),
             dirs: BTreeSet::new(),

@@ -1,0 +1,184 @@
+//! The requests of a slave to its master: commits that were made here, and the ends of queues.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use skua_protocol::body::TopicStats;
+use skua_protocol::request::{GetEndedQueues, GetTopicStatsInfo, UpdateConsumerOffset};
+use skua_protocol::{Command, PhysicalOffset, QueueId, QueueOffset, ResponseCode, json};
+use skua_store::EndedQueue;
+
+use crate::broker::Broker;
+use crate::consumer_offsets::LocalCommit;
+use crate::tables::{ONLY_FORWARD, TABLES_AT};
+
+/// Longest wait for one answer.
+const CALL_MS: u64 = 3_000;
+/// Most offsets that are sent back at once.
+const COMMITS_MAX: usize = 1000;
+
+/// Why a slave did not get what it needs from its master.
+#[derive(Debug, thiserror::Error)]
+pub enum CopyError {
+    #[error("no answer to request {code}: {cause}")]
+    NoAnswer { code: i32, cause: String },
+    #[error(
+        "the master refused request {code}: {remark}; this broker needs the master's \
+         innerClientAuthenticationCredentials"
+    )]
+    NoPermission { code: i32, remark: String },
+    #[error("request {code} was answered {answer}: {remark}")]
+    Refused { code: i32, answer: i32, remark: String },
+    #[error("the master's log ends at {end}, before the end of the log here, {own}")]
+    LogIsShorter { end: u64, own: u64 },
+    #[error("{table}: {cause}")]
+    Table { table: &'static str, cause: String },
+}
+
+/// Adds the name of the table to an error.
+pub(crate) fn with<E: Display>(table: &'static str) -> impl Fn(E) -> CopyError {
+    move |cause| CopyError::Table { table, cause: cause.to_string() }
+}
+
+/// Calls the master of this broker.
+#[derive(Clone)]
+pub struct MasterCalls {
+    pub(crate) broker: Arc<Broker>,
+    addr: String,
+}
+
+impl MasterCalls {
+    pub fn new(broker: Arc<Broker>, addr: &str) -> Self {
+        Self { broker, addr: addr.to_owned() }
+    }
+
+    /// Notes that the master is a Skua broker, so its records after `end` count. May write to the disk.
+    pub fn follow_log(broker: &Broker, end: PhysicalOffset) -> Result<(), CopyError> {
+        broker.tables.follows_java.store(false, Ordering::SeqCst);
+        broker.tables.has_met_skua.store(true, Ordering::SeqCst);
+        broker.tables.trust_log_from(end).map_err(with("the position of the tables"))
+    }
+
+    /// Applies the whole log. Returns true if it has all tables. Reads the disk.
+    pub fn has_logged_tables(broker: &Broker) -> bool {
+        broker.agreement().follow_to_end()
+    }
+
+    /// Whether the tables have the first record of the master of `epoch`, or of a later one.
+    pub fn has_tables_of(broker: &Broker, epoch: u64) -> bool {
+        u64::try_from(broker.tables.topics.version().state_version).is_ok_and(|own| own >= epoch)
+    }
+
+    /// Sends offsets to the master that were committed here and are larger than its own.
+    pub async fn send_commits(&self) -> Result<(), CopyError> {
+        // Before the list, because later records may delete or reset these offsets.
+        let read = self.broker.tables.records_read();
+        for commit in self.broker.tables.offsets.local_commits().into_iter().take(COMMITS_MAX) {
+            let answer = self.ask(commit_request(&commit, read)).await?;
+            commit_answered(&self.broker, &commit, &answer);
+        }
+        Ok(())
+    }
+
+    /// The queues whose messages have all expired at the master.
+    pub async fn ended_queues(&self) -> Result<Vec<EndedQueue>, CopyError> {
+        let request = Command::request(&GetEndedQueues {});
+        let (code, answer) = (request.code, self.ask(request).await?);
+        if answer.code == ResponseCode::RequestCodeNotSupported as i32 {
+            return self.ended_queues_of_java().await;
+        }
+        let ended: Vec<(String, u32, u64)> =
+            json::from_trusted(&accepted(code, answer)?.body).map_err(with("ended queues"))?;
+        let queue = |(topic, id, next)| EndedQueue {
+            topic,
+            queue_id: QueueId(id),
+            next: QueueOffset(next),
+        };
+        Ok(ended.into_iter().map(queue).collect())
+    }
+
+    async fn ended_queues_of_java(&self) -> Result<Vec<EndedQueue>, CopyError> {
+        let mut ended = Vec::new();
+        for topic in self.broker.topic_names() {
+            let asked = GetTopicStatsInfo { topic: topic.as_str().into() };
+            let answer = self.ask(Command::request(&asked)).await?;
+            if answer.code != ResponseCode::Success as i32 {
+                continue;
+            }
+            let stats =
+                json::from_trusted::<TopicStats>(&answer.body).map_err(with("statistics"))?;
+            for (queue, offsets) in stats.offset_table {
+                let (min, max) = (offsets.min_offset, offsets.max_offset);
+                let numbers = u32::try_from(queue.queue_id).ok().zip(u64::try_from(max).ok());
+                if let Some((id, next)) = numbers.filter(|_| min == max && max > 0) {
+                    let (topic, queue_id, next) = (topic.clone(), QueueId(id), QueueOffset(next));
+                    ended.push(EndedQueue { topic, queue_id, next });
+                }
+            }
+        }
+        Ok(ended)
+    }
+
+    /// Makes queues of this slave continue at the master's next offset, or later. Writes to the disk.
+    pub fn continue_queues(&self, queues: &[EndedQueue]) -> Result<(), CopyError> {
+        let go_on = |queue: &EndedQueue| {
+            self.broker.store.continue_queue_at(&queue.topic, queue.queue_id, queue.next)
+        };
+        queues.iter().try_for_each(go_on).map_err(with("ended queues"))
+    }
+
+    /// The answer, if it is a success.
+    pub(crate) async fn call(&self, request: Command) -> Result<Command, CopyError> {
+        accepted(request.code, self.ask(request).await?)
+    }
+
+    async fn ask(&self, request: Command) -> Result<Command, CopyError> {
+        let code = request.code;
+        let answer = self.broker.runtime.call(&self.addr, request, CALL_MS).await;
+        answer.map_err(|cause| CopyError::NoAnswer { code, cause: cause.to_string() })
+    }
+}
+
+/// The request that sends a commit to the master. This slave had read `read` records before.
+pub(crate) fn commit_request(commit: &LocalCommit, read: u64) -> Command {
+    let mut request = Command::request(&UpdateConsumerOffset {
+        consumer_group: commit.group.as_str().into(),
+        topic: commit.topic.as_str().into(),
+        queue_id: commit.queue,
+        commit_offset: commit.offset,
+    });
+    request.fields.push(ONLY_FORWARD, "true");
+    request.fields.push(TABLES_AT, read.to_string());
+    request
+}
+
+/// Handles the master's answer to a commit. If the master could not serve it now, the commit is sent
+/// again.
+pub(crate) fn commit_answered(broker: &Broker, commit: &LocalCommit, answer: &Command) {
+    use ResponseCode as C;
+    match ResponseCode::from_i32(answer.code) {
+        Some(C::SystemError | C::SystemBusy | C::ServiceNotAvailable | C::GoAway) => return,
+        Some(C::FlushSlaveTimeout | C::FlushDiskTimeout | C::SlaveNotAvailable) => return,
+        Some(C::Success) => {}
+        // The topic or group was deleted at the master, or the messages were lost.
+        _ => {
+            let remark = answer.remark.as_deref().unwrap_or("");
+            let LocalCommit { topic, group, queue, offset } = commit;
+            tracing::warn!(topic, group, queue, offset, remark, "the master refuses an offset");
+        }
+    }
+    broker.tables.offsets.mark_commit_known(commit);
+}
+
+fn accepted(code: i32, answer: Command) -> Result<Command, CopyError> {
+    if answer.code == ResponseCode::Success as i32 {
+        return Ok(answer);
+    }
+    let remark = answer.remark.as_deref().unwrap_or("").to_owned();
+    Err(if answer.code == ResponseCode::NoPermission as i32 {
+        CopyError::NoPermission { code, remark }
+    } else {
+        CopyError::Refused { code, answer: answer.code, remark }
+    })
+}

@@ -1,0 +1,133 @@
+//! The pause after a possible loss of messages, as an entry in the log.
+//!
+//! New messages get the queue offsets of lost ones, so a consumer with an old offset would skip
+//! them. For `pauseAfterLossMillis`, no broker gives a queue offset of a new message to a consumer
+//! that pulls. So each such offset that a consumer brings in this time is certainly old.
+//!
+//! The master ends the pause with another record. So replicas and later masters know of the pause
+//! without comparing clocks.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use skua_protocol::body::DataVersion;
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset};
+
+use crate::table_change::{Change, Journal, LoggedTable};
+
+/// The name of the only entry. Its value is the end of the log after the loss.
+const ENTRY: &str = "logEnd";
+const NO_PAUSE: u64 = u64::MAX;
+
+pub struct Pause {
+    /// A copy of the entry for pulls, or [`NO_PAUSE`].
+    log_end: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    entry: Option<u64>,
+    /// Since when this broker counts the time of the pause, on the monotonic clock.
+    counted_since: Option<Millis>,
+    journal: Journal,
+}
+
+impl Default for Pause {
+    fn default() -> Self {
+        Self { log_end: AtomicU64::new(NO_PAUSE), state: Mutex::default() }
+    }
+}
+
+impl Pause {
+    /// The records from here on are new. `None` outside of a pause.
+    #[inline]
+    pub fn log_end(&self) -> Option<PhysicalOffset> {
+        Some(self.log_end.load(Ordering::SeqCst)).filter(|end| *end != NO_PAUSE).map(PhysicalOffset)
+    }
+
+    /// This broker becomes master. `loss` is the end of its log if that may lack records. A pause
+    /// that has not ended gets its whole time again.
+    pub fn lead(&self, loss: Option<PhysicalOffset>) {
+        let mut state = lock(&self.state);
+        let entry = loss.into_iter().chain(self.log_end()).min().map(|end| end.0);
+        if entry != state.entry {
+            state.journal.note(ENTRY);
+        }
+        self.set(&mut state, entry);
+    }
+
+    fn set(&self, state: &mut State, entry: Option<u64>) {
+        (state.entry, state.counted_since) = (entry, None);
+        self.log_end.store(entry.unwrap_or(NO_PAUSE), Ordering::SeqCst);
+    }
+
+    /// Ends the pause when it has been counted for `pause_ms`. A slave counts only while it has no
+    /// master that could end the pause. Returns when to call this again. Both times are monotonic.
+    pub fn run_due(&self, counter: Counter, pause_ms: i64, now: Millis) -> Option<Millis> {
+        self.log_end()?;
+        let mut state = lock(&self.state);
+        if counter == Counter::Nobody {
+            state.counted_since = None;
+            return None;
+        }
+        let ends = state.counted_since.get_or_insert(now).plus(pause_ms);
+        if now < ends {
+            return Some(ends);
+        }
+        tracing::info!("the pause after a possible loss is over, so consumers get new messages");
+        self.log_end.store(NO_PAUSE, Ordering::SeqCst);
+        if counter == Counter::Master {
+            state.entry = None;
+            state.journal.note(ENTRY);
+        }
+        None
+    }
+}
+
+/// Who counts the time of a pause at this broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Counter {
+    Master,
+    /// A slave that will get no record from a Skua master.
+    Slave,
+    Nobody,
+}
+
+impl LoggedTable for Pause {
+    fn begin_journal(&self) {
+        lock(&self.state).journal.begin();
+    }
+
+    fn entry_names(&self) -> Vec<String> {
+        lock(&self.state).entry.iter().map(|_| ENTRY.to_owned()).collect()
+    }
+
+    fn note_entry(&self, name: &str) {
+        lock(&self.state).journal.note(name);
+    }
+
+    fn has_changes(&self) -> bool {
+        !lock(&self.state).journal.is_empty()
+    }
+
+    fn take_changes(&self, change: &mut Change) {
+        let State { entry, journal, .. } = &mut *lock(&self.state);
+        change.pause = journal.take(DataVersion::default(), 1, |_| *entry);
+    }
+
+    fn put_back(&self, change: &mut Change) {
+        lock(&self.state).journal.put_back(change.pause.take());
+    }
+
+    fn apply_logged(&self, change: &mut Change) {
+        let Some(logged) = change.pause.take() else { return };
+        let mut state = lock(&self.state);
+        state.journal.replaced_by(&logged);
+        let entry = logged.entries.get(ENTRY).copied().flatten();
+        if entry != state.entry {
+            self.set(&mut state, entry);
+        }
+    }
+}

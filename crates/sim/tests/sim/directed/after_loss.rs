@@ -1,0 +1,195 @@
+//! Consumers that have seen messages which a broker no longer has, and those that have not.
+
+use skua_protocol::RequestCode as Code;
+use skua_protocol::ResponseCode::{SlaveNotAvailable, Success};
+use skua_protocol::record::Message;
+use skua_sim::scenario::{Scenario, Server, body_of, message, pull, request, scenario};
+
+use super::{TOPIC, promote_by_hand};
+
+const PAUSE: &str = "only after a pause";
+
+fn send(broker: &Server, prefix: &str, count: usize) -> Vec<String> {
+    let bodies: Vec<_> = (0..count).map(|nth| format!("{prefix}{nth}")).collect();
+    bodies.iter().for_each(|body| drop(broker.must(message(TOPIC, 0, body.clone(), ""))));
+    bodies
+}
+
+/// Pulls like a consumer that has its offset in memory, until it has `wanted`.
+#[track_caller]
+fn gets(sim: &Scenario, broker: &Server, mut offset: usize, wanted: &[String]) {
+    let mut got = Vec::new();
+    sim.until("the new messages", || {
+        let answer = broker.call(pull(TOPIC, 0, offset));
+        offset =
+            answer.fields.get("nextBeginOffset").map_or(offset, |it| it.parse().expect("a number"));
+        got.extend(Message::decode_all(&answer.body).expect("whole records").iter().map(body_of));
+        got.len() >= wanted.len()
+    });
+    assert_eq!(got, wanted);
+}
+
+#[test]
+fn a_sync_master_shows_a_message_only_when_its_slave_has_it() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("SYNC_MASTER", "");
+        let both = send(&master, "both", 3);
+        slave.stop();
+        sim.until("the slave gone", || !master.is_followed());
+        assert_eq!(master.send(TOPIC), SlaveNotAvailable);
+        sim.sleep(2000);
+        assert_eq!(master.bodies(TOPIC), both);
+        assert!(master.pop("poppers", TOPIC, "").0.len() <= both.len());
+        slave.start();
+        sim.until("the message", || master.bodies(TOPIC).len() == 4);
+    });
+}
+
+#[test]
+fn nobody_skips_messages_of_a_slave_that_was_promoted_by_hand() {
+    for stops_in_order in [true, false] {
+        scenario(|sim| {
+            let [master, slave] = sim.pair("ASYNC_MASTER", "");
+            send(&master, "both", 3);
+            master.wait_followed();
+            if stops_in_order {
+                slave.stop()
+            } else {
+                slave.kill()
+            }
+            send(&master, "lost", 5);
+            master.kill();
+            slave.start();
+            promote_by_hand(&slave);
+            gets(sim, &slave, 8, &send(&slave, "new", 10));
+        });
+    }
+}
+
+#[test]
+fn the_pause_after_a_restore_outlives_a_restart_and_refuses_old_commits() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        broker.create_group("readers");
+        let old = send(&broker, "old", 3);
+        broker.stop();
+        let copy = broker.files("/store");
+        broker.start();
+        send(&broker, "lost", 5);
+        broker.stop();
+        broker.restore(&copy);
+        broker.start();
+        let new = send(&broker, "new", 10);
+        broker.crash();
+        assert_eq!(broker.bodies(TOPIC), old);
+        let fields = format!("consumerGroup=readers topic={TOPIC} queueId=0 commitOffset=8");
+        assert_ne!(broker.code(request(Code::UpdateConsumerOffset, &fields)), Success);
+        gets(sim, &broker, 8, &new);
+        let pauses = broker.logged(PAUSE);
+        broker.crash();
+        assert_eq!(broker.logged(PAUSE), pauses);
+    });
+}
+
+#[test]
+fn an_operator_can_begin_a_pause_and_end_it_early() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        let old = send(&broker, "old", 3);
+        broker.stop();
+        broker.write("/store/lastRun", "restored\n");
+        broker.start();
+        send(&broker, "new", 1);
+        assert_eq!(broker.bodies(TOPIC), old);
+        broker.must(request(Code::UpdateBrokerConfig, "").with_body("pauseAfterLossMillis=0"));
+        sim.within(2000, "the new message", || broker.bodies(TOPIC).len() == 4);
+    });
+}
+
+#[test]
+fn the_end_of_a_process_pauses_nobody_and_sends_nobody_back() {
+    for flush in ["SYNC_FLUSH", "ASYNC_FLUSH"] {
+        scenario(|sim| {
+            let broker = sim.broker(&format!("flushDiskType={flush}"));
+            broker.create_group("readers");
+            send(&broker, "old", 3);
+            broker.crash();
+            let new = send(&broker, "new", 20);
+            gets(sim, &broker, 13, &new[10..]);
+            broker.commit("readers", TOPIC, 23);
+            broker.crash();
+            assert_eq!(broker.committed("readers", TOPIC), Some(23));
+            assert_eq!(broker.logged(PAUSE), 0);
+        });
+    }
+}
+
+#[test]
+fn a_handover_pauses_nobody() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("ASYNC_MASTER", "");
+        send(&master, "old", 3);
+        master.switch_to(&slave);
+        slave.wait_followed();
+        slave.switch_to(&master);
+        assert_eq!(master.logged(PAUSE) + slave.logged(PAUSE), 0);
+    });
+}
+
+/// Only the votes tell the third member that the group has lost something.
+#[test]
+fn a_member_that_never_had_the_lost_messages_pauses_too() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, "flushIntervalCommitLog=600000");
+        let leader = group.leader();
+        let [other, away] = group.others(&leader);
+        leader.wait_send(TOPIC);
+        sim.wait_same_logs(&group.members);
+        away.stop();
+        [&leader, &other].iter().for_each(|it| it.stall_disk("/store/commitlog", 5000));
+        send(&leader, "lost", 5);
+        [&leader, &other].iter().for_each(|it| it.cut_power());
+        group.members.iter().for_each(Server::launch);
+        let next = group.leader();
+        let kept = next.bodies(TOPIC).len();
+        let new = send(&next, "new", 10);
+        if kept < 6 {
+            gets(sim, &next, 6, &new);
+        }
+        assert!(next.logged(PAUSE) > 0);
+    });
+}
+
+#[test]
+fn a_slave_does_not_bring_back_the_offset_of_a_lost_message() {
+    for is_late in [false, true] {
+        scenario(|sim| {
+            let [master, slave] = sim.pair("ASYNC_MASTER", "haHousekeepingInterval=600000");
+            master.create_group("readers");
+            send(&master, "both", 5);
+            master.wait_followed();
+            master.stop();
+            let copy = master.files("/store");
+            slave.stop();
+            master.start();
+            send(&master, "lost", 10);
+            master.stop();
+            master.restore(&copy);
+            slave.start();
+            slave.commit("readers", TOPIC, 15);
+            if is_late {
+                sim.cut(&master, &slave);
+            }
+            master.start();
+            master.wait_send("other");
+            send(&master, "new", 20);
+            sim.until("the end of the pause", || master.max_offset(TOPIC) == Some(25));
+            sim.heal_network();
+            master.wait_followed();
+            sim.sleep(5000);
+            assert!(master.committed("readers", TOPIC) <= Some(5));
+            master.switch_to(&slave);
+            assert!(slave.committed("readers", TOPIC) <= Some(5));
+        });
+    }
+}
