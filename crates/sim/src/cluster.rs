@@ -14,7 +14,7 @@ use crate::client::link::Route;
 use crate::client::{Client, grpc, nasty, pop, producer, push, tables, witness};
 use crate::history::{History, What};
 use crate::machine::{Machine, QUEUES_MAX, Running, Site};
-use crate::plan::{Brokers, ConsumeMode, DELAY_LEVELS, Group, Plan};
+use crate::plan::{Brokers, ConsumeMode, DELAY_LEVELS, Fault, Group, Plan};
 use crate::servers::Servers;
 use crate::world::{OPERATOR, World};
 
@@ -206,6 +206,10 @@ impl Cluster {
             // The consumer's last commit must not arrive after the topic was created again.
             world.sleep(100).await;
             admin.delete_topic(&topics[0].0).await;
+            if self.plan.faults.contains(&Fault::Freeze) {
+                // That commit may have waited in a frozen broker, beside the deletion.
+                world.sleep(100).await;
+            }
         }
     }
 

@@ -44,9 +44,13 @@ fn brokers_and_name_servers_of_both_kinds_work_together() {
         wait_until("the broker at Java's name server", LIMIT, || {
             wire::cluster_list(&java.addr)?.contains(&broker.addr).then_some(())
         });
-        users(&broker.addr);
     }
+    // Skua's SYNC_MASTER acknowledges no change without its slave.
+    let send = || as_user(&of_skua[0].addr, ADMIN, 310, send_fields("first"), "hello").0;
+    wait_until("Java's slave at its master", LIMIT, || (send() == 0).then_some(()));
     for [master, slave] in [&of_java, &of_skua] {
+        users(&master.addr);
+        users(&slave.addr);
         make_topic(&master.addr, "mine");
         let send = || as_user(&master.addr, ANN, 310, send_fields("mine"), "hello").0;
         wait_until("a message at master and slave", LIMIT, || (send() == 0).then_some(()));

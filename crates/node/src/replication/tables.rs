@@ -31,7 +31,7 @@ pub(super) async fn keep_in_step(
         let told = *news.borrow_and_update();
         let rounds = async {
             let mut link = Link { shared: &shared, has_overruled: false, has_ended_queues: false };
-            while told.follows {
+            loop {
                 let addr = address(&addresses.get());
                 if let Some(addr) = &addr {
                     let done = link.round(addr, told.is_java).await;
@@ -53,12 +53,11 @@ pub(super) async fn keep_in_step(
                 let is_idle = told.is_java && addr.is_some() && was_well;
                 shared.runtime.sleep(if is_idle { COPY } else { COMMITS }).await;
             }
-            std::future::pending().await
         };
         tokio::select! {
             biased;
             changed = news.changed() => if changed.is_err() { return },
-            () = rounds => {}
+            () = rounds, if told.follows => {}
         }
     }
 }
