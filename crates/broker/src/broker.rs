@@ -126,11 +126,17 @@ impl Broker {
             process_id,
             salt,
         } = options;
-        let file = |name| options::config_file(&store, name);
+        let (broken, seal) = (crate::files::BrokenFiles::default(), Seal::of(&settings));
+        let has_users = seal.is_some();
+        let file = |name| {
+            let is_logged = options::LOGGED.contains(&name) || name == users::FILE && has_users;
+            let broken = (is_logged && !takes_files).then_some(&broken);
+            options::config_file(&store, name).tolerating(broken)
+        };
         let (broker, stored) = (&settings.broker, &settings.store);
 
         let trace_topic = broker.trace_topic_enable.then_some(broker.msg_trace_topic_name.as_str());
-        let users = Users::open(file(users::FILE).private(), &settings.auth, Seal::of(&settings))?;
+        let users = Users::open(file(users::FILE).private(), &settings.auth, seal)?;
         users.add_configured(&settings.auth)?;
         let tables = Tables::open(&settings, trace_topic, users, file, now)?;
         if takes_files {
@@ -225,7 +231,8 @@ impl Broker {
             address_warnings: AddressWarnings::default(),
             settings: LiveSettings::new(settings, now),
         };
-        broker.agreement().open_tables();
+        let is_from_log = broker.agreement().open_tables();
+        broken.settle(is_from_log, |name| options::config_file(&broker.store, name))?;
         broker.tables.users.add_configured(&broker.settings().auth)?;
         broker.queues().tell_store_topic_kinds();
         if broker.settings().broker.enable_calc_filter_bit_map {

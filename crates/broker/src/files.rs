@@ -43,12 +43,37 @@ pub enum LoadError {
     Json { name: &'static str, source: JsonError },
 }
 
-/// A file that is written as a whole whenever its table changes.
+/// Files that are broken at a start, but whose tables the log may have.
+#[derive(Clone, Default)]
+pub struct BrokenFiles(Arc<Mutex<Vec<(&'static str, JsonError)>>>);
+
+impl BrokenFiles {
+    /// Empties the files if the tables are from the log, so that they are written again. Otherwise
+    /// returns the first error.
+    pub fn settle(
+        self,
+        is_from_log: bool,
+        file: impl Fn(&'static str) -> ConfigFile,
+    ) -> Result<(), LoadError> {
+        let broken = std::mem::take(&mut *lock(&self.0));
+        for (name, source) in broken {
+            if !is_from_log {
+                return Err(LoadError::Json { name, source });
+            }
+            // On a full disk the next start finds the same.
+            let is_emptied = file(name).save(|| b"{}".to_vec()).is_ok();
+            tracing::warn!(name, is_emptied, error = %source, "broken file, the commit log is used");
+        }
+        Ok(())
+    }
+}
+
+/// The file of one table. It is always written as a whole.
 pub struct ConfigFile {
     files: Arc<dyn Files>,
     name: &'static str,
     private: bool,
-    is_export: bool,
+    broken: Option<BrokenFiles>,
     asked: AtomicU64,
     /// How many calls of [`save`](ConfigFile::save) the file on disk includes.
     written: Mutex<u64>,
@@ -61,7 +86,7 @@ impl ConfigFile {
             files,
             name,
             private: false,
-            is_export: false,
+            broken: None,
             asked: AtomicU64::new(0),
             written: Mutex::new(0),
             turn: Mutex::default(),
@@ -73,18 +98,9 @@ impl ConfigFile {
         Self { private: true, ..self }
     }
 
-    /// With `is_export` the log has the changes of the table, so the file may be written later.
-    pub fn exported(self, is_export: bool) -> Self {
-        Self { is_export, ..self }
-    }
-
-    /// Saves the table after a change, or leaves that to [`export`](Self::export).
-    pub fn changed(&self, content: impl FnOnce() -> Vec<u8>) -> Result<(), SaveError> {
-        if !self.is_export {
-            return self.save(content);
-        }
-        self.note_change();
-        Ok(())
+    /// If the file and its backup are broken, they count as missing, and `broken` is told.
+    pub fn tolerating(self, broken: Option<&BrokenFiles>) -> Self {
+        Self { broken: broken.cloned(), ..self }
     }
 
     /// Makes the next [`export`](Self::export) write the file.
@@ -117,7 +133,14 @@ impl ConfigFile {
                 tracing::warn!(name, error = %source, "broken file, its backup is used");
                 Ok(Some(value))
             }
-            None => Err(LoadError::Json { name, source }),
+            None => {
+                let Some(broken) = &self.broken else {
+                    return Err(LoadError::Json { name, source });
+                };
+                lock(&broken.0).push((name, source));
+                self.note_change();
+                Ok(None)
+            }
         }
     }
 

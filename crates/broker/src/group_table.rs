@@ -58,8 +58,6 @@ pub enum GroupError {
     TooLong(usize),
     #[error(transparent)]
     Attribute(#[from] AttributeError),
-    #[error(transparent)]
-    Save(#[from] SaveError),
 }
 
 impl GroupTable {
@@ -127,12 +125,12 @@ impl GroupTable {
         group: &str,
         auto: AutoCreateGroups,
         now: Millis,
-    ) -> Result<Option<Arc<SubscriptionGroupConfig>>, SaveError> {
+    ) -> Option<Arc<SubscriptionGroupConfig>> {
         if let Some(there) = self.get(group) {
-            return Ok(Some(there));
+            return Some(there);
         }
         if !may_create(group, auto) {
-            return Ok(None);
+            return None;
         }
         let make = || SubscriptionGroupConfig::new(group);
         let (config, made) = self.groups.get_or_insert_with(group, make);
@@ -142,9 +140,9 @@ impl GroupTable {
             version.bump(now);
             self.note(group);
             drop(version);
-            self.changed()?;
+            self.file.note_change();
         }
-        Ok(Some(config))
+        Some(config)
     }
 
     /// Creates the missing groups whose first use may create them, with one write.
@@ -172,7 +170,8 @@ impl GroupTable {
                 }
             }
         }
-        Ok(self.changed()?)
+        self.file.note_change();
+        Ok(())
     }
 
     /// Sets configurations. If one is wrong, none is set.
@@ -202,10 +201,11 @@ impl GroupTable {
                 self.note(&name);
             }
         }
-        Ok(self.changed()?)
+        self.file.note_change();
+        Ok(())
     }
 
-    pub fn remove(&self, group: &str, now: Millis) -> Result<(), SaveError> {
+    pub fn remove(&self, group: &str, now: Millis) {
         {
             let mut version = lock(&self.version);
             self.change_forbidden(|forbidden| {
@@ -214,11 +214,11 @@ impl GroupTable {
             // The other members may not know yet that the group does not exist.
             self.note(group);
             if self.groups.remove(group).is_none() {
-                return Ok(());
+                return;
             }
             version.bump(now);
         }
-        self.changed()
+        self.file.note_change();
     }
 
     pub fn may_read(&self, group: &str, topic: &str) -> bool {
@@ -235,13 +235,7 @@ impl GroupTable {
     }
 
     /// Allows or forbids a group to read a topic.
-    pub fn set_readable(
-        &self,
-        group: &str,
-        topic: &str,
-        readable: bool,
-        now: Millis,
-    ) -> Result<(), SaveError> {
+    pub fn set_readable(&self, group: &str, topic: &str, readable: bool, now: Millis) {
         {
             let mut version = lock(&self.version);
             self.change_forbidden(|forbidden| {
@@ -256,7 +250,7 @@ impl GroupTable {
             version.bump(now);
             self.note(group);
         }
-        self.changed()
+        self.file.note_change();
     }
 
     fn note(&self, group: &str) {
@@ -276,11 +270,11 @@ impl GroupTable {
     }
 
     /// Makes this table equal to the master's.
-    pub fn copy_from_master(&self, table: SubscriptionGroupTable) -> Result<(), SaveError> {
+    pub fn copy_from_master(&self, table: SubscriptionGroupTable) {
         {
             let mut version = lock(&self.version);
             if *version == table.data_version && self.is(&table) {
-                return Ok(());
+                return;
             }
             for (name, _) in self.groups.entries() {
                 if !table.subscription_group_table.contains_key(&*name) {
@@ -294,7 +288,7 @@ impl GroupTable {
             *version = table.data_version;
             self.forbidden.store(Arc::new(table.forbidden_table));
         }
-        self.changed()
+        self.file.note_change();
     }
 
     /// The content of the file, and of the answer to request 201.
@@ -309,10 +303,6 @@ impl GroupTable {
                 .map(|(name, config)| (name.to_string(), SubscriptionGroupConfig::clone(&config)))
                 .collect(),
         }
-    }
-
-    fn changed(&self) -> Result<(), SaveError> {
-        self.file.changed(|| json::to_vec(&self.snapshot()))
     }
 
     /// See [`ConfigFile::export`].
@@ -406,10 +396,10 @@ mod tests {
     fn groups_come_into_being_by_use_only_where_allowed() {
         let files = Arc::new(MemoryFiles::default());
         let table = open(&files);
-        assert!(table.find("g", SYSTEMS, Millis(1)).expect("memory").is_none());
-        assert!(table.find("CID_RMQ_SYS_X", SYSTEMS, Millis(1)).expect("memory").is_some());
-        assert!(table.find("bad name", ALL, Millis(1)).expect("memory").is_none());
-        assert!(table.find("g", ALL, Millis(1)).expect("memory").is_some());
+        assert!(table.find("g", SYSTEMS, Millis(1)).is_none());
+        assert!(table.find("CID_RMQ_SYS_X", SYSTEMS, Millis(1)).is_some());
+        assert!(table.find("bad name", ALL, Millis(1)).is_none());
+        assert!(table.find("g", ALL, Millis(1)).is_some());
         assert!(open(&files).contains("g"), "a new group is on disk at once");
     }
 
@@ -417,11 +407,11 @@ mod tests {
     fn forbidden_topics_are_kept_per_group() {
         let files = Arc::new(MemoryFiles::default());
         let table = open(&files);
-        table.set_readable("g", "t", false, Millis(1)).expect("memory");
+        table.set_readable("g", "t", false, Millis(1));
         assert!(!table.may_read("g", "t"));
         assert!(table.may_read("g", "u"));
         assert!(!open(&files).may_read("g", "t"));
-        table.set_readable("g", "t", true, Millis(1)).expect("memory");
+        table.set_readable("g", "t", true, Millis(1));
         assert!(table.may_read("g", "t"));
     }
 

@@ -75,11 +75,11 @@ impl JavaTables {
         }
         broker.slave_state.topics_known_until.store(known_until, Ordering::SeqCst);
         let groups = self.groups().await?;
-        broker.tables.groups.copy_from_master(groups).map_err(with("subscription groups"))?;
+        broker.tables.groups.copy_from_master(groups);
         let body = self.body(RequestCode::GetAllMessageRequestMode).await?;
         let modes = json::from_trusted::<MessageRequestModes>(&body);
         let modes = modes.map_err(with("request modes"))?;
-        broker.tables.modes.copy_from_master(modes).map_err(with("request modes"))?;
+        broker.tables.modes.copy_from_master(modes);
         broker.scheduler().wake_to_export(broker.clock.now());
 
         let offsets = json::from_trusted(&self.body(RequestCode::GetAllConsumerOffset).await?);

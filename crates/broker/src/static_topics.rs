@@ -59,8 +59,6 @@ pub enum MappingError {
     /// Java has an assertion for this.
     #[error("The item of gen {0} differs from the one that is known")]
     Changed(i32),
-    #[error(transparent)]
-    Save(#[from] SaveError),
 }
 
 /// The known items of a logical queue must not change. New items may follow.
@@ -173,7 +171,7 @@ impl StaticTopics {
     }
 
     /// Sets a checked mapping. Queues that it does not name stay.
-    pub fn set(&self, mut new: Mapping, now: Millis) -> Result<(), SaveError> {
+    pub fn set(&self, mut new: Mapping, now: Millis) {
         {
             let mut version = lock(&self.version);
             if let Some(old) = self.get(&new.topic) {
@@ -192,19 +190,19 @@ impl StaticTopics {
             self.any.store(true, Ordering::Release);
             version.bump(now);
         }
-        self.file.changed(|| self.encode())
+        self.file.note_change();
     }
 
-    pub fn remove(&self, topic: &str, now: Millis) -> Result<(), SaveError> {
+    pub fn remove(&self, topic: &str, now: Millis) {
         {
             let mut version = lock(&self.version);
             if self.mappings.remove(topic).is_none() {
-                return Ok(());
+                return;
             }
             lock(&self.journal).note(topic);
             version.bump(now);
         }
-        self.file.changed(|| self.encode())
+        self.file.note_change();
     }
 
     /// All mappings by topic.

@@ -131,9 +131,8 @@ impl Tables {
             timer_wheel: stored.timer_wheel_enable,
             light_queues: stored.enable_lmq,
         };
-        let export = |name| file(name).exported(true);
-        let topics = TopicTable::open(export(TOPICS_FILE), &system, now)?;
-        let groups = GroupTable::open(export(GROUPS_FILE), now)?;
+        let topics = TopicTable::open(file(TOPICS_FILE), &system, now)?;
+        let groups = GroupTable::open(file(GROUPS_FILE), now)?;
 
         let step = u64::try_from(broker.consumer_offset_update_version_step).unwrap_or(1);
         let offsets = ConsumerOffsets::new(step, now);
@@ -157,12 +156,8 @@ impl Tables {
             offsets,
             orders: Orders::open(file(order::FILE))?,
             locks: QueueLocks::default(),
-            modes: Modes::open(export(modes::FILE))?,
-            static_topics: StaticTopics::open(
-                &broker.broker_name,
-                export(static_topics::FILE),
-                now,
-            )?,
+            modes: Modes::open(file(modes::FILE))?,
+            static_topics: StaticTopics::open(&broker.broker_name, file(static_topics::FILE), now)?,
             users,
             progress: Progress::default(),
             pause: Pause::default(),

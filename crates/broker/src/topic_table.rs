@@ -464,12 +464,13 @@ impl TopicTable {
         self.file.save(|| self.encode())
     }
 
-    /// See [`ConfigFile::changed`].
+    /// Leaves the file to the next export, unless a topic with batch queues has changed.
     pub fn changed(&self) -> Result<(), SaveError> {
         if self.must_save.swap(false, Ordering::SeqCst) {
             return self.save();
         }
-        self.file.changed(|| self.encode())
+        self.file.note_change();
+        Ok(())
     }
 
     /// See [`ConfigFile::export`].

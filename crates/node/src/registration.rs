@@ -343,7 +343,8 @@ async fn tell(server: Arc<NameServer>, mut jobs: mpsc::Receiver<Job>, parts: Par
 /// registration with all topics.
 async fn probe(addr: &str, parts: &Parts) -> bool {
     parts.runtime.sleep(PROBE).await;
-    let asked = GetKvConfig { namespace: "skua".into(), key: "probe".into() };
+    let asked =
+        GetKvConfig { namespace: skua_protocol::names::SKUA_NAMESPACE.into(), key: "probe".into() };
     parts.client.call(addr, Command::request(&asked), PROBE_MS).await.is_ok()
 }
 

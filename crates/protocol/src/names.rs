@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 
 /// The broker id of masters.
 pub const MASTER_ID: i64 = 0;
+/// The part of the name servers' key-value configuration that Skua's brokers write.
+pub const SKUA_NAMESPACE: &str = "skua";
 
 pub const RETRY_PREFIX: &str = "%RETRY%";
 pub const DLQ_PREFIX: &str = "%DLQ%";

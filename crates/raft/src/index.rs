@@ -160,7 +160,8 @@ impl Index {
         }
         if let Some(IndexFile { first, file }) = self.files.back() {
             let from = slot_offset(*first, next);
-            if from < file.len() && !file.data(from)?.is_empty() {
+            // Also if only zeros follow, because the last run may have ended before their sync.
+            if from < file.len() {
                 file.zero(from..file.len(), Allocation::Reserved)?;
                 file.sync()?;
             }

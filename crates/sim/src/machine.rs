@@ -468,13 +468,16 @@ struct NameServerRuntime {
     client: skua_node::runtime::Client,
 }
 
+/// The only file that a simulated name server writes.
+const KV_FILE: &str = "/namesrv/kvConfig.json";
+
 impl Files for NameServerRuntime {
     fn read(&self, _: &str) -> io::Result<Option<Vec<u8>>> {
-        Ok(None)
+        self.runtime.disk().read_whole(KV_FILE.as_ref()).map_err(io::Error::other)
     }
 
-    fn write(&self, _: &str, _: &[u8]) -> io::Result<()> {
-        Ok(())
+    fn write(&self, _: &str, content: &[u8]) -> io::Result<()> {
+        self.runtime.disk().replace(KV_FILE.as_ref(), content).map_err(io::Error::other)
     }
 }
 

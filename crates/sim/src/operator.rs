@@ -19,7 +19,6 @@ use crate::cluster::Cluster;
 use crate::history::{Kind, MessageId, What};
 use crate::machine::Machine;
 use crate::plan::{Brokers, ConsumeMode, Fault};
-use crate::planted::Planted;
 use crate::servers::{MEMBER_PORT, Servers};
 use crate::world::{OPERATOR, START, World};
 
@@ -282,8 +281,8 @@ impl Operator {
         self.world().sleep(100).await;
         let (disk, path) = (&machine.host.disk, "/store/config/consumerOffset.json".as_ref());
         let content = disk.read_whole(path).ok().flatten().unwrap_or_default();
-        if let Some(damaged) = Planted::OffsetsSavedEarly.falsify(path, &content) {
-            let _ = disk.write_whole(path, &damaged);
+        if let Some(damaged) = with_larger_offsets(&content) {
+            let _ = disk.write_whole(path, damaged.as_bytes());
         }
         machine.start();
         self.world().sleep(3000).await;
@@ -615,4 +614,15 @@ fn member_id(machine: &Machine) -> i64 {
 
 fn is_slave(machine: &Machine) -> bool {
     machine.key("brokerRole").as_deref() == Some("SLAVE")
+}
+
+/// The content of `consumerOffset.json`, with one added to each offset.
+fn with_larger_offsets(content: &[u8]) -> Option<String> {
+    let text = std::str::from_utf8(content).ok()?;
+    let (head, offsets) = text.split_at(text.find("\"offsetTable\"")?);
+    let larger = |part: &str| {
+        let (number, rest) = part.split_at(part.bytes().take_while(u8::is_ascii_digit).count());
+        number.parse::<u64>().map_or_else(|_| part.to_owned(), |it| format!("{}{rest}", it + 1))
+    };
+    Some(head.to_owned() + &offsets.split(':').map(larger).collect::<Vec<_>>().join(":"))
 }

@@ -24,12 +24,8 @@ pub enum Planted {
     QueuesNotSynced,
     /// Sends are answered before the log is flushed.
     AnswersBeforeFlush,
-    /// `consumerOffset.json` has one more than was consumed.
-    OffsetsSavedEarly,
-    /// `delayOffset.json` has one more than was delivered.
-    DelayProgressSavedEarly,
-    /// A new table in `config/` may fail to replace the old one.
-    TablesNotReplaced,
+    /// Each start takes the tables from the files in `config/`, which may be older than the log.
+    FilesOverruleLog,
     /// The answer to a pull makes the consumer skip one message.
     PullSkipsOne,
     /// The broker commits one more than the consumer has sent.
@@ -56,13 +52,11 @@ pub enum Planted {
 
 impl Planted {
     /// The mistakes that histories of a single broker can show.
-    pub const OF_ONE_BROKER: [Self; 13] = [
+    pub const OF_ONE_BROKER: [Self; 11] = [
         Self::LogNotSynced,
         Self::QueuesNotSynced,
         Self::AnswersBeforeFlush,
-        Self::OffsetsSavedEarly,
-        Self::DelayProgressSavedEarly,
-        Self::TablesNotReplaced,
+        Self::FilesOverruleLog,
         Self::PullSkipsOne,
         Self::CommitsOneMore,
         Self::DeliversTooEarly,
@@ -112,43 +106,12 @@ impl Planted {
             *answer = Command::success().with_body(json::to_vec(&granted));
         }
     }
-
-    /// The bytes that are written to a file instead of `content`.
-    pub fn falsify(self, path: &Path, content: &[u8]) -> Option<Vec<u8>> {
-        let name = path.file_name()?.to_str()?;
-        let (file, key) = match self {
-            Self::OffsetsSavedEarly => ("consumerOffset.json", "\"offsetTable\""),
-            Self::DelayProgressSavedEarly => ("delayOffset.json", "\"offsetTable\""),
-            _ => return None,
-        };
-        let text = std::str::from_utf8(content).ok().filter(|_| name.starts_with(file))?;
-        let at = text.find(key)? + key.len();
-        Some(add_one_to_values(text, at).into_bytes())
-    }
 }
 
 fn add_one(command: &mut Command, field: &str) {
     if let Some(number) = command.fields.get(field).and_then(|text| text.parse::<i64>().ok()) {
         command.fields.set(field, number.saturating_add(1).to_string());
     }
-}
-
-/// Adds one to each number after a colon, starting at `from`.
-fn add_one_to_values(text: &str, from: usize) -> String {
-    let (head, mut rest) = text.split_at(from);
-    let mut out = head.to_owned();
-    while let Some(colon) = rest.find(':') {
-        let (before, after) = rest.split_at(colon + 1);
-        out.push_str(before);
-        let digits = after.bytes().take_while(u8::is_ascii_digit).count();
-        match after[..digits].parse::<i64>() {
-            Ok(number) => out.push_str(&number.saturating_add(1).to_string()),
-            Err(_) => out.push_str(&after[..digits]),
-        }
-        rest = &after[digits..];
-    }
-    out.push_str(rest);
-    out
 }
 
 /// The disk of a store with a planted mistake.
@@ -177,8 +140,7 @@ impl Disk for PlantedDisk {
     }
 
     fn write_whole(&self, path: &Path, content: &[u8]) -> DiskResult<()> {
-        let false_content = self.planted.and_then(|planted| planted.falsify(path, content));
-        self.disk.write_whole(path, false_content.as_deref().unwrap_or(content))
+        self.disk.write_whole(path, content)
     }
 
     fn read_whole(&self, path: &Path) -> DiskResult<Option<Vec<u8>>> {
@@ -186,6 +148,10 @@ impl Disk for PlantedDisk {
     }
 
     fn resolve(&self, path: &Path) -> Option<PathBuf> {
+        let overrules = self.planted == Some(Planted::FilesOverruleLog);
+        if overrules && path.ends_with(skua_store::USE_FILES_MARK) {
+            return Some(path.to_owned());
+        }
         self.disk.resolve(path)
     }
 
@@ -214,10 +180,6 @@ impl Disk for PlantedDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> DiskResult<()> {
-        let is_config = dir.file_name().is_some_and(|name| name == "config");
-        if self.planted == Some(Planted::TablesNotReplaced) && is_config {
-            return Ok(());
-        }
         self.disk.sync_dir(dir)
     }
 
@@ -281,20 +243,5 @@ impl DiskFile for UnsyncedFile {
 
     fn sync(&self) -> DiskResult<()> {
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn offsets_are_made_one_larger() {
-        let text = br#"{"dataVersion":{"counter":3},"offsetTable":{"T@G":{0:5,1:0}}}"#;
-        let early = Planted::OffsetsSavedEarly;
-        let written = early.falsify(Path::new("/c/consumerOffset.json.tmp"), text);
-        let wanted = br#"{"dataVersion":{"counter":3},"offsetTable":{"T@G":{0:6,1:1}}}"#;
-        assert_eq!(written.as_deref(), Some(&wanted[..]));
-        assert_eq!(early.falsify(Path::new("/c/topics.json"), text), None);
     }
 }

@@ -31,6 +31,7 @@ use arc_swap::ArcSwap;
 use skua_protocol::sync::{lock, read_lock, write_lock};
 use skua_protocol::{Millis, PhysicalOffset};
 
+use crate::abort_file::{AbortFile, CutError};
 use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult, Listed, WriteBy};
 use crate::error::{Failure, OpenError};
 use crate::file_names::base_of;
@@ -99,6 +100,7 @@ pub(crate) struct CommitLog {
     clock: OnceLock<append::Clock>,
     refusing: AtomicBool,
     failure: OnceLock<Failure>,
+    pub(crate) abort_file: AbortFile,
     window_wanted: AtomicBool,
     /// Whether readers of cold data read ahead (`dataReadAheadEnable`).
     pub(crate) read_ahead: AtomicBool,
@@ -137,6 +139,7 @@ impl CommitLog {
         let file_size = log_file_size(options, &*disk, &folders.list(&*disk, base_of)?)?;
         let log = Self {
             sums: Sums::open(Arc::clone(&disk), Arc::clone(&handles), &options.root, file_size)?,
+            abort_file: AbortFile::new(Arc::clone(&disk), &options.root),
             rewriting: Mutex::default(),
             damaged: Mutex::default(),
             healed_bytes: AtomicU64::new(0),
@@ -242,11 +245,26 @@ impl CommitLog {
             let dirty = dirty_bytes(&*file, from)?;
             if dirty > 0 {
                 cut += dirty;
-                file.zero(from..self.file_size, Allocation::Reserved)?;
-                file.sync()?;
+                self.cut_file(&*file, from..self.file_size, Allocation::Reserved)?;
             }
         }
         Ok(cut)
+    }
+
+    /// Fills a range of any file of the store with zeros, durably. A failure stops all writes.
+    pub(crate) fn cut_file(
+        &self,
+        file: &dyn DiskFile,
+        range: std::ops::Range<u64>,
+        how: Allocation,
+    ) -> DiskResult<()> {
+        self.abort_file.cut(file, range, how).map_err(|error| match error {
+            CutError::Temporary(cause) => cause,
+            CutError::Failed(cause) => {
+                self.fail(cause.clone());
+                cause
+            }
+        })
     }
 
     pub(crate) fn appended(&self) -> u64 {
@@ -511,12 +529,18 @@ pub(crate) fn check_log_files(
 
 /// Returns the number of bytes from `from` up to and including the last one that is not zero.
 pub(crate) fn dirty_bytes(file: &dyn DiskFile, from: u64) -> DiskResult<u64> {
+    dirty_bytes_in(file, from..u64::MAX)
+}
+
+/// Like [`dirty_bytes`], but ignores the bytes after `range`.
+pub(crate) fn dirty_bytes_in(file: &dyn DiskFile, range: std::ops::Range<u64>) -> DiskResult<u64> {
+    let from = range.start;
     let mut buffer = Vec::new();
     let mut last = from;
     // List all parts before reading any: read-ahead turns holes into cached zeros, which count as
     // data.
     for stretch in file.data(from)?.into_iter().rev() {
-        let mut end = stretch.end;
+        let mut end = stretch.end.min(range.end);
         while end > stretch.start && last == from {
             let start = end.saturating_sub(1 << 20).max(stretch.start);
             buffer.resize((end - start) as usize, 0);

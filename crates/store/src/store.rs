@@ -25,6 +25,7 @@ use std::time::Duration;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, TopicQueue};
 
+use crate::abort_file::AbortFile;
 use crate::checkpoint::LastRun;
 use crate::checkpoint::{Checkpoint, CheckpointFile};
 use crate::commit_log::CommitLog;
@@ -158,16 +159,13 @@ impl Store {
         let lock_path = options.root.join("lock");
         let lock_file = disk.lock(&lock_path)?.ok_or(OpenError::Locked(lock_path))?;
 
-        let abort = abort_path(&options);
-        let last_run = if disk.read_whole(&disk_failed_path(&options))?.is_some() {
-            LastRun::DiskFailed
-        } else if disk.read_whole(&abort)?.is_some() {
-            LastRun::Killed
-        } else {
-            LastRun::Closed
+        let abort = AbortFile::new(Arc::clone(&disk), &options.root);
+        let has_failed = disk.read_whole(&disk_failed_path(&options))?.is_some();
+        let last_run = match (abort.create()?, has_failed) {
+            (_, true) => LastRun::DiskFailed,
+            (true, false) => LastRun::Killed,
+            (false, false) => LastRun::Closed,
         };
-        disk.write_whole(&abort, std::process::id().to_string().as_bytes())?;
-        disk.sync_dir(&options.root)?;
 
         let checkpoint_file = CheckpointFile::new(&options.root);
         let mut checkpoint = checkpoint_file.read(&*disk)?;
@@ -216,7 +214,7 @@ impl Store {
             let is_damage = matches!(error, OpenError::Damaged(_)) || error.waits_for_copy();
             if last_run == LastRun::Closed && is_damage {
                 // The next start must also see that the last run ended cleanly.
-                let _ = disk.remove(&abort);
+                let _ = abort.remove();
             }
         })?;
         let (dispatched, end) = (dispatcher.position, log.appended());
@@ -596,8 +594,7 @@ impl Store {
             tracing::warn!(%cause, "the last bytes of the commit log get no checksums");
         }
         if result.is_ok() {
-            self.disk.remove(&abort_path(&self.options))?;
-            self.disk.sync_dir(&self.options.root)?;
+            self.log.abort_file.remove()?;
         }
         lock(&self.lock_file).take();
         result
@@ -606,12 +603,6 @@ impl Store {
 
 fn until(next: Millis, now: Millis) -> Duration {
     Duration::from_millis(next.since(now).max(0) as u64)
-}
-
-/// This file exists from the start until a clean end and contains the process id. Java only checks
-/// that it exists.
-fn abort_path(options: &StoreOptions) -> PathBuf {
-    options.root.join("abort")
 }
 
 /// This file exists from a disk error until everything is durable again. Java does not know it.

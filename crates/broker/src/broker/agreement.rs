@@ -407,8 +407,8 @@ impl Agreement<'_> {
         if self.store.dispatched() < self.store.appended() { self.tables.in_files } else { 0 }
     }
 
-    /// Takes the tables from the log at a start.
-    pub(super) fn open_tables(&self) {
+    /// Takes the tables from the log at a start. Returns false if they are still those of the files.
+    pub(super) fn open_tables(&self) -> bool {
         let mut log = lock(&self.tables.log);
         self.keep_snapshot(&log);
         let lacks_some =
@@ -427,6 +427,7 @@ impl Agreement<'_> {
         if records_in(self.store) >= self.records_in_files() {
             self.follow_tables(&mut log, 0);
         }
+        log.source == Source::Log
     }
 
     /// Applies the whole log. Returns true if the log has a snapshot, and so all tables.

@@ -125,14 +125,19 @@ pub(crate) struct Deleter<'a> {
 }
 
 impl Deleter<'_> {
-    /// The retry topics that are deleted together with `topics`.
-    pub(crate) fn pop_retry_topics(&self, topics: &BTreeSet<String>) -> Vec<String> {
+    /// The retry topics that are deleted together with `topics`, or with the offsets of `groups`. Only
+    /// these offsets lead to them.
+    pub(crate) fn pop_retry_topics(
+        &self,
+        topics: &BTreeSet<String>,
+        groups: &BTreeMap<String, bool>,
+    ) -> Vec<String> {
         let mut retries = Vec::new();
         if !self.settings.load().broker.clear_retry_topic_when_delete_topic {
             return retries;
         }
         for (topic, group) in self.tables.offsets.committed_pairs() {
-            if !topics.contains(&*topic) {
+            if !topics.contains(&*topic) && groups.get(&*group) != Some(&true) {
                 continue;
             }
             retries.push(retry_topic_v2(&topic, &group));
@@ -155,7 +160,7 @@ impl Deleter<'_> {
     /// topics, which consumers of new topics with these names must not get.
     fn with_new_retry_topics(&self, mut deletion: Deletion) -> Deletion {
         let known = deletion.topics.iter().filter(|topic| self.tables.topics.contains(topic));
-        let retries = self.pop_retry_topics(&known.cloned().collect());
+        let retries = self.pop_retry_topics(&known.cloned().collect(), &deletion.groups);
         deletion.topics.extend(retries);
         deletion
     }
@@ -326,7 +331,7 @@ impl Deleter<'_> {
         }
         for (group, with_offsets) in &deletion.groups {
             self.check_may_delete()?;
-            self.tables.groups.remove(group, now)?;
+            self.tables.groups.remove(group, now);
             if *with_offsets {
                 self.tables.offsets.remove_group(group);
             }
@@ -345,7 +350,7 @@ impl Deleter<'_> {
         self.pop.wait_for_running_pops();
         self.pops.forget_pops_of(topic, now)?;
         self.queues.tell_store_topic_kinds();
-        self.static_topics.remove(topic, now)?;
+        self.static_topics.remove(topic, now);
         self.limits.forget_topic(topic);
         self.tables.offsets.remove_topic(topic);
         self.filters.topic_deleted(topic);

@@ -62,6 +62,18 @@ pub enum OpenError {
     Lead(#[from] LeadError),
 }
 
+/// The files whose tables every log with a snapshot has.
+pub(super) const LOGGED: [&str; 8] = [
+    TOPICS_FILE,
+    GROUPS_FILE,
+    modes::FILE,
+    static_topics::FILE,
+    crate::consumer_offsets::FILE,
+    crate::consumer_offsets::LIGHT_FILE,
+    crate::pop::order::FILE,
+    crate::delay::FILE,
+];
+
 /// Files that say what exists, and nothing about progress in the log.
 const DEFINITIONS: [&str; 6] = [
     TOPICS_FILE,

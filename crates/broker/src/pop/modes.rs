@@ -30,27 +30,27 @@ impl Modes {
         lock(&self.modes).message_request_mode_map.get(topic)?.get(group).cloned()
     }
 
-    /// Sets a group's mode and writes the file.
-    pub fn set(&self, mode: MessageRequestModeConfig) -> Result<(), SaveError> {
+    /// Sets a group's mode.
+    pub fn set(&self, mode: MessageRequestModeConfig) {
         {
             let mut modes = lock(&self.modes);
             lock(&self.journal).note(&name(&mode.topic, &mode.consumer_group));
             let groups = modes.message_request_mode_map.entry(mode.topic.clone()).or_default();
             groups.insert(mode.consumer_group.clone(), mode);
         }
-        self.file.changed(|| self.encode())
+        self.file.note_change();
     }
 
     /// Makes this table equal to the master's.
-    pub fn copy_from_master(&self, modes: MessageRequestModes) -> Result<(), SaveError> {
+    pub fn copy_from_master(&self, modes: MessageRequestModes) {
         {
             let mut own = lock(&self.modes);
             if *own == modes {
-                return Ok(());
+                return;
             }
             *own = modes;
         }
-        self.file.changed(|| self.encode())
+        self.file.note_change();
     }
 
     /// See [`ConfigFile::export`].

@@ -176,12 +176,12 @@ pub fn set_mode(call: &Call<'_>, request: Command) -> Answer {
     if broker
         .tables
         .groups
-        .find(&mode.consumer_group, broker.settings.auto_create_groups(), now)?
+        .find(&mode.consumer_group, broker.settings.auto_create_groups(), now)
         .is_none()
     {
         return Err(RequestError::NoGroupForMode);
     }
-    broker.tables.modes.set(mode)?;
+    broker.tables.modes.set(mode);
     Ok(Command::success())
 }
 

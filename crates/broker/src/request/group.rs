@@ -45,7 +45,7 @@ pub fn update_list(call: &Call<'_>, request: Command) -> Answer {
 pub fn get(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let header: GetSubscriptionGroupConfig = request.header()?;
-    match broker.tables.groups.find(&header.group, broker.settings.auto_create_groups(), now)? {
+    match broker.tables.groups.find(&header.group, broker.settings.auto_create_groups(), now) {
         Some(config) => Ok(Command::success().with_body(json::to_vec(&*config))),
         None => Err(RequestError::NoGroupConfig(header.group.to_string())),
     }
@@ -127,7 +127,7 @@ pub fn forbidden(call: &Call<'_>, request: Command) -> Answer {
         names::check_group(&group)?;
         names::check_topic(&topic)?;
         call.broker.deletions.check_group_stays(&group)?;
-        groups.set_readable(&group, &topic, readable, now)?;
+        groups.set_readable(&group, &topic, readable, now);
     }
     let body = GroupForbidden {
         group: group.to_string(),

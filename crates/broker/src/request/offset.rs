@@ -269,7 +269,7 @@ pub fn clone_group(call: &Call<'_>, request: Command) -> Answer {
         }
         let queues = offsets.iter().map(|(queue, _)| *queue);
         broker.tables.offsets.make_room(to, &topic, queues, || peer.holder())?;
-        broker.tables.groups.find(to, auto, now)?;
+        broker.tables.groups.find(to, auto, now);
         broker.tables.offsets.clone_group(from, to, &topic);
     }
     broker.scheduler().wake_to_save_offsets(now);

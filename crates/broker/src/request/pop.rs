@@ -165,7 +165,7 @@ pub fn check_topic_and_group(
     let config = broker
         .tables
         .groups
-        .find(group, broker.settings.auto_create_groups(), now)?
+        .find(group, broker.settings.auto_create_groups(), now)
         .ok_or_else(|| RequestError::NoGroupToPull(names::shown(group)))?;
     if !config.consume_enable {
         return Err(RequestError::GroupNotReadable(group.to_owned()));

@@ -208,7 +208,7 @@ fn check(
     let group = broker
         .tables
         .groups
-        .find(name, broker.settings.auto_create_groups(), now)?
+        .find(name, broker.settings.auto_create_groups(), now)
         .ok_or_else(|| RequestError::NoGroupToPull(names::shown(name)))?;
     if !group.consume_enable {
         return Err(RequestError::GroupNotReadable(name.to_owned()));

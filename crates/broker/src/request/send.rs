@@ -442,7 +442,7 @@ impl Send<'_> {
         if broker.tables.groups.would_create(group, auto) && self.on_connection {
             return Err(Stop::NeedsDisk);
         }
-        let Some(config) = broker.tables.groups.find(group, auto, self.now)? else {
+        let Some(config) = broker.tables.groups.find(group, auto, self.now) else {
             return Err(RequestError::NoGroupToSend(group.to_owned()).into());
         };
         let limit =

@@ -26,8 +26,7 @@ pub fn send_back(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let header: ConsumerSendMsgBack = request.header()?;
     let group = &*header.group;
-    let Some(config) =
-        broker.tables.groups.find(group, broker.settings.auto_create_groups(), now)?
+    let Some(config) = broker.tables.groups.find(group, broker.settings.auto_create_groups(), now)
     else {
         return Err(RequestError::NoGroupToSend(group.to_owned()));
     };

@@ -43,7 +43,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
     };
     broker.tables.topics.update(vec![config], now)?;
     broker.queues().tell_store_topic_kinds();
-    broker.tables.static_topics.set(mapping, now)?;
+    broker.tables.static_topics.set(mapping, now);
     Ok(Command::success())
 }
 

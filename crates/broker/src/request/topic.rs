@@ -150,7 +150,7 @@ fn delete_all(call: &Call<'_>, request: &Command, topics: &[&str]) -> Served {
         check_shared(call, request, topic, &[Action::Delete])?;
     }
     let mut topics: BTreeSet<_> = topics.iter().map(|topic| (*topic).to_owned()).collect();
-    topics.extend(call.broker.deleter().pop_retry_topics(&topics));
+    topics.extend(call.broker.deleter().pop_retry_topics(&topics, &[].into()));
     deletion::serve(call.broker, Deletion { topics, ..Deletion::default() }, call.now)
 }
 

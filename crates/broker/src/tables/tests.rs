@@ -160,8 +160,8 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
     assert!(follower.broker.tables.groups.contains("dropped"));
 
     leader.broker.tables.offsets.remove_topic("Gone");
-    leader.broker.tables.groups.remove("dropped", leader.now).expect("saved");
-    leader.broker.tables.groups.set_readable("kept", "T", false, leader.now).expect("saved");
+    leader.broker.tables.groups.remove("dropped", leader.now);
+    leader.broker.tables.groups.set_readable("kept", "T", false, leader.now);
     leader.broker.scheduler().wake_to_save_offsets(leader.now);
     leader.run_after(GATHER_MS);
     agree(&leader.store);

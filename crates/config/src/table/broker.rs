@@ -80,7 +80,7 @@ config_table! {
     needless open "checkSyncStateSetPeriod": i64 = 5000;
     /// Milliseconds between two removals of missing brokers from the client's routes.
     ignored open "cleanOfflineBrokerInterval": i32 = 30_000;
-    /// Deletes the pop retry topics of a topic together with it.
+    /// Deletes the pop retry topics of a topic together with it, and those of a group together with its offsets.
     live open clear_retry_topic_when_delete_topic "clearRetryTopicWhenDeleteTopic": bool = true;
     /// Client requests that may wait for a thread.
     needless open "clientManagerThreadPoolQueueCapacity": i32 = 1_000_000;

@@ -11,8 +11,9 @@
 //! A master with an empty store does not serve if it finds a slave that has messages, because nobody
 //! would get those messages any more. The master takes no requests until an operator decides: either
 //! the slave becomes the master, which is quick, or this store is filled from the slave, which may
-//! take long. The master learns of such a slave from the name servers. If none answers, the master
-//! waits for [`KNOCK`], because a running slave still knows the master's address.
+//! take long. The master learns of such a slave from the name servers, which also remember a slave
+//! that is away (`had_slaves.rs`). If none answers, the master waits for
+//! [`KNOCK`], because a running slave still knows the master's address.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -32,6 +33,7 @@ use skua_protocol::{PhysicalOffset, ReplicaSetId, json};
 use skua_store::Store;
 use tokio::sync::watch;
 
+use super::had_slaves::HadSlaves;
 use super::link::End;
 use super::slave::Slave;
 use super::survey::survey;
@@ -92,6 +94,7 @@ pub struct Slaves {
     broker_name: String,
     /// The address of this broker. Name servers may still list it as a slave.
     own_addr: String,
+    pub(super) had_slaves: HadSlaves,
 }
 
 impl Slaves {
@@ -104,7 +107,9 @@ impl Slaves {
     ) -> Self {
         let names = &settings.broker;
         let (cluster, broker_name) = (names.broker_cluster_name.clone(), names.broker_name.clone());
-        Self { runtime, client, namesrvs, cluster, broker_name, own_addr: own_addr.to_owned() }
+        let had_slaves = HadSlaves::new(client.clone(), namesrvs.clone(), settings);
+        let own_addr = own_addr.to_owned();
+        Self { runtime, client, namesrvs, cluster, broker_name, own_addr, had_slaves }
     }
 
     /// Finds out which part of the log this master may lack. Asks name servers only if the store is
@@ -120,8 +125,9 @@ impl Slaves {
             return Some(MissingLog::End { slaves });
         }
         if store.appended() == store.min_physical_offset() {
-            let Some(addrs) = self.addresses().await else { return Some(MissingLog::Unknown) };
-            return (!addrs.is_empty()).then_some(MissingLog::Everything);
+            let (addrs, has_lost) = tokio::join!(self.addresses(), self.has_lost_store(root));
+            let Some(addrs) = addrs else { return Some(MissingLog::Unknown) };
+            return (!addrs.is_empty() || has_lost == Some(true)).then_some(MissingLog::Everything);
         }
         noted?;
         let addrs = self.addresses().await.unwrap_or_default();
@@ -143,19 +149,23 @@ impl Slaves {
         Some(slaves.map(|(_, addr)| addr).collect())
     }
 
-    /// The ids and addresses of all other brokers of this name. `None` if no name server answers.
-    pub async fn other_brokers(&self) -> Option<Vec<(i64, String)>> {
+    /// Whether this store is new, although a master in its place has had a slave. `None` if no name
+    /// server answers.
+    async fn has_lost_store(&self, root: &Path) -> Option<bool> {
+        if self.runtime.disk().exists(&root.join(crate::replica_set::FILE)) {
+            return Some(false);
+        }
+        let ask = |namesrv: String| async move { self.had_slaves.is_at(&namesrv).await };
+        Some(self.ask_name_servers(ask).await?.contains(&true))
+    }
+
+    /// The answers of the name servers that are not late. `None` if none answers.
+    async fn ask_name_servers<T, F>(&self, ask: impl Fn(String) -> F) -> Option<Vec<T>>
+    where
+        F: Future<Output = Option<T>>,
+    {
         let runtime = &self.runtime;
-        let ask = |namesrv: &String| {
-            let namesrv = namesrv.clone();
-            async move {
-                let asked = GetBrokerClusterInfo {};
-                let asked = self.client.request_with_body(&namesrv, &asked, "", CALL_MS);
-                let ((), body) = asked.await.ok()?;
-                json::from_trusted::<ClusterInfo>(&body).ok()
-            }
-        };
-        let mut asking: FuturesUnordered<_> = self.namesrvs.now().iter().map(ask).collect();
+        let mut asking: FuturesUnordered<_> = self.namesrvs.now().into_iter().map(ask).collect();
         let mut told = Vec::new();
         loop {
             let next = if told.is_empty() {
@@ -166,10 +176,18 @@ impl Slaves {
             let Some(answer) = next else { break };
             told.extend(answer);
         }
-        if told.is_empty() && self.namesrvs.is_configured() {
-            return None;
-        }
-        let groups = told.into_iter();
+        (!told.is_empty() || !self.namesrvs.is_configured()).then_some(told)
+    }
+
+    /// The ids and addresses of all other brokers of this name. `None` if no name server answers.
+    pub async fn other_brokers(&self) -> Option<Vec<(i64, String)>> {
+        let ask = |namesrv: String| async move {
+            let asked = GetBrokerClusterInfo {};
+            let ((), body) =
+                self.client.request_with_body(&namesrv, &asked, "", CALL_MS).await.ok()?;
+            json::from_trusted::<ClusterInfo>(&body).ok()
+        };
+        let groups = self.ask_name_servers(ask).await?.into_iter();
         let groups = groups.filter_map(|mut told| told.broker_addr_table.remove(&self.broker_name));
         let groups = groups.filter(|group| group.cluster == self.cluster);
         let addrs = groups.flat_map(|group| group.broker_addrs);
@@ -252,6 +270,7 @@ impl LogCompletion {
         tracing::info!(part, "this master asks its slaves for what its log may lack");
         let mut began = runtime.instant();
         let mut said: Option<Instant> = None;
+        let (mut has_lost, mut warned) = (false, None);
         loop {
             let before = self.shared.store.appended();
             let addrs = self.slaves.addresses().await;
@@ -287,7 +306,15 @@ impl LogCompletion {
                 began = runtime.instant();
             }
             let is_done = self.asked.len() >= needed;
-            if !self.must && (is_done || runtime.elapsed(began) > limit) {
+            let is_late = runtime.elapsed(began) > limit;
+            if self.lacks == MissingLog::Everything && !self.must && !is_done {
+                has_lost = self.slaves.has_lost_store(&self.root).await.unwrap_or(has_lost);
+                if has_lost && is_late && warned.is_none_or(|at| runtime.elapsed(at) > SAY) {
+                    warned = Some(runtime.instant());
+                    self.wait_for_slave();
+                }
+            }
+            if !self.must && (is_done || is_late && !has_lost) {
                 if !is_done {
                     tracing::warn!(
                         waited_ms = limit.as_millis() as u64,
@@ -316,6 +343,19 @@ impl LogCompletion {
              and restart both",
             filling.display()
         );
+        self.say(why);
+    }
+
+    fn wait_for_slave(&self) {
+        self.say(format!(
+            "the store of this master is empty, but the name servers know that it had a slave. This \
+             broker takes no requests until that slave answers, because it may have messages. Start \
+             the slave. If it is gone for good, run `{}`",
+            self.slaves.had_slaves.how_to_remove()
+        ));
+    }
+
+    fn say(&self, why: String) {
         tracing::error!("{why}");
         let mut view = SlaveView::default();
         (view.error, view.diverged) = (Some(why), true);

@@ -225,7 +225,11 @@ async fn run(
                 MasterAct::Write(bytes) => pending.extend_from_slice(&bytes),
                 MasterAct::Transfer { header, offset, len } => {
                     if replica.is_some() && epoch_log.is_none() && holder.is_none() {
-                        holder = Some(Holder::note(shared, addr.ip()).await?);
+                        let noted = Holder::note(shared, addr.ip()).await?;
+                        holder = Some((
+                            noted,
+                            runtime.spawn(shared.had_slaves.clone().keep(runtime.clone())),
+                        ));
                     }
                     let bytes = log_bytes(shared, offset, len).await?;
                     pending.extend_from_slice(&header);

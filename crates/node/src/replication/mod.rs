@@ -3,6 +3,7 @@
 
 mod epoch_log;
 pub(super) mod from_slaves;
+mod had_slaves;
 mod holders;
 pub(super) mod java;
 mod link;
@@ -65,6 +66,7 @@ struct Shared {
     /// Notified when the store must be replaced or truncated, which only a start can do.
     restart: Notify,
     holders: Holders,
+    had_slaves: had_slaves::HadSlaves,
     /// Notified when the master of this slave has asked for the end of the slave's log. A master
     /// does that when it starts.
     master_asked: Notify,
@@ -151,6 +153,7 @@ impl Replication {
             runtime: runtime.clone(),
             restart: Notify::new(),
             holders,
+            had_slaves: start.slaves.had_slaves.clone(),
             master_asked: Notify::new(),
             connected: Notify::new(),
             java_slaves: start.java_slaves,

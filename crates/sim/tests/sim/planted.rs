@@ -5,18 +5,15 @@ use skua_sim::plan::{Brokers, Fault, Plan};
 use skua_sim::planted::Planted;
 use skua_sim::run::run;
 
-/// Each planted mistake must be found within this many histories. Only about one short history in a
-/// thousand shows [`Planted::QueuesNotSynced`].
-const WITHIN: u64 = 10_000;
-
 #[test]
 fn every_planted_fault_is_found() {
-    find_all(Plan::of);
+    find_all(Plan::of, 1_000);
 }
 
+/// Only about one short history in a thousand shows [`Planted::QueuesNotSynced`].
 #[test]
 fn short_histories_find_every_planted_fault() {
-    find_all(|seed| Plan::of(seed).shortened());
+    find_all(|seed| Plan::of(seed).shortened(), 10_000);
 }
 
 #[test]
@@ -39,15 +36,12 @@ fn shows(plan: &Plan, planted: Planted) -> bool {
     fails(Some(planted)) && !fails(None)
 }
 
-fn find_all(plan_of: fn(u64) -> Plan) {
+/// Ends at the first mistake that `within` histories do not show, because such a search takes minutes.
+fn find_all(plan_of: fn(u64) -> Plan, within: u64) {
     let from = skua_seeds::number("FROM").unwrap_or(0);
-    let mut missed = Vec::new();
     for planted in Planted::OF_ONE_BROKER {
-        let found = (from..from + WITHIN).find(|&seed| shows(&plan_of(seed), planted));
-        match found {
-            Some(seed) => println!("{planted:?} is found after {} histories", seed - from + 1),
-            None => missed.push(planted),
-        }
+        let seed = (from..from + within).find(|&seed| shows(&plan_of(seed), planted));
+        let seed = seed.unwrap_or_else(|| panic!("{within} histories do not show {planted:?}"));
+        println!("{planted:?} is found after {} histories", seed - from + 1);
     }
-    assert!(missed.is_empty(), "not found within {WITHIN} histories: {missed:?}");
 }

@@ -145,6 +145,7 @@ struct Identity {
 /// A request that changes something.
 struct Change {
     code: RequestCode,
+    is_from_brokers: bool,
     sender: Sender,
     /// The frame of the request.
     frame: Bytes,
@@ -176,10 +177,15 @@ enum Verdict {
     NoAnswer,
 }
 
-fn may(signer: Signer, code: RequestCode) -> bool {
+fn is_from_brokers(code: RequestCode, request: &Command) -> bool {
+    let is_skuas = || request.fields.get("namespace") == Some(skua_protocol::names::SKUA_NAMESPACE);
+    code.is_from_brokers() || code == RequestCode::PutKvConfig && is_skuas()
+}
+
+fn may(signer: Signer, is_from_brokers: bool) -> bool {
     match signer {
         Signer::Administrator => true,
-        Signer::Brokers => code.is_from_brokers(),
+        Signer::Brokers => is_from_brokers,
         Signer::Other => false,
     }
 }
@@ -201,7 +207,14 @@ impl Change {
         });
         let is_bound = request.fields.get(BINDING).is_some();
         let sender = (from, request.fields.get(ACCESS_KEY).unwrap_or_default().to_owned());
-        Self { code, sender, frame: frame.freeze(), registers, is_bound }
+        Self {
+            code,
+            is_from_brokers: is_from_brokers(code, request),
+            sender,
+            frame: frame.freeze(),
+            registers,
+            is_bound,
+        }
     }
 }
 
@@ -256,7 +269,8 @@ impl Guard {
     ) -> Outcome {
         let from = peer.remote_addr().ip();
         let own = self.accounts.as_ref().map(|authorizer| authorizer.identify(&request, from, now));
-        let is_known = matches!(own, Some(Ok(signer)) if may(signer, code));
+        let is_known =
+            matches!(own, Some(Ok(signer)) if may(signer, is_from_brokers(code, &request)));
         let is_guarded = lock(&self.brokers).key.is_some();
         if is_known || self.accounts.is_none() && !is_guarded {
             self.learn_voucher(Change::of(code, &request, from));
@@ -454,7 +468,7 @@ impl Guard {
             "other" => (Signer::Other, false),
             _ => (Signer::Other, true),
         };
-        if may(signer, change.code) {
+        if may(signer, change.is_from_brokers) {
             return Verdict::Allowed;
         }
         let why = cause.map_or_else(

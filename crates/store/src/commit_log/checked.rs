@@ -235,7 +235,9 @@ impl CommitLog {
         let base = self.file_of(range.start).unwrap_or(range.start);
         let blocks = range.start - (range.start - base) % SUM_BLOCK..range.end;
         lock(&self.damaged).retain(|at, _| !blocks.contains(at));
-        self.sums.forget(range)
+        self.sums.forget(range, |file, range| {
+            self.cut_file(file, range, crate::disk::Allocation::Reserved)
+        })
     }
 
     /// Closes a full file, so that the next read notices if it was deleted or replaced.

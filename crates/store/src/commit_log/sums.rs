@@ -181,8 +181,12 @@ impl Sums {
         file.write_at(&entries, (first - base) / SUM_BLOCK * ENTRY_LEN as u64)
     }
 
-    /// Removes the checksums of all blocks that have bytes of `range`, durably.
-    pub(super) fn forget(&self, range: Range<u64>) -> DiskResult<()> {
+    /// Removes the checksums of all blocks that have bytes of `range`. `cut` writes durable zeros.
+    pub(super) fn forget(
+        &self,
+        range: Range<u64>,
+        cut: impl Fn(&dyn DiskFile, Range<u64>) -> DiskResult<()>,
+    ) -> DiskResult<()> {
         for base in self.files().into_iter().rev() {
             let (from, to) = (range.start.max(base), range.end.min(base + self.file_size));
             if (from, to) == (base, base + self.file_size) {
@@ -192,10 +196,7 @@ impl Sums {
                 self.disk.sync_deletions(&self.dir)?;
             } else if from < to.min(self.end()) {
                 let (first, end) = ((from - base) / SUM_BLOCK, (to - base).div_ceil(SUM_BLOCK));
-                let file = self.writable(base)?;
-                let zeros = vec![0; (end - first) as usize * ENTRY_LEN];
-                file.write_at(&zeros, first * ENTRY_LEN as u64)?;
-                file.sync()?;
+                cut(&*self.writable(base)?, first * ENTRY_LEN as u64..end * ENTRY_LEN as u64)?;
             }
         }
         if range.end >= self.end() {

@@ -110,8 +110,7 @@ impl CommitLog {
         if let Some(base) = self.file_of(to) {
             let file = self.file(base)?;
             let end = end.min(base + self.file_size);
-            file.zero(to - base..end - base, Allocation::Reserved)?;
-            file.sync()?;
+            self.cut_file(&*file, to - base..end - base, Allocation::Reserved)?;
         }
         // Clear the cache last, because a read that started earlier may have cached removed bytes.
         self.blocks.clear();

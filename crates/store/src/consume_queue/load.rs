@@ -250,8 +250,8 @@ impl Queues {
             if size != [0; SIZE_LEN] {
                 // Clear the size first, because without it half an entry could look like the entry
                 // of an older record. Sync the size, because the rest may be zeros already.
-                file.write_at(&[0; SIZE_LEN], end_byte - base + SIZE_AT)?;
-                file.sync()?;
+                let at = end_byte - base + SIZE_AT;
+                self.log.cut_file(&*file, at..at + SIZE_LEN as u64, Allocation::Sparse)?;
             }
         }
         self.cut_after_byte(queue, state, end_byte)
@@ -282,8 +282,7 @@ impl Queues {
             let file = self.file(queue, last)?;
             let from = end_byte.saturating_sub(last);
             if dirty_bytes(&*file, from)? > 0 {
-                file.zero(from..file_size, Allocation::Sparse)?;
-                file.sync()?;
+                self.log.cut_file(&*file, from..file_size, Allocation::Sparse)?;
             }
         }
         Ok(())

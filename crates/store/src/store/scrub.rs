@@ -20,8 +20,10 @@ use crate::options::StoreOptions;
 const NEW_BYTES_MAX: u64 = 1 << 30;
 /// The most pieces that one round heals, because new bytes wait for their checksums meanwhile.
 const HEALS_MAX: usize = 64;
-/// The pause after a pass is this many times as long as the pass.
-const PAUSE_FACTOR: u64 = 9;
+/// A pass begins no sooner than this many rounds after the one before.
+const ROUNDS_MIN: u64 = 10;
+/// A record counts as at least this many bytes, because its queue entry is read, too.
+const RECORD_COST: u64 = 512;
 /// The most damaged records that are counted.
 const RECORDS_MAX: usize = 10_000;
 
@@ -36,6 +38,8 @@ pub(crate) struct Scrub {
     rounds: u64,
     /// Rounds until the next pass.
     pause: u64,
+    /// The bytes that earlier rounds have read above their share.
+    debt: u64,
     /// Known damage from this offset on is tried next.
     retry_at: u64,
     /// Offsets of damaged records that could not be healed.
@@ -128,10 +132,15 @@ impl Store {
         }
         scrub.rounds += 1;
         scrub.end = scrub.end.min(self.settled());
-        let until = scrub.end.min(scrub.at.saturating_add(bytes));
-        while scrub.at < until && !self.is_closing() {
-            let from = scrub.at;
-            match scrub.step(&self.log, &mut |record| self.queues.check_entry(record)) {
+        while scrub.at < scrub.end && scrub.debt < bytes && !self.is_closing() {
+            let (from, mut records) = (scrub.at, 0);
+            let stepped = scrub.step(&self.log, &mut |record| {
+                records += 1;
+                self.queues.check_entry(record)
+            });
+            let read = scrub.at.saturating_sub(from).min(PIECE_MAX as u64);
+            scrub.debt += read.max(records * RECORD_COST);
+            match stepped {
                 Ok(()) => self.log.add_sums(from..scrub.at, || self.settled())?,
                 Err(cause) if cause.is_temporary() => return Err(cause),
                 Err(cause) => {
@@ -142,8 +151,9 @@ impl Store {
             }
             self.damaged_records.store(scrub.records.len(), Ordering::Relaxed);
         }
+        scrub.debt = scrub.debt.saturating_sub(bytes);
         if scrub.at >= scrub.end {
-            scrub.pause = std::mem::take(&mut scrub.rounds) * PAUSE_FACTOR;
+            scrub.pause = ROUNDS_MIN.saturating_sub(std::mem::take(&mut scrub.rounds));
         }
         Ok(())
     }

@@ -139,7 +139,7 @@ fn check(
     let config = broker
         .tables
         .groups
-        .find(group, broker.settings.auto_create_groups(), now)?
+        .find(group, broker.settings.auto_create_groups(), now)
         .ok_or_else(|| RequestError::NoGroupToPop(names::shown(group)))?;
     if !config.consume_enable {
         return Err(RequestError::GroupNotReadable(group.to_owned()));

@@ -1,6 +1,8 @@
 //! No member shows the messages of a deleted topic to the consumers of a new topic with its name.
 
-use skua_protocol::request::{GetMaxOffset, PULL_SUBSCRIPTION, PullMessage};
+use skua_protocol::request::{
+    DeleteSubscriptionGroup, GetMaxOffset, PULL_SUBSCRIPTION, PullMessage,
+};
 use skua_store::disk::Faults;
 
 use super::*;
@@ -133,4 +135,26 @@ fn a_retry_topic_that_is_created_during_the_deletion_is_deleted_too() {
     assert!(!leader.broker.tables.topics.contains("T"));
     assert_eq!(agreed(&leader, make_topic("T", 2)).code, 0);
     assert!(agreed(&leader, pop()).body.is_empty(), "the new topic has no message");
+}
+
+#[test]
+fn a_retry_topic_goes_with_the_offsets_of_its_group() {
+    let (mut leader, _) = members();
+    let popping = crate::request::pop_tests::request(32);
+    let retries = |leader: &TestBroker| {
+        let retry = crate::pop::receipt::retry_topic_v1("T", &popping.consumer_group);
+        leader.broker.tables.topics.contains(&retry)
+    };
+    send(&leader, 0, "old");
+    assert_eq!(agreed(&leader, Command::request(&popping)).code, 0);
+    leader.pass(20_000);
+    for _ in 0..5 {
+        agree(&leader.store);
+        leader.run_after(10);
+    }
+    assert!(retries(&leader));
+    let group_name = popping.consumer_group.clone();
+    let group = DeleteSubscriptionGroup { group_name, clean_offset: Some(true) };
+    assert_eq!(agreed(&leader, Command::request(&group)).code, 0);
+    assert!(!retries(&leader));
 }

@@ -101,6 +101,34 @@ fn an_empty_master_beside_a_full_slave_serves_nobody_until_it_is_filled() {
     });
 }
 
+/// A name server that has just started lists no slave.
+#[test]
+fn an_empty_master_waits_for_the_slave_that_the_name_servers_remember() {
+    for is_gone_for_good in [false, true] {
+        scenario(|sim| {
+            let [master, slave] = written_twice(sim);
+            sim.sleep(100);
+            let name_server = sim.first_name_server();
+            [&slave, &master, &name_server].into_iter().for_each(Server::cut_power);
+            master.remove("/store");
+            name_server.start();
+            master.launch();
+            master.wait_logged("-s skua -k hadSlaves/DefaultCluster/broker-a`");
+            sim.sleep(60_000);
+            assert_eq!(master.send(TOPIC), ServiceNotAvailable);
+            if is_gone_for_good {
+                let entry = "namespace=skua key=hadSlaves/DefaultCluster/broker-a";
+                let code = skua_protocol::RequestCode::DeleteKvConfig;
+                name_server.must(skua_sim::scenario::request(code, entry));
+                sim.until("a stored message", || master.send(TOPIC) == SlaveNotAvailable);
+            } else {
+                slave.launch();
+                master.wait_logged("`touch /store/filling");
+            }
+        });
+    }
+}
+
 /// The master must also get topics that were created after the copy.
 #[test]
 fn a_master_whose_store_is_an_older_copy_gets_the_rest_from_its_slave() {

@@ -395,3 +395,33 @@ fn a_broker_takes_its_files_on_a_full_disk() {
         assert!(broker.has_topic(TOPIC) && broker.has_topic("new"));
     });
 }
+
+#[test]
+fn broken_files_do_not_stop_a_start_and_are_written_again() {
+    const FILES: [&str; 8] = [
+        "topics",
+        "subscriptionGroup",
+        "consumerOffset",
+        "consumerOrderInfo",
+        "messageRequestMode",
+        "topicQueueMapping",
+        "delayOffset",
+        "auth",
+    ];
+    scenario(|sim| {
+        let broker = sim.broker(ACCOUNTS);
+        fill_tables(sim, &broker);
+        broker.stop();
+        for name in FILES {
+            for end in ["json", "json.bak"] {
+                broker.write(format!("/store/config/{name}.{end}"), "{broken");
+            }
+        }
+        broker.start();
+        assert_unlocked_tables(sim, &broker);
+        broker.stop();
+        broker.write("/store/config/useFiles", "");
+        broker.start();
+        assert_unlocked_tables(sim, &broker);
+    });
+}

@@ -1,0 +1,119 @@
+//! The file `abort`, which exists from a start until a clean end. Java only checks that it exists.
+//!
+//! Its first line is the process id. A second line names a cut that is not durable yet. If the
+//! process is killed then, or the sync fails, the next start sees the zeros in the page cache and
+//! finds nothing to cut. So it must be told to save them, or a power cut brings the old bytes back.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use skua_protocol::sync::lock;
+
+use crate::commit_log::dirty_bytes_in;
+use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult};
+
+const NAME: &str = "abort";
+
+#[derive(Debug)]
+pub(crate) struct AbortFile {
+    disk: Arc<dyn Disk>,
+    root: PathBuf,
+    /// Held during a cut. After a failed cut no other may replace its line.
+    failed_cut: Mutex<Option<DiskError>>,
+}
+
+/// Why a cut is not durable.
+pub(crate) enum CutError {
+    /// It may be tried again.
+    Temporary(DiskError),
+    /// Only the next start can finish it, so the store must stop.
+    Failed(DiskError),
+}
+
+impl AbortFile {
+    pub(crate) fn new(disk: Arc<dyn Disk>, root: &Path) -> Self {
+        Self { disk, root: root.to_owned(), failed_cut: Mutex::default() }
+    }
+
+    fn path(&self) -> PathBuf {
+        self.root.join(NAME)
+    }
+
+    /// Finishes a cut of the last run, and creates the file. Returns true if it was there.
+    pub(crate) fn create(&self) -> DiskResult<bool> {
+        let found = self.disk.read_text(&self.path())?;
+        if let Some((path, range, how)) = found.as_deref().and_then(|text| self.decode(text)) {
+            match self.disk.open(path) {
+                Err(cause) if cause.is_not_found() => {}
+                file => save_zeros(&*file?, range, how)?,
+            }
+        }
+        self.disk.write_whole(&self.path(), std::process::id().to_string().as_bytes())?;
+        self.disk.sync_dir(&self.root)?;
+        Ok(found.is_some())
+    }
+
+    pub(crate) fn remove(&self) -> DiskResult<()> {
+        self.disk.remove(&self.path())?;
+        self.disk.sync_dir(&self.root)
+    }
+
+    /// Fills `range` of `file` with zeros, durably.
+    pub(crate) fn cut(
+        &self,
+        file: &dyn DiskFile,
+        range: Range<u64>,
+        how: Allocation,
+    ) -> Result<(), CutError> {
+        let mut failed = lock(&self.failed_cut);
+        if let Some(cause) = &*failed {
+            return Err(CutError::Failed(cause.clone()));
+        }
+        let noted = match self.note(&self.encode(file.path(), &range, how)) {
+            // A tool has no such file, and a cut must also work on a full disk.
+            Err(cause) if cause.is_not_found() || cause.is_temporary() => Ok(()),
+            noted => noted,
+        };
+        let cut = match noted.and_then(|()| file.zero(range, how)) {
+            Err(cause) if cause.is_temporary() => return Err(CutError::Temporary(cause)),
+            zeroed => zeroed.and_then(|()| file.sync()),
+        };
+        cut.map_err(|cause| CutError::Failed(failed.insert(cause).clone()))?;
+        // A line that stays does no harm, because saving zeros changes no byte.
+        let _ = self.note("");
+        Ok(())
+    }
+
+    /// Replaces what follows the process id. No sync, because a power cut also ends the page cache.
+    fn note(&self, line: &str) -> DiskResult<()> {
+        let (file, at) = (self.disk.open(&self.path())?, std::process::id().to_string().len());
+        file.set_len((at + line.len()) as u64)?;
+        if line.is_empty() { Ok(()) } else { file.write_at(line.as_bytes(), at as u64) }
+    }
+
+    fn encode(&self, path: &Path, range: &Range<u64>, how: Allocation) -> String {
+        let cut = format!("{} {} {how:?} {}", range.start, range.end, path.display());
+        // With the root in the checksum, a copy of the store never touches the original's files.
+        let sum = crc32fast::hash(format!("{} {cut}", self.root.display()).as_bytes());
+        format!("\n{sum:08x} {cut}")
+    }
+
+    fn decode<'a>(&self, text: &'a str) -> Option<(&'a Path, Range<u64>, Allocation)> {
+        let line = &text[text.find('\n')?..];
+        let mut words = line.splitn(5, ' ').skip(1);
+        let range = words.next()?.parse().ok()?..words.next()?.parse().ok()?;
+        let how = if words.next()? == "Sparse" { Allocation::Sparse } else { Allocation::Reserved };
+        let path = Path::new(words.next()?);
+        (self.encode(path, &range, how) == line).then_some((path, range, how))
+    }
+}
+
+/// Writes the zeros at the end of `range` again, because a failed sync may have lost them.
+fn save_zeros(file: &dyn DiskFile, range: Range<u64>, how: Allocation) -> DiskResult<()> {
+    let end = range.end.min(file.len());
+    if range.start < end {
+        file.zero(range.start + dirty_bytes_in(file, range.start..end)?..end, how)?;
+    }
+    file.sync()
+}
