@@ -126,17 +126,15 @@ impl Broker {
             process_id,
             salt,
         } = options;
-        let (broken, seal) = (crate::files::BrokenFiles::default(), Seal::of(&settings));
-        let has_users = seal.is_some();
+        let broken = crate::files::BrokenFiles::default();
         let file = |name| {
-            let is_logged = options::LOGGED.contains(&name) || name == users::FILE && has_users;
-            let broken = (is_logged && !takes_files).then_some(&broken);
-            options::config_file(&store, name).tolerating(broken)
+            let is_logged = options::LOGGED.contains(&name) && !takes_files;
+            options::config_file(&store, name).tolerating(is_logged.then_some(&broken))
         };
         let (broker, stored) = (&settings.broker, &settings.store);
 
         let trace_topic = broker.trace_topic_enable.then_some(broker.msg_trace_topic_name.as_str());
-        let users = Users::open(file(users::FILE).private(), &settings.auth, seal)?;
+        let users = Users::open(file(users::FILE).private(), &settings.auth, Seal::of(&settings))?;
         users.add_configured(&settings.auth)?;
         let tables = Tables::open(&settings, trace_topic, users, file, now)?;
         if takes_files {
@@ -232,7 +230,15 @@ impl Broker {
             settings: LiveSettings::new(settings, now),
         };
         let is_from_log = broker.agreement().open_tables();
-        broken.settle(is_from_log, |name| options::config_file(&broker.store, name))?;
+        let emptied =
+            broken.settle(is_from_log, |name| options::config_file(&broker.store, name))?;
+        let topics = &broker.tables.topics;
+        if emptied.contains(&crate::tables::TOPICS_FILE)
+            && topics.all().iter().any(|topic| topic.config.has_batch_queues())
+        {
+            topics.save()?;
+            return Err(OpenError::BatchTopicsRestored);
+        }
         broker.tables.users.add_configured(&broker.settings().auth)?;
         broker.queues().tell_store_topic_kinds();
         if broker.settings().broker.enable_calc_filter_bit_map {

@@ -48,14 +48,15 @@ pub enum LoadError {
 pub struct BrokenFiles(Arc<Mutex<Vec<(&'static str, JsonError)>>>);
 
 impl BrokenFiles {
-    /// Empties the files if the tables are from the log, so that they are written again. Otherwise
-    /// returns the first error.
+    /// Empties the files if the tables are from the log, so that they are written again, and returns
+    /// their names. Otherwise returns the first error.
     pub fn settle(
         self,
         is_from_log: bool,
         file: impl Fn(&'static str) -> ConfigFile,
-    ) -> Result<(), LoadError> {
+    ) -> Result<Vec<&'static str>, LoadError> {
         let broken = std::mem::take(&mut *lock(&self.0));
+        let names = broken.iter().map(|(name, _)| *name).collect();
         for (name, source) in broken {
             if !is_from_log {
                 return Err(LoadError::Json { name, source });
@@ -64,7 +65,7 @@ impl BrokenFiles {
             let is_emptied = file(name).save(|| b"{}".to_vec()).is_ok();
             tracing::warn!(name, is_emptied, error = %source, "broken file, the commit log is used");
         }
-        Ok(())
+        Ok(names)
     }
 }
 

@@ -400,7 +400,8 @@ mod tests {
         assert!(table.find("CID_RMQ_SYS_X", SYSTEMS, Millis(1)).is_some());
         assert!(table.find("bad name", ALL, Millis(1)).is_none());
         assert!(table.find("g", ALL, Millis(1)).is_some());
-        assert!(open(&files).contains("g"), "a new group is on disk at once");
+        table.export().expect("memory");
+        assert!(open(&files).contains("g"));
     }
 
     #[test]
@@ -410,6 +411,7 @@ mod tests {
         table.set_readable("g", "t", false, Millis(1));
         assert!(!table.may_read("g", "t"));
         assert!(table.may_read("g", "u"));
+        table.export().expect("memory");
         assert!(!open(&files).may_read("g", "t"));
         table.set_readable("g", "t", true, Millis(1));
         assert!(table.may_read("g", "t"));

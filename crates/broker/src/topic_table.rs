@@ -485,7 +485,7 @@ impl TopicTable {
 }
 
 /// The topics with batch queues in a `topics.json`. The store needs them before there is a broker.
-/// Empty for a broken file, because the broker reports that.
+/// Empty for a broken file. If that hides such a topic, the broker does not start.
 pub fn batch_topics(content: &[u8]) -> Vec<String> {
     let table = json::from_trusted::<TopicConfigSerializeWrapper>(content).unwrap_or_default();
     let topics = table.topic_config_table.into_iter();

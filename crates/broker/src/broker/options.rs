@@ -58,11 +58,17 @@ pub enum OpenError {
     Users(#[from] UsersError),
     #[error(transparent)]
     Queues(#[from] DiskError),
+    /// The store's recovery reads the topics with batch queues from the file.
+    #[error(
+        "config/topics.json was broken, and is now restored from the commit log. Start the broker \
+         again, because it has topics with batch queues"
+    )]
+    BatchTopicsRestored,
     #[error(transparent)]
     Lead(#[from] LeadError),
 }
 
-/// The files whose tables every log with a snapshot has.
+/// The files whose tables every log with a snapshot has. That is not true of the users.
 pub(super) const LOGGED: [&str; 8] = [
     TOPICS_FILE,
     GROUPS_FILE,

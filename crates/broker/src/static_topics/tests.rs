@@ -73,8 +73,10 @@ fn the_file_is_javas() {
     assert_eq!(table.version().timestamp, 7);
     assert_eq!(table.get("S").expect("there").hosted_queues[&0][0].generation, 3);
     table.set(mapping(10, vec![item(0, "b1", 0, -1)]), Millis(8));
+    table.export().expect("memory");
     let again = open(&files);
     assert_eq!(again.all(), table.all());
     again.remove("S", Millis(9));
+    again.export().expect("memory");
     assert!(open(&files).get("S").is_none());
 }

@@ -38,7 +38,7 @@ fn the_systems_topics_are_those_a_java_broker_registers() {
 }
 
 #[test]
-fn a_topic_made_by_its_first_send_inherits_and_is_on_disk_at_once() {
+fn a_topic_made_by_its_first_send_inherits_and_is_exported() {
     let files = Arc::new(MemoryFiles::default());
     let table = open(&files);
     let (topic, made) = table.auto_create(asked("T", 4), true, NOW).expect("saved").expect("made");
@@ -50,6 +50,7 @@ fn a_topic_made_by_its_first_send_inherits_and_is_on_disk_at_once() {
     assert_eq!(topic.config.write_queue_nums, 8, "no more queues than the template has");
     let (_, made) = table.auto_create(asked("T", 1), true, NOW).expect("saved").expect("there");
     assert!(!made);
+    table.export().expect("memory");
     assert!(open(&files).contains("T"));
 }
 
@@ -106,6 +107,7 @@ fn the_file_is_javas_and_survives_a_restart() {
     let files = Arc::new(MemoryFiles::default());
     let table = open(&files);
     table.update(vec![TopicConfig::new("T", 2, 4)], Millis(5)).expect("saved");
+    table.export().expect("memory");
     let text = files.read("topics.json").expect("memory").expect("written");
     let text = String::from_utf8(text).expect("JSON");
     assert!(
@@ -115,6 +117,7 @@ fn the_file_is_javas_and_survives_a_restart() {
     assert_eq!(again.get("T").expect("kept").config, TopicConfig::new("T", 2, 4));
     assert_eq!(again.version(), table.version());
     again.remove("T", NOW).expect("saved");
+    again.export().expect("memory");
     assert!(!open(&files).contains("T"));
 }
 

@@ -127,7 +127,7 @@ impl Slaves {
         if store.appended() == store.min_physical_offset() {
             let (addrs, has_lost) = tokio::join!(self.addresses(), self.has_lost_store(root));
             let Some(addrs) = addrs else { return Some(MissingLog::Unknown) };
-            return (!addrs.is_empty() || has_lost == Some(true)).then_some(MissingLog::Everything);
+            return (!addrs.is_empty() || has_lost).then_some(MissingLog::Everything);
         }
         noted?;
         let addrs = self.addresses().await.unwrap_or_default();
@@ -149,14 +149,10 @@ impl Slaves {
         Some(slaves.map(|(_, addr)| addr).collect())
     }
 
-    /// Whether this store is new, although a master in its place has had a slave. `None` if no name
-    /// server answers.
-    async fn has_lost_store(&self, root: &Path) -> Option<bool> {
-        if self.runtime.disk().exists(&root.join(crate::replica_set::FILE)) {
-            return Some(false);
-        }
-        let ask = |namesrv: String| async move { self.had_slaves.is_at(&namesrv).await };
-        Some(self.ask_name_servers(ask).await?.contains(&true))
+    /// Whether this store is new, although a master in its place has had a slave.
+    async fn has_lost_store(&self, root: &Path) -> bool {
+        !self.runtime.disk().exists(&root.join(crate::replica_set::FILE))
+            && self.had_slaves.is_recorded().await
     }
 
     /// The answers of the name servers that are not late. `None` if none answers.
@@ -308,7 +304,7 @@ impl LogCompletion {
             let is_done = self.asked.len() >= needed;
             let is_late = runtime.elapsed(began) > limit;
             if self.lacks == MissingLog::Everything && !self.must && !is_done {
-                has_lost = self.slaves.has_lost_store(&self.root).await.unwrap_or(has_lost);
+                has_lost = self.slaves.has_lost_store(&self.root).await;
                 if has_lost && is_late && warned.is_none_or(|at| runtime.elapsed(at) > SAY) {
                     warned = Some(runtime.instant());
                     self.wait_for_slave();

@@ -7,12 +7,16 @@
 //! The value is the master's `storePathRootDir`, so that another installation with the same names
 //! does not count.
 
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use skua_config::Settings;
 use skua_protocol::names::SKUA_NAMESPACE;
 use skua_protocol::request::{GetKvConfig, PutKvConfig};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode};
 
 use crate::name_servers::NameServers;
@@ -30,21 +34,37 @@ pub struct HadSlaves {
     namesrvs: NameServers,
     key: String,
     root: String,
+    /// The name servers whose last answer had the entry.
+    seen_at: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl HadSlaves {
     pub fn new(client: Client, namesrvs: NameServers, settings: &Settings) -> Self {
         let names = &settings.broker;
         let key = format!("hadSlaves/{}/{}", names.broker_cluster_name, names.broker_name);
-        Self { client, namesrvs, key, root: settings.store.store_path_root_dir.clone() }
+        let root = settings.store.store_path_root_dir.clone();
+        Self { client, namesrvs, key, root, seen_at: Arc::default() }
+    }
+
+    /// Whether any name server has the entry. For one that is silent, its last answer counts.
+    pub async fn is_recorded(&self) -> bool {
+        let namesrvs = self.namesrvs.now();
+        let answers = join_all(namesrvs.iter().map(|namesrv| self.is_at(namesrv))).await;
+        let mut seen_at = lock(&self.seen_at);
+        let has = |(namesrv, answer): (String, Option<bool>)| {
+            answer.unwrap_or_else(|| seen_at.contains(&namesrv)).then_some(namesrv)
+        };
+        *seen_at = namesrvs.into_iter().zip(answers).filter_map(has).collect();
+        !seen_at.is_empty()
     }
 
     /// Whether this name server has the entry; `None` if it does not answer.
-    pub async fn is_at(&self, namesrv: &str) -> Option<bool> {
+    async fn is_at(&self, namesrv: &str) -> Option<bool> {
         let asked = GetKvConfig { namespace: SKUA_NAMESPACE.into(), key: self.key.as_str().into() };
         let answer = self.client.call(namesrv, Command::request(&asked), CALL_MS).await.ok()?;
         let is_missing = answer.code == ResponseCode::QueryNotFound as i32;
-        (answer.code == 0 || is_missing).then(|| answer.fields.get("value") == Some(&self.root))
+        let root = answer.fields.get("value").map(Path::new);
+        (answer.code == 0 || is_missing).then(|| root == Some(Path::new(&self.root)))
     }
 
     /// Keeps the entry at all name servers. Never ends.

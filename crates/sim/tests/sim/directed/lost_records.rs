@@ -107,19 +107,20 @@ fn an_empty_master_waits_for_the_slave_that_the_name_servers_remember() {
     for is_gone_for_good in [false, true] {
         scenario(|sim| {
             let [master, slave] = written_twice(sim);
-            sim.sleep(100);
+            // In this time the slave flushes its log.
+            sim.sleep(2000);
             let name_server = sim.first_name_server();
             [&slave, &master, &name_server].into_iter().for_each(Server::cut_power);
             master.remove("/store");
-            name_server.start();
+            name_server.launch();
+            sim.sleep(100);
             master.launch();
             master.wait_logged("-s skua -k hadSlaves/DefaultCluster/broker-a`");
+            name_server.freeze(5000, || ());
             sim.sleep(60_000);
             assert_eq!(master.send(TOPIC), ServiceNotAvailable);
             if is_gone_for_good {
-                let entry = "namespace=skua key=hadSlaves/DefaultCluster/broker-a";
-                let code = skua_protocol::RequestCode::DeleteKvConfig;
-                name_server.must(skua_sim::scenario::request(code, entry));
+                super::forget_slaves(sim);
                 sim.until("a stored message", || master.send(TOPIC) == SlaveNotAvailable);
             } else {
                 slave.launch();

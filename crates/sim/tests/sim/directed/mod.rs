@@ -17,7 +17,7 @@ mod waiting;
 
 use serde_json::{Value, json};
 use skua_protocol::{Command, RequestCode as Code};
-use skua_sim::scenario::{LOG_FILE, Server, request};
+use skua_sim::scenario::{LOG_FILE, Scenario, Server, request};
 
 /// The topic of tests that need only one.
 const TOPIC: &str = "orders";
@@ -76,4 +76,10 @@ fn pop_mode() -> Command {
 
 fn has_pop_mode(broker: &Server) -> bool {
     broker.table(Code::GetAllMessageRequestMode).to_string().contains("POP")
+}
+
+/// Lets an empty master serve without its slave, as `mqadmin deleteKvConfig` does.
+fn forget_slaves(sim: &Scenario) {
+    let entry = "namespace=skua key=hadSlaves/DefaultCluster/broker-a";
+    sim.first_name_server().must(request(Code::DeleteKvConfig, entry));
 }

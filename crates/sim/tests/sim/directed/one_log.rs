@@ -398,7 +398,7 @@ fn a_broker_takes_its_files_on_a_full_disk() {
 
 #[test]
 fn broken_files_do_not_stop_a_start_and_are_written_again() {
-    const FILES: [&str; 8] = [
+    const FILES: [&str; 7] = [
         "topics",
         "subscriptionGroup",
         "consumerOffset",
@@ -406,7 +406,6 @@ fn broken_files_do_not_stop_a_start_and_are_written_again() {
         "messageRequestMode",
         "topicQueueMapping",
         "delayOffset",
-        "auth",
     ];
     scenario(|sim| {
         let broker = sim.broker(ACCOUNTS);
@@ -423,5 +422,29 @@ fn broken_files_do_not_stop_a_start_and_are_written_again() {
         broker.write("/store/config/useFiles", "");
         broker.start();
         assert_unlocked_tables(sim, &broker);
+    });
+}
+
+#[test]
+fn a_broken_file_of_topics_does_not_hide_the_messages_of_batch_queues() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        let fields = "topic=batch defaultTopic=TBW102 readQueueNums=1 writeQueueNums=1 perm=6 \
+                      topicFilterType=SINGLE_TAG order=false attributes=+queue.type=BatchCQ";
+        broker.must(request(Code::UpdateAndCreateTopic, fields));
+        (0..3).for_each(|_| assert_eq!(broker.send("batch"), Success));
+        broker.stop();
+        broker.remove("/store/consumequeue");
+        broker.remove("/store/batchconsumequeue");
+        broker.write("/store/config/topics.json", "{broken");
+        broker.write("/store/config/topics.json.bak", "{broken");
+        broker.launch();
+        sim.until("the restored file", || {
+            broker.exists("/store/config/topics.json")
+                && broker.read_text("/store/config/topics.json").contains("BatchCQ")
+        });
+        sim.sleep(1000);
+        broker.start();
+        assert_eq!(broker.max_offset("batch"), Some(3));
     });
 }

@@ -82,6 +82,7 @@ fn a_slave_with_another_log_is_named_and_left_as_it_is() {
         slave.stop();
         master.stop();
         master.remove("/store");
+        super::forget_slaves(sim);
         master.start();
         master.send_many(TOPIC, 5, 10);
         let before = slave.log();
