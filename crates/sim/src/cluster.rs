@@ -206,8 +206,9 @@ impl Cluster {
             // The consumer's last commit must not arrive after the topic was created again.
             world.sleep(100).await;
             admin.delete_topic(&topics[0].0).await;
-            if self.plan.faults.contains(&Fault::Freeze) {
-                // That commit may have waited in a frozen broker, beside the deletion.
+            let holds = [Fault::Freeze, Fault::DiskStalls, Fault::StallThenCut];
+            if holds.iter().any(|fault| self.plan.faults.contains(fault)) {
+                // That commit may have waited in the broker, beside the deletion.
                 world.sleep(100).await;
             }
         }

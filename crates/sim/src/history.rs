@@ -211,6 +211,8 @@ pub enum What {
     /// An operator moves the role of master.
     LeadMoves {
         to: String,
+        /// False if the old master gets no time to finish its work, as with `electMaster`.
+        is_handover: bool,
     },
     /// An operator makes a broker master by its file, or restores a store from a copy.
     ByHand {
@@ -328,7 +330,7 @@ impl fmt::Display for What {
             },
             What::Started { machine } => write!(f, "{machine} starts"),
             What::CannotStart { machine, why } => write!(f, "{machine} cannot start: {why}"),
-            What::LeadMoves { to } => write!(f, "the lead is moved to {to}"),
+            What::LeadMoves { to, .. } => write!(f, "the lead is moved to {to}"),
             What::CutOff { machine, ms } => write!(f, "{machine} is cut off for {ms} ms"),
             What::Hangs { machine, work, ms, .. } => {
                 write!(f, "{machine}: {work} hangs for {ms} ms")

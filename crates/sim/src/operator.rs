@@ -436,7 +436,10 @@ impl Operator {
         self.world().spawn(OPERATOR, async move {
             let (world, servers) = (operator.world(), &operator.cluster.servers);
             let new = servers.add_member();
-            operator.note(What::LeadMoves { to: format!("{} if {} leads", new.name, old.name) });
+            operator.note(What::LeadMoves {
+                to: format!("{} if {} leads", new.name, old.name),
+                is_handover: true,
+            });
             new.start();
             let address = format!("{}:{MEMBER_PORT}", new.host.ip);
             let ask = async |action: &str, member: &Machine| {
@@ -587,7 +590,8 @@ impl Operator {
                 (from.addr(), Command::request(&asked))
             }
         };
-        self.note(What::LeadMoves { to: to.name.clone() });
+        let is_handover = self.cluster.plan.brokers != Brokers::Controlled;
+        self.note(What::LeadMoves { to: to.name.clone(), is_handover });
         self.old_master.set(Some(from.addr()));
         if crashes {
             let crash = world.pick(&[Crash::Process, Crash::Process, Crash::Power]);

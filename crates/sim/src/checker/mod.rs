@@ -306,7 +306,10 @@ impl Checker {
                 self.disturbed |= std::mem::replace(&mut group.has_members, true);
             }
             What::MemberEnds { .. } => self.disturbed = true,
-            What::LeadMoves { .. } => self.disturbed = true,
+            What::LeadMoves { to, is_handover } => {
+                self.disturbed = true;
+                self.disruptions.extend((!is_handover).then(|| (to.clone(), at)));
+            }
             What::OfOtherServer(what) => self.disturbed |= !matches!(**what, What::Started { .. }),
             What::Stops { machine } => {
                 self.disturbed = true;
