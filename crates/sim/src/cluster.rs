@@ -208,8 +208,9 @@ impl Cluster {
             admin.delete_topic(&topics[0].0).await;
             let holds = [Fault::Freeze, Fault::DiskStalls, Fault::StallThenCut];
             if holds.iter().any(|fault| self.plan.faults.contains(fault)) {
-                // That commit may have waited in the broker, beside the deletion.
+                // That commit may have waited in the broker, and so may a send that creates the topic.
                 world.sleep(100).await;
+                admin.delete_topic(&topics[0].0).await;
             }
         }
     }

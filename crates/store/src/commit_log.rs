@@ -7,6 +7,7 @@
 //! The windows bound the memory, whatever the file size is. `write.rs` has the ways in which a
 //! record reaches its file.
 
+mod abort_file;
 mod append;
 mod blocks;
 mod checked;
@@ -31,7 +32,8 @@ use arc_swap::ArcSwap;
 use skua_protocol::sync::{lock, read_lock, write_lock};
 use skua_protocol::{Millis, PhysicalOffset};
 
-use crate::abort_file::{AbortFile, CutError};
+pub(crate) use self::abort_file::AbortFile;
+use self::abort_file::CutError;
 use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult, Listed, WriteBy};
 use crate::error::{Failure, OpenError};
 use crate::file_names::base_of;
@@ -533,7 +535,7 @@ pub(crate) fn dirty_bytes(file: &dyn DiskFile, from: u64) -> DiskResult<u64> {
 }
 
 /// Like [`dirty_bytes`], but ignores the bytes after `range`.
-pub(crate) fn dirty_bytes_in(file: &dyn DiskFile, range: std::ops::Range<u64>) -> DiskResult<u64> {
+fn dirty_bytes_in(file: &dyn DiskFile, range: std::ops::Range<u64>) -> DiskResult<u64> {
     let from = range.start;
     let mut buffer = Vec::new();
     let mut last = from;

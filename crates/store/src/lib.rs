@@ -10,7 +10,6 @@
 //! its queue, `store/read.rs` serves consumers, `start_check.rs` and `recovery.rs` are what a start
 //! does, `disk/` is the only access to files.
 
-mod abort_file;
 mod checkpoint;
 mod commit_log;
 mod config_files;

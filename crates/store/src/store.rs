@@ -25,10 +25,9 @@ use std::time::Duration;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, TopicQueue};
 
-use crate::abort_file::AbortFile;
 use crate::checkpoint::LastRun;
 use crate::checkpoint::{Checkpoint, CheckpointFile};
-use crate::commit_log::CommitLog;
+use crate::commit_log::{AbortFile, CommitLog};
 use crate::config_files::ConfigFiles;
 use crate::consume_queue::{Queues, check_storable};
 use crate::disk::{Disk, DiskError, DiskLock, DiskResult, Space};

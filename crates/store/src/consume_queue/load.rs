@@ -70,7 +70,10 @@ impl Queues {
             let slot = self.slot(queue, index)?;
             Ok(slot.is_written() && (slot.is_blank() || slot.physical_offset < trusted))
         })?;
+        let mut has_wrong_size = false;
         if end > first && !self.may_stay(queue, end - 1)? {
+            let at = self.slot(queue, end - 1)?.physical_offset;
+            has_wrong_size = self.has_record(queue, end - 1, at, None).unwrap_or(false);
             end = self.last_valid_end(queue, first..end)?;
             tracing::warn!(topic = %queue.topic, queue = queue.id.0, end,
                 "consume queue had entries of records that are not in the log; they are cut");
@@ -96,6 +99,7 @@ impl Queues {
         let is_damaged = self.can_heal(queue)
             && (has_bad_files
                 || is_short
+                || has_wrong_size
                 || self.has_valid_entry_after_end(queue, &state, end, trusted)?);
         if is_damaged || !self.recovering.load(Ordering::SeqCst) {
             self.cut_after(queue, &mut state, end)?;
@@ -212,8 +216,19 @@ impl Queues {
                 Err(cause) => Err(cause),
             };
         }
+        self.has_record(queue, index, slot.physical_offset, Some(slot.size as usize))
+    }
+
+    /// Returns true if the record at physical offset `at` is the queue's message `index`.
+    fn has_record(
+        &self,
+        queue: &Queue,
+        index: u64,
+        at: u64,
+        size: Option<usize>,
+    ) -> DiskResult<bool> {
         let mut bytes = Vec::new();
-        match self.log.record_at(slot.physical_offset, Some(slot.size as usize), &mut bytes) {
+        match self.log.record_at(at, size, &mut bytes) {
             Ok(()) => {}
             Err(ReadError::Disk(cause)) => return Err(cause),
             Err(_) => return Ok(false),

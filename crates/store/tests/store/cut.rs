@@ -160,3 +160,17 @@ fn a_cut_that_was_killed_or_whose_sync_failed_outlives_a_power_cut() {
         }
     }
 }
+
+#[test]
+fn a_last_queue_entry_with_a_wrong_size_is_rebuilt_and_not_cut() {
+    let disk = SimDisk::new(1);
+    let store = crate::common::open(&disk);
+    for _ in 0..2 {
+        store.append(&message("T", 0, b"1:"), NOW).expect("stored");
+    }
+    store.close().expect("closes");
+    drop(store);
+    let queue = small_options().root.join(format!("consumequeue/T/0/{:020}", 0));
+    disk.damage(&queue, 29, &[1]);
+    assert_eq!(numbers(&crate::common::open(&disk), "T").len(), 2);
+}

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use skua_protocol::sync::lock;
 
-use crate::commit_log::dirty_bytes_in;
+use super::dirty_bytes_in;
 use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult};
 
 const NAME: &str = "abort";
