@@ -258,11 +258,14 @@ impl Slave {
     }
 
     fn ended(&mut self, end: &End) {
-        self.view.connected = false;
+        let was_connected = std::mem::take(&mut self.view.connected);
         self.view.bytes_per_second = 0;
-        self.view.error = Some(end.to_string());
-        self.view.diverged = matches!(end, End::NoRefill(..) | End::NoCut(..))
-            || matches!(end, End::Link(link_error) if link_error.is_divergence() || matches!(link_error, LinkError::Refused(_)));
+        // A connection that breaks before the master's answer does not change the last answer.
+        if !(self.view.diverged && was_connected && matches!(end, End::Io(_))) {
+            self.view.error = Some(end.to_string());
+            self.view.diverged = matches!(end, End::NoRefill(..) | End::NoCut(..))
+                || matches!(end, End::Link(link_error) if link_error.is_divergence() || matches!(link_error, LinkError::Refused(_)));
+        }
         self.shared.broker.set_slave_view(self.view.clone());
         if let Some(log) = &self.shared.epoch_log {
             log.ask_controller.notify_one();
@@ -294,8 +297,6 @@ impl Slave {
             *news = MasterNews { connection: news.connection + 1, ..MasterNews::default() };
         });
         self.view.connected = true;
-        self.view.error = None;
-        self.view.diverged = false;
         let (mut reader, mut writer) = tokio::io::split(stream);
         let mut unflushed = false;
         let (mut input, mut pending) = (vec![0; 256 << 10], BytesMut::new());
@@ -370,6 +371,8 @@ impl Slave {
                 }
             }
             if link.is_accepted() {
+                // Not earlier, because a slave that is refused connects again and again.
+                (self.view.error, self.view.diverged) = (None, false);
                 self.news.send_if_modified(|news| {
                     news.is_java = !link.is_skua();
                     !std::mem::replace(&mut news.follows, true)

@@ -76,6 +76,28 @@ fn a_slave_that_comes_when_the_master_has_gone_on_cuts_what_only_it_has() {
     });
 }
 
+/// `/ready` and the metric show this state, so it must not change with each new connection.
+#[test]
+fn a_slave_reports_its_other_log_also_while_it_connects_again() {
+    scenario(|sim| {
+        let [master, slave] = written_twice(sim);
+        let older = five_more(&master);
+        slave.stop();
+        master.kill();
+        master.restore(&older);
+        master.start();
+        (0..30).for_each(|_| assert_eq!(master.send(TOPIC), SlaveNotAvailable));
+        slave.set("slaveRefill=NEVER");
+        slave.start();
+        let is_diverged = || slave.inside().broker.link_to_master().is_some_and(|it| it.diverged);
+        sim.until("the refusal", is_diverged);
+        for _ in 0..10_000 {
+            sim.sleep(1);
+            assert!(is_diverged());
+        }
+    });
+}
+
 #[test]
 fn an_empty_master_beside_a_full_slave_serves_nobody_until_it_is_filled() {
     scenario(|sim| {
