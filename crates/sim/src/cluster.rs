@@ -208,7 +208,8 @@ impl Cluster {
             admin.delete_topic(&topics[0].0).await;
             let holds = [Fault::Freeze, Fault::DiskStalls, Fault::StallThenCut];
             if holds.iter().any(|fault| self.plan.faults.contains(fault)) {
-                // That commit may have waited in the broker, and so may a send that creates the topic.
+                // A held broker may handle that commit, or a send, after the deletion. A send creates the
+                // topic again.
                 world.sleep(100).await;
                 admin.delete_topic(&topics[0].0).await;
             }

@@ -155,26 +155,6 @@ impl Slaves {
             && self.had_slaves.is_recorded().await
     }
 
-    /// The answers of the name servers that are not late. `None` if none answers.
-    async fn ask_name_servers<T, F>(&self, ask: impl Fn(String) -> F) -> Option<Vec<T>>
-    where
-        F: Future<Output = Option<T>>,
-    {
-        let runtime = &self.runtime;
-        let mut asking: FuturesUnordered<_> = self.namesrvs.now().into_iter().map(ask).collect();
-        let mut told = Vec::new();
-        loop {
-            let next = if told.is_empty() {
-                asking.next().await
-            } else {
-                runtime.timeout(LATE, asking.next()).await.unwrap_or(None)
-            };
-            let Some(answer) = next else { break };
-            told.extend(answer);
-        }
-        (!told.is_empty() || !self.namesrvs.is_configured()).then_some(told)
-    }
-
     /// The ids and addresses of all other brokers of this name. `None` if no name server answers.
     pub async fn other_brokers(&self) -> Option<Vec<(i64, String)>> {
         let ask = |namesrv: String| async move {
@@ -183,8 +163,23 @@ impl Slaves {
                 self.client.request_with_body(&namesrv, &asked, "", CALL_MS).await.ok()?;
             json::from_trusted::<ClusterInfo>(&body).ok()
         };
-        let groups = self.ask_name_servers(ask).await?.into_iter();
-        let groups = groups.filter_map(|mut told| told.broker_addr_table.remove(&self.broker_name));
+        let mut asking: FuturesUnordered<_> = self.namesrvs.now().into_iter().map(ask).collect();
+        let mut told = Vec::new();
+        loop {
+            let next = if told.is_empty() {
+                asking.next().await
+            } else {
+                self.runtime.timeout(LATE, asking.next()).await.unwrap_or(None)
+            };
+            let Some(answer) = next else { break };
+            told.extend(answer);
+        }
+        if told.is_empty() && self.namesrvs.is_configured() {
+            return None;
+        }
+        let groups = told
+            .into_iter()
+            .filter_map(|mut told| told.broker_addr_table.remove(&self.broker_name));
         let groups = groups.filter(|group| group.cluster == self.cluster);
         let addrs = groups.flat_map(|group| group.broker_addrs);
         Some(addrs.filter(|(_, addr)| *addr != self.own_addr).collect())
