@@ -65,7 +65,8 @@ impl Waiting {
         self.lite_pops.closed(connection);
     }
 
-    pub fn shutdown(&self) {
+    /// Ends every wait, as if its time were over.
+    pub fn wake_all(&self) {
         self.pulls.shutdown();
         self.pops.shutdown();
         self.notifications.shutdown();

@@ -29,6 +29,7 @@ pub struct LastRun {
     runtime: Runtime,
     path: PathBuf,
     shows_unflushed: bool,
+    has_all_writes: bool,
     may_lack_records: AtomicBool,
     writing: Mutex<()>,
 }
@@ -43,15 +44,17 @@ impl LastRun {
         is_copy: bool,
     ) -> Arc<Self> {
         let keys = &settings.store;
-        let run = Self {
+        let mut run = Self {
             runtime: runtime.clone(),
             path: Path::new(&keys.store_path_root_dir).join(LAST_RUN_FILE),
             shows_unflushed: keys.flush_disk_type == FlushDiskType::AsyncFlush
                 || keys.read_un_committed,
+            has_all_writes: false,
             may_lack_records: AtomicBool::new(false),
             writing: Mutex::default(),
         };
-        let doubt = run.doubt(was_killed);
+        let doubt;
+        (doubt, run.has_all_writes) = run.judge(was_killed);
         if let Some(cause) = doubt.filter(|_| !is_copy) {
             tracing::warn!(cause, "the commit log may lack messages that consumers have seen");
         }
@@ -59,30 +62,37 @@ impl LastRun {
         Arc::new(run)
     }
 
-    /// Why the log may lack records.
-    fn doubt(&self, was_killed: bool) -> Option<&'static str> {
+    /// Returns why the log may lack records, and [`has_all_writes`](Self::has_all_writes).
+    fn judge(&self, was_killed: bool) -> (Option<&'static str>, bool) {
         let disk = self.runtime.disk();
         let has_lost_cache = self.has_lost_cache();
         let text = match disk.read_text(&self.path) {
             // The store is new, or is from RocketMQ or Skua 0.2.0.
-            Ok(None) => return (was_killed && self.shows_unflushed).then_some("a crash"),
+            Ok(None) => return ((was_killed && self.shows_unflushed).then_some("a crash"), false),
             text => text.ok().flatten().unwrap_or_default(),
         };
         let words: Vec<_> = text.split_whitespace().collect();
         let [FORMAT, boot, identity, shown, log] = words[..] else {
-            return Some("the file lastRun was changed");
+            return (Some("the file lastRun was changed"), false);
         };
         let has_failed = disk.exists(&self.path.with_file_name("disk-failed"));
-        let is_volatile = was_killed && shown != SHOWN[0];
-        if log != LOG[0] {
+        let is_cut_off = was_killed && (boot != self.boot() || has_lost_cache || has_failed);
+        let is_copy = identity != self.identity(&self.path);
+        let doubt = if log != LOG[0] {
             Some("this broker was a slave, or has not made up for an earlier loss")
-        } else if identity != self.identity(&self.path) {
+        } else if is_copy {
             Some("the store is a copy")
-        } else if is_volatile && (boot != self.boot() || has_lost_cache || has_failed) {
+        } else if is_cut_off && shown != SHOWN[0] {
             Some("the machine or its disk has failed")
         } else {
             None
-        }
+        };
+        (doubt, !is_cut_off && !is_copy)
+    }
+
+    /// Whether the store has everything that the last run has written, also without a sync.
+    pub fn has_all_writes(&self) -> bool {
+        self.has_all_writes
     }
 
     /// Whether the page cache does not have the file any more, as after a new mount of its disk.

@@ -115,6 +115,17 @@ impl Node {
             tracing::info!(cause, "the tables are taken from the files in config/");
         }
 
+        let withheld = store.restore_high_watermark(last_run.has_all_writes() && !was_used)?;
+        if let Some(from) =
+            withheld.filter(|_| settings.store.broker_role == BrokerRole::SyncMaster)
+        {
+            tracing::info!(
+                from = from.0,
+                to = store.appended().0,
+                "consumers get this part of the commit log only when a slave has it"
+            );
+        }
+
         let client = runtime.client();
         let slaves =
             Slaves::new(runtime.clone(), client.clone(), name_servers.clone(), &address, &settings);

@@ -5,19 +5,23 @@
 //! | 8 time of the last indexed | 8 master's flushed offset | 8 confirm offset | zeros |
 //! at 128: | 4 "SKUA" | 4 version | 8 first two fields again | 8 | 8 dispatched | 8 flushed |
 //!         | 8 indexed | 8 header of the newest index file | 4 CRC |
+//! at 512: | 8 high watermark | 4 CRC |
 //! ```
 //! All numbers are big-endian (Java: `StoreCheckpoint`). Java reads and writes only the first 40
 //! bytes. Skua's own part is valid only if Java has not changed the first two fields since.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use crate::disk::{Allocation, Disk, DiskResult};
+use crate::disk::{Allocation, Disk, DiskFile, DiskResult};
 
 const LEN: usize = 4096;
 const OWN_AT: usize = 128;
 const OWN_MAGIC: [u8; 4] = *b"SKUA";
 const OWN_VERSION: u32 = 2;
 const OWN_LEN: usize = 4 + 4 + 6 * 8 + 4;
+/// The second sector, because it is written apart from the first.
+const WATERMARK_AT: usize = 512;
 
 /// How the last run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,6 +181,16 @@ fn get<const N: usize>(from: &[u8]) -> [u64; N] {
     std::array::from_fn(|nth| chunks.get(nth).map_or(0, |chunk| u64::from_be_bytes(*chunk)))
 }
 
+/// Writes the high watermark into the open checkpoint file, without a sync.
+pub(crate) fn write_watermark(file: &dyn DiskFile, watermark: Option<u64>) -> DiskResult<()> {
+    let mut bytes = [0; 12];
+    if let Some(watermark) = watermark.map(u64::to_be_bytes) {
+        bytes[..8].copy_from_slice(&watermark);
+        bytes[8..].copy_from_slice(&crc32fast::hash(&watermark).to_be_bytes());
+    }
+    file.write_at(&bytes, WATERMARK_AT as u64)
+}
+
 /// The checkpoint file on disk.
 #[derive(Debug)]
 pub(crate) struct CheckpointFile {
@@ -190,6 +204,18 @@ impl CheckpointFile {
 
     pub(crate) fn read(&self, disk: &dyn Disk) -> DiskResult<Checkpoint> {
         Ok(Checkpoint::decode(&disk.read_whole(&self.path)?.unwrap_or_default()))
+    }
+
+    /// Returns `None` if the file has no high watermark, or a damaged one.
+    pub(crate) fn read_watermark(&self, disk: &dyn Disk) -> DiskResult<Option<u64>> {
+        let bytes = disk.read_whole(&self.path)?.unwrap_or_default();
+        let part = bytes.get(WATERMARK_AT..).and_then(<[u8]>::split_first_chunk::<8>);
+        let part = part.filter(|(it, rest)| rest.starts_with(&crc32fast::hash(*it).to_be_bytes()));
+        Ok(part.map(|(watermark, _)| u64::from_be_bytes(*watermark)))
+    }
+
+    pub(crate) fn open(&self, disk: &dyn Disk) -> DiskResult<Arc<dyn DiskFile>> {
+        disk.open(&self.path)
     }
 
     /// Creates the file if it does not exist. The disk may be full later, and the store must write
@@ -225,7 +251,8 @@ impl CheckpointFile {
             }
             Err(error) => return Err(error),
         };
-        file.write_at(&checkpoint.encode(), 0)?;
+        let len = if file.len() < LEN as u64 { LEN } else { WATERMARK_AT };
+        file.write_at(&checkpoint.encode()[..len], 0)?;
         file.sync()
     }
 }

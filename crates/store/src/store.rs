@@ -9,6 +9,7 @@ mod query;
 pub(crate) mod read;
 mod replica;
 pub(crate) mod retention;
+mod saved_watermark;
 pub(crate) mod scrub;
 pub(crate) mod time;
 mod timer_thread;
@@ -45,6 +46,7 @@ use crate::timer::Timer;
 use crate::watermark::Watermark;
 use compaction::Compaction;
 use retention::Retention;
+use saved_watermark::SavedWatermark;
 use scrub::Scrub;
 use unchecked::UncheckedRecord;
 
@@ -99,6 +101,7 @@ pub struct Store {
     config_files: ConfigFiles,
     recovered: Recovered,
     pub(crate) watermark: Arc<Watermark>,
+    saved_watermark: SavedWatermark,
     on_arrival: OnceLock<OnArrival>,
     bit_map: Arc<OnceLock<BitMap>>,
     pub(crate) on_timer_delivery: OnceLock<OnTimerDelivery>,
@@ -243,6 +246,7 @@ impl Store {
                 ConfigFiles::new(Arc::clone(&disk), dir, Arc::new(move || end.flush()))
             },
             recovered,
+            saved_watermark: SavedWatermark::default(),
             on_arrival: OnceLock::new(),
             bit_map,
             on_timer_delivery: OnceLock::new(),

@@ -15,12 +15,15 @@ use skua_protocol::{Command, PhysicalOffset, ResponseCode};
 use skua_store::{Epoch, FlushError, Store};
 
 use super::controlled::ControlledState;
+use super::lite_topics::LiteTopics;
 use super::slave::SlaveState;
 use crate::clock::{Clock, Sleep};
 use crate::error::RequestError;
+use crate::lite;
 use crate::replica_set::Quorum;
-use crate::role::RoleState;
+use crate::role::{Role, RoleState};
 use crate::settings::LiveSettings;
+use crate::waiting::Waiting;
 
 /// Copies that a SYNC_MASTER needs if no number is configured: its own and one more. RocketMQ 5
 /// needs only its own, which contradicts the name.
@@ -84,6 +87,8 @@ pub(crate) struct Durability<'a> {
     pub(super) role: &'a Arc<RoleState>,
     pub(super) settings: &'a LiveSettings,
     pub(super) clock: &'a Clock,
+    pub(super) waiting: &'a Waiting,
+    pub(super) lite_topics: LiteTopics<'a>,
 }
 
 impl Durability<'_> {
@@ -143,17 +148,29 @@ impl Durability<'_> {
         if self.quorum != Quorum::Slaves {
             return false;
         }
-        let wanted = match self.role.holds_epoch() {
+        let is_master = self.role.holds_epoch();
+        let wanted = match is_master {
             true => self.wanted(&self.settings.load(), self.store.appended()),
             false => CopiesWanted::Nothing,
         };
-        let has_more = self.store.show_until(match wanted {
+        let held = match wanted {
             CopiesWanted::Nothing => None,
             CopiesWanted::Slaves(copies) => Some(PhysicalOffset(self.replicas.held(copies))),
             CopiesWanted::NotAvailable => Some(PhysicalOffset(0)),
-        });
+        };
+        let has_more = self.store.show_until(held);
         if has_more && wanted == CopiesWanted::Nothing {
             self.store.wake_dispatch();
+        }
+        // A master has no role while it asks its slaves at a start, and must keep its watermark then.
+        if is_master || matches!(self.role.get(), Role::Slave(_)) {
+            let released = self.store.save_high_watermark(held);
+            for queue in released.iter().filter(|topic| lite::is_queue(topic)) {
+                self.lite_topics.lite_arrived(queue, self.clock.now());
+            }
+            if !released.is_empty() {
+                self.waiting.wake_all();
+            }
         }
         has_more
     }

@@ -71,7 +71,7 @@ impl BrokerView for LiteTopics<'_> {
     }
 
     fn max_offset(&self, queue: &str) -> i64 {
-        self.store.max_offset(queue, QUEUE_ID).map_or(0, |max| max.0 as i64)
+        self.store.consumable_end(queue, QUEUE_ID).map_or(0, |max| max.0 as i64)
     }
 
     fn committed(&self, group: &str, queue: &str) -> i64 {

@@ -77,6 +77,8 @@ impl Broker {
             role: &self.role,
             settings: &self.settings,
             clock: &self.clock,
+            waiting: &self.waiting,
+            lite_topics: self.lite_topics(),
         }
     }
 

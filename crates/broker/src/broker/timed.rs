@@ -156,7 +156,7 @@ impl Broker {
     pub fn shutdown(&self, now: Millis) {
         self.clock.set(now);
         self.stopping.store(true, Ordering::SeqCst);
-        self.waiting.shutdown();
+        self.waiting.wake_all();
         let span_ms = self.settings.dead_filters_ms();
         self.transactions.shutdown(&self.transaction_context(), now);
         if self.is_master() {

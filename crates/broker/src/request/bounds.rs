@@ -12,10 +12,12 @@ pub fn min_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
     min.map_or(0, |min| min.0 as i64)
 }
 
-/// The offset after the last message of a queue.
+/// The offset after the last message of a queue that has its copies.
 pub fn max_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
-    let max =
-        broker.queues().find(topic, queue).and_then(|queue| broker.store.max_offset(topic, queue));
+    let max = broker
+        .queues()
+        .find(topic, queue)
+        .and_then(|queue| broker.store.consumable_end(topic, queue));
     max.map_or(0, |max| max.0 as i64)
 }
 

@@ -105,11 +105,15 @@ impl Store {
         limits: ReadLimits,
         keep: &mut dyn FnMut(&Entry) -> bool,
     ) -> Read {
-        self.read_filtered(topic, queue_id, from, limits, keep, MoreFilters::default())
+        let keep = ReadFilters { entry: keep, more: MoreFilters::default() };
+        let queue = self.queues.find(topic, queue_id).map_err(|_| DiskWait);
+        let read =
+            queue.and_then(|it| self.read_queue(&it, from, it.max(), limits, Wait::ForDisk, keep));
+        read.unwrap_or_else(|DiskWait| unreadable(from))
     }
 
-    /// Like [`read`](Self::read), but messages must also pass the filters in `more`. Records that
-    /// no longer exist are not filtered.
+    /// Like [`read`](Self::read), for consumers: the queue ends at [`consumable_end`](Self::consumable_end).
+    /// Messages must also pass the filters in `more`. Records that no longer exist are not filtered.
     pub fn read_filtered(
         &self,
         topic: &str,
@@ -120,11 +124,17 @@ impl Store {
         more: MoreFilters<'_>,
     ) -> Read {
         let keep = ReadFilters { entry: keep, more };
-        match self.queues.find(topic, queue_id) {
-            Ok(queue) => self.read_queue(&queue, from, limits, Wait::ForDisk, keep),
-            Err(_) => Err(DiskWait),
+        let Ok(queue) = self.queues.find(topic, queue_id) else { return unreadable(from) };
+        let mut max = queue.max();
+        if let Some(withheld) = self.withheld_from(&queue) {
+            let Ok(end) = self.offset_by_position(topic, queue_id, withheld) else {
+                return unreadable(from);
+            };
+            // A consumer that has got later messages from a slave keeps its offset.
+            max = end.0.max(max.min(from.max(0) as u64));
         }
-        .unwrap_or_else(|DiskWait| empty(ReadStatus::OffsetFoundNull, from.max(0) as u64, 0, 0))
+        let read = self.read_queue(&queue, from, max, limits, Wait::ForDisk, keep);
+        read.unwrap_or_else(|DiskWait| unreadable(from))
     }
 
     /// Like [`read_filtered`](Self::read_filtered), but returns `None` if it would have to wait for the
@@ -139,21 +149,26 @@ impl Store {
         more: MoreFilters<'_>,
     ) -> Option<Read> {
         let queue = self.queues.get_loaded(topic, queue_id)?;
+        if self.withheld_from(&queue).is_some() {
+            return None;
+        }
         let keep = ReadFilters { entry: keep, more };
-        self.read_queue(&queue, from, limits, Wait::Never, keep).ok()
+        self.read_queue(&queue, from, queue.max(), limits, Wait::Never, keep).ok()
     }
 
+    /// Reads as if the queue ended at `max`.
     fn read_queue(
         &self,
         queue: &Arc<Queue>,
         from: i64,
+        max: u64,
         limits: ReadLimits,
         wait: Wait,
         mut keep: ReadFilters<'_, '_>,
     ) -> Result<Read, DiskWait> {
         let compacted = self.compacted(queue, wait).map_err(|_| DiskWait)?;
         let kept_from = compacted.as_ref().map(|file| file.first.unwrap_or(file.until));
-        let (min, max) = (kept_from.unwrap_or(queue.min()), queue.max());
+        let min = kept_from.unwrap_or(queue.min());
         let bounds = |status, next| empty(status, next, min, max);
         let from = match u64::try_from(from) {
             _ if max == 0 => return Ok(bounds(ReadStatus::NoMessageInQueue, 0)),
@@ -470,6 +485,10 @@ struct Selected {
     bytes: u64,
     next: u64,
     last_looked_at: Option<u64>,
+}
+
+fn unreadable(from: i64) -> Read {
+    empty(ReadStatus::OffsetFoundNull, from.max(0) as u64, 0, 0)
 }
 
 fn empty(status: ReadStatus, next: u64, min: u64, max: u64) -> Read {

@@ -13,7 +13,7 @@ use skua_protocol::request::{
 use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::share::Holder;
 use skua_protocol::{Command, Millis, QueueId, ResponseCode, names};
-use skua_store::{Read, ReadLimits, ReadStatus};
+use skua_store::{MoreFilters, Read, ReadLimits, ReadStatus};
 
 use crate::broker::Broker;
 use crate::error::RequestError;
@@ -323,7 +323,10 @@ fn read(
     now: Millis,
 ) -> Read {
     let limits = ReadLimits { max_messages: most as u32 };
-    let at = |offset| broker.store.read(queue, QueueId(0), offset, limits, &mut |_| true);
+    let at = |offset| {
+        let more = MoreFilters::default();
+        broker.store.read_filtered(queue, QueueId(0), offset, limits, &mut |_| true, more)
+    };
     let read = at(offset);
     match read.status {
         ReadStatus::OffsetTooSmall

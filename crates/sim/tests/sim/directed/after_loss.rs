@@ -46,6 +46,47 @@ fn a_sync_master_shows_a_message_only_when_its_slave_has_it() {
 }
 
 #[test]
+fn a_sync_master_keeps_its_high_watermark_over_restarts() {
+    for end in [Server::stop, Server::kill] {
+        scenario(|sim| {
+            let [master, slave] = sim.pair("SYNC_MASTER", "");
+            let both = send(&master, "both", 3);
+            slave.stop();
+            sim.until("the slave gone", || !master.is_followed());
+            let popped = || {
+                let fields = "maxMsgNums=32 invisibleTime=60000";
+                master.pop("poppers", TOPIC, fields).0.len()
+            };
+            for _ in 0..2 {
+                assert_eq!(master.send(TOPIC), SlaveNotAvailable);
+                end(&master);
+                master.start();
+                assert_eq!(master.bodies(TOPIC), both);
+                assert_eq!(master.max_offset(TOPIC), Some(3));
+            }
+            assert_eq!(popped(), 3);
+            slave.start();
+            sim.until("the messages", || master.bodies(TOPIC).len() == 5);
+            assert_eq!(popped(), 2);
+        });
+    }
+}
+
+/// The saved watermark may be old then, and the slave may never come back.
+#[test]
+fn a_sync_master_hides_no_acknowledged_message_after_a_power_cut() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("SYNC_MASTER", "flushDiskType=SYNC_FLUSH");
+        let mut both = send(&master, "early", 3);
+        sim.sleep(120_000);
+        both.extend(send(&master, "late", 3));
+        [&slave, &master].into_iter().for_each(Server::cut_power);
+        master.start();
+        assert_eq!(master.bodies(TOPIC), both);
+    });
+}
+
+#[test]
 fn nobody_skips_messages_of_a_slave_that_was_promoted_by_hand() {
     for stops_in_order in [true, false] {
         scenario(|sim| {
