@@ -243,24 +243,11 @@ impl DelayLevels {
         level.due.store(NEVER, Ordering::Release);
         let mut under_way = lock(&level.under_way);
         let due = loop {
-            let started_at = level.next.load(Ordering::Relaxed);
-            if let Some(UnconfirmedDelivery { epoch, end, next }) = *under_way {
-                match store.is_confirmed(end, epoch) {
-                    None => break now.plus(AGREED_AFTER_MS).0,
-                    Some(Ok(())) => {
-                        level.next.store(next, Ordering::Relaxed);
-                        self.note(next.abs_diff(started_at), now);
-                    }
-                    Some(Err(_)) => tracing::warn!(
-                        level = queue.0 + 1,
-                        messages = next.abs_diff(started_at),
-                        "delayed messages are delivered again, because the group did not agree on the first delivery"
-                    ),
-                }
-                *under_way = None;
-                continue;
+            self.settle(store, queue, level, &mut under_way, now);
+            if under_way.is_some() {
+                break now.plus(AGREED_AFTER_MS).0;
             }
-            let epoch = store.epoch();
+            let (epoch, started_at) = (store.epoch(), level.next.load(Ordering::Relaxed));
             let mut next = started_at;
             let due = self.deliver_all(store, delivered, queue, level, &mut next, now);
             if next == started_at {
@@ -269,6 +256,39 @@ impl DelayLevels {
             *under_way = Some(UnconfirmedDelivery { epoch, end: store.appended(), next });
         };
         level.due.fetch_min(due, Ordering::AcqRel);
+    }
+
+    /// Counts the confirmed deliveries of all levels, so that the next master does not repeat them.
+    pub fn count_confirmed(&self, store: &Store, now: Millis) {
+        for (queue, level) in (0..).map(QueueId).zip(&self.levels) {
+            self.settle(store, queue, level, &mut lock(&level.under_way), now);
+        }
+    }
+
+    /// Empties `under_way`, unless it is still open whether the group agrees on these deliveries.
+    fn settle(
+        &self,
+        store: &Store,
+        queue: QueueId,
+        level: &Level,
+        under_way: &mut Option<UnconfirmedDelivery>,
+        now: Millis,
+    ) {
+        let Some(UnconfirmedDelivery { epoch, end, next }) = *under_way else { return };
+        let messages = next.abs_diff(level.next.load(Ordering::Relaxed));
+        match store.is_confirmed(end, epoch) {
+            None => return,
+            Some(Ok(())) => {
+                level.next.store(next, Ordering::Relaxed);
+                self.note(messages, now);
+            }
+            Some(Err(_)) => tracing::warn!(
+                level = queue.0 + 1,
+                messages,
+                "delayed messages are delivered again, because the group did not agree on the first delivery"
+            ),
+        }
+        *under_way = None;
     }
 
     /// Delivers all due messages from `next` on. Returns when the next is due.
@@ -400,6 +420,7 @@ impl DelayLevels {
     /// This broker became master. The next run looks for waiting messages, like after a start.
     pub fn rescan(&self) {
         for level in &self.levels {
+            *lock(&level.under_way) = None;
             *lock(&level.steps_back) = StepsBack::default();
             level.due.store(i64::MIN, Ordering::Release);
         }

@@ -274,6 +274,10 @@ impl Switch {
             succession: Succession::Clean,
             slaves_come_ms: Some(SLAVE_COMES_MS),
         };
+        // After a power cut, a master with a shorter log would make the other broker truncate its own.
+        let store = self.store.clone();
+        let flushed = self.runtime.spawn_blocking(move |_| store.flush_now()).await;
+        flushed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         if let Err(cause) = self.save(role, kind, MASTER_ID).await {
             // The write may have failed only at its last sync.
             let _ = self.save(role, BrokerRole::Slave, id).await;

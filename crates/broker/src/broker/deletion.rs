@@ -176,7 +176,7 @@ impl Deleter<'_> {
             return self.start(deletion, now).map(Some);
         }
         let _turn = lock(&self.deletions.turn);
-        if self.role.is_slave() && self.tables.may_follow_java() {
+        if self.role.is_slave() && self.tables.follows_java.load(Ordering::SeqCst) {
             return self.delete_here(&self.with_new_retry_topics(deletion), now).map(|()| None);
         }
         drop(self.start(deletion, now)?);

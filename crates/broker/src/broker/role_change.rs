@@ -101,11 +101,17 @@ impl Broker {
         let _changing = lock(&self.role.changing);
         // Wait for the timed work to end, because only then its results are noted.
         let _running = lock(&self.clock.running);
-        self.store.set_timer_delivers(false);
         self.transactions.shutdown(&self.transaction_context(), now);
+        self.log_last_progress(now);
+        self.store.become_copy()
+    }
+
+    /// Stops the timer, and writes the progress of all confirmed deliveries to the log.
+    pub(super) fn log_last_progress(&self, now: Millis) {
+        self.store.set_timer_delivers(false);
+        self.delay.count_confirmed(&self.store, now);
         self.tables.progress.sample(&self.delay, &self.store);
         self.agreement().log_tables(now);
-        self.store.become_copy()
     }
 
     /// Ends the role of master at once, because another broker may already have it. Waiting answers

@@ -160,9 +160,7 @@ impl Broker {
         let span_ms = self.settings.dead_filters_ms();
         self.transactions.shutdown(&self.transaction_context(), now);
         if self.is_master() {
-            self.store.set_timer_delivers(false);
-            self.tables.progress.sample(&self.delay, &self.store);
-            self.agreement().log_tables(now);
+            self.log_last_progress(now);
         }
         self.audit_log.save();
         let saved = [

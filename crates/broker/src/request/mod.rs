@@ -106,12 +106,12 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
         return Outcome::Reply(durability::no_lease(broker));
     }
     let call = &Call { broker, peer, code, now, is_in_flight: false };
-    if row.served_by == ServedBy::EachReplica && matches!(broker.role(), Role::Slave(_)) {
+    if row.is_admin_change() && matches!(broker.role(), Role::Slave(_)) {
         let is_own = has_own_copy(broker, code) && !forwarded::is_forwarded(&request);
         return if is_own { run(call, &row, request) } else { forward::serve(call, request) };
     }
     // One-way commits promise nothing, so a slave accepts them and passes them to the master later.
-    let is_masters = matches!(row.served_by, ServedBy::Master | ServedBy::EachReplica)
+    let is_masters = row.served_by == ServedBy::Master
         || is_fenced && broker.replica_set.has_elections
         || row.agrees.is_of_tables() && !request.is_one_way();
     match row.agrees {
@@ -126,10 +126,7 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
 /// Whether this slave makes a change itself, because it will not get it from its master's log.
 fn has_own_copy(broker: &Broker, code: RequestCode) -> bool {
     let is_users = matches!(code.right(), Right::Users(_));
-    let is_java = match broker.replica_set.has_elections {
-        true => is_users && broker.slave().follows_java(),
-        false => broker.tables.may_follow_java(),
-    };
+    let is_java = broker.slave().follows_java() && (is_users || !broker.replica_set.has_elections);
     is_java || is_users && !broker.tables.users.are_shared()
 }
 
@@ -187,7 +184,7 @@ fn serve_as_master(call: &Call<'_>, row: &Row, request: Command) -> Outcome {
 
 /// Tells the replica that has forwarded a request how many records it needs for this answer.
 fn with_position(broker: Arc<Broker>, row: &Row, outcome: Outcome) -> Outcome {
-    let is_change = row.served_by == ServedBy::EachReplica;
+    let is_change = row.is_admin_change();
     if !is_change && !matches!(row.agrees, Agrees::TableEntries) {
         return outcome;
     }

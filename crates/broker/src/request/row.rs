@@ -40,15 +40,18 @@ pub enum ServedBy {
     /// brokers forward the request to their master.
     Master,
     /// The request changes state that all brokers of the name share. If the master is elected, this is
-    /// like `Master`. Otherwise a slave changes its own copy.
+    /// like `Master`. Otherwise a slave changes its own copy, unless an operator asks for the change.
     Replica,
-    /// Like `Master`, but tools send the request to each broker. So every slave forwards it, unless
-    /// it will not get the change from its master's log.
-    EachReplica,
     Anyone,
 }
 
 impl Row {
+    /// Whether an operator changes a table with the request. Every slave forwards it, unless it will
+    /// not get the change from its master's log.
+    pub(super) fn is_admin_change(&self) -> bool {
+        matches!(self.agrees, Agrees::Tables) && self.runs == Runs::Blocking
+    }
+
     /// Whether a slave that acts for its master may serve the request instead of forwarding it. The
     /// master would not learn of a changed topic or group, but consumers need their commits and locks.
     pub(super) fn is_for_acting_slave(&self) -> bool {
@@ -59,7 +62,7 @@ impl Row {
     /// nothing.
     pub(super) fn is_fenced(&self, request: &Command) -> bool {
         match self.served_by {
-            ServedBy::Master | ServedBy::EachReplica => true,
+            ServedBy::Master => true,
             ServedBy::Replica => !request.is_one_way(),
             ServedBy::Anyone => false,
         }

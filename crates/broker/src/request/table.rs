@@ -149,8 +149,8 @@ table! {
     UpdateAndCreateTopic => topic::update, Blocking, Master, Tables, Counted [Topic];
     UpdateAndCreateTopicList => topic::update_list, Blocking, Master, Tables, Counted [TopicList];
     UpdateAndCreateStaticTopic => static_topic::update, Blocking, Replica, Tables, Counted [Topic];
-    DeleteTopicInBroker => topic::delete, Blocking, EachReplica, Tables, Counted [Topic];
-    DeleteTopicInBrokerList => topic::delete_list, Blocking, EachReplica, Tables, Counted [DeletedTopics];
+    DeleteTopicInBroker => topic::delete, Blocking, Master, Tables, Counted [Topic];
+    DeleteTopicInBrokerList => topic::delete_list, Blocking, Master, Tables, Counted [DeletedTopics];
     GetTopicConfig => topic::get, Here, Anyone, Nothing, Counted;
     GetAllTopicConfig => topic::get_all, Here, Anyone, CopiedTable, Counted;
     GetSystemTopicListFromBroker => topic::system_list, Here, Anyone, Nothing, Counted;
@@ -159,8 +159,8 @@ table! {
 
     UpdateAndCreateSubscriptionGroup => group::update, Blocking, Master, Tables, Counted [Group];
     UpdateAndCreateSubscriptionGroupList => group::update_list, Blocking, Master, Tables, Counted [GroupList];
-    DeleteSubscriptionGroup => group::delete, Blocking, EachReplica, Tables, Counted [NamedGroup];
-    DeleteSubscriptionGroupList => group::delete_list, Blocking, EachReplica, Tables, Counted [DeletedGroups];
+    DeleteSubscriptionGroup => group::delete, Blocking, Master, Tables, Counted [NamedGroup];
+    DeleteSubscriptionGroupList => group::delete_list, Blocking, Master, Tables, Counted [DeletedGroups];
     GetSubscriptionGroupConfig => group::get, Blocking, Anyone, Nothing, Counted;
     GetAllSubscriptionGroupConfig => group::get_all, Here, Anyone, CopiedTable, Counted;
     UpdateAndGetGroupForbidden => group::forbidden, Blocking, Replica, Tables, Counted [Readable];
@@ -206,12 +206,12 @@ table! {
     QueryMessage => query::by_key, Blocking, Anyone, Nothing, Counted;
     ViewMessageById => query::view, Blocking, Anyone, Nothing, Counted;
 
-    AuthCreateUser => auth::create_user, Blocking, EachReplica, Tables, Counted [User];
-    AuthUpdateUser => auth::update_user, Blocking, EachReplica, Tables, Counted [User];
-    AuthDeleteUser => auth::delete_user, Blocking, EachReplica, Tables, Counted [User];
-    AuthCreateAcl => auth::create_acl, Blocking, EachReplica, Tables, Counted [Rules];
-    AuthUpdateAcl => auth::update_acl, Blocking, EachReplica, Tables, Counted [Rules];
-    AuthDeleteAcl => auth::delete_acl, Blocking, EachReplica, Tables, Counted [Rules];
+    AuthCreateUser => auth::create_user, Blocking, Master, Tables, Counted [User];
+    AuthUpdateUser => auth::update_user, Blocking, Master, Tables, Counted [User];
+    AuthDeleteUser => auth::delete_user, Blocking, Master, Tables, Counted [User];
+    AuthCreateAcl => auth::create_acl, Blocking, Master, Tables, Counted [Rules];
+    AuthUpdateAcl => auth::update_acl, Blocking, Master, Tables, Counted [Rules];
+    AuthDeleteAcl => auth::delete_acl, Blocking, Master, Tables, Counted [Rules];
     AuthGetUser => auth::get_user, Here, Anyone, Nothing, Counted;
     AuthListUser => auth::list_users, Here, Anyone, Nothing, Counted;
     AuthGetAcl => auth::get_acl, Here, Anyone, Nothing, Counted;

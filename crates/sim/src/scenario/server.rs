@@ -94,6 +94,11 @@ impl Server {
         self.machine.crash(Crash::Power);
     }
 
+    /// Cuts the power after this many calls of the disk, for `off_ms` milliseconds.
+    pub fn cut_power_in(&self, calls: u64, off_ms: i64) {
+        self.machine.crash_in(calls, Crash::Power, off_ms);
+    }
+
     /// Kills a broker and starts it again.
     #[track_caller]
     pub fn crash(&self) {

@@ -3,7 +3,7 @@
 use serde_json::json;
 use skua_protocol::RequestCode as Code;
 use skua_protocol::ResponseCode::{PullNotFound, ServiceNotAvailable, Success};
-use skua_sim::scenario::{Server, message, pull, request, scenario};
+use skua_sim::scenario::{SLAVE, Server, message, pull, request, scenario};
 
 use super::{ACCOUNTS, TOPIC, create_user, has_pop_mode, has_user, lock_request, locks, pop_mode};
 
@@ -192,5 +192,28 @@ fn a_leader_whose_disk_stalls_does_not_send_consumers_back() {
         leader.call_within(10, message(TOPIC, 0, "later", ""));
         sim.until("the message at a follower", || follower.max_offset(TOPIC) == Some(end));
         assert_eq!(leader.code(pull(TOPIC, 0, end as usize)), PullNotFound);
+    });
+}
+
+/// The master's log would undo a change that the slave made in its own tables.
+#[test]
+fn a_slave_passes_the_changes_of_an_operator_to_its_master_or_refuses_them() {
+    scenario(|sim| {
+        let master = sim.broker("");
+        master.wait_send(TOPIC);
+        master.kill();
+        let slave = sim.broker(SLAVE);
+        let deletion = || request(Code::DeleteTopicInBroker, &format!("topic={TOPIC}"));
+        assert_ne!(slave.code(deletion()), Success, "it has not met its master yet");
+        assert_ne!(slave.code(pop_mode()), Success);
+        master.start();
+        master.wait_followed();
+        slave.must(pop_mode());
+        assert!(has_pop_mode(&master) && has_pop_mode(&slave));
+        slave.must(deletion());
+        slave.create_topic("new", 1);
+        for broker in [&master, &slave] {
+            assert!(!broker.has_topic(TOPIC) && broker.has_topic("new"));
+        }
     });
 }

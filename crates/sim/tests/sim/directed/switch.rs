@@ -2,7 +2,7 @@
 
 use skua_protocol::RequestCode::{GetBrokerHaStatus, HandOver};
 use skua_protocol::ResponseCode::Success;
-use skua_sim::scenario::{SLAVE, request, scenario};
+use skua_sim::scenario::{SLAVE, message, request, scenario};
 
 use super::TOPIC;
 
@@ -86,5 +86,40 @@ fn a_switch_without_an_answer_is_finished_by_hand() {
         a.wait_followed();
         assert_eq!(a.send(TOPIC), Success);
         assert_ne!(b.send(TOPIC), Success);
+    });
+}
+
+/// The old master truncates its log if the new one comes back with a shorter log.
+#[test]
+fn a_power_cut_at_the_new_master_during_a_switch_loses_nothing() {
+    (0..24).for_each(|disk_calls| {
+        scenario(|sim| {
+            let [a, b] = sim.pair("ASYNC_MASTER", "flushIntervalCommitLog=20000");
+            a.send_many(TOPIC, 20, 1000);
+            sim.wait_same_logs([&a, &b]);
+            b.cut_power_in(disk_calls, 10);
+            let asked = request(HandOver, &format!("brokerId=1 slaveAddress={}", b.addr()));
+            let is_moved = a.call_within(30_000, asked).is_some_and(|answer| answer.code == 0);
+            if is_moved {
+                sim.until("all messages at the new master", || b.max_offset(TOPIC) == Some(20));
+            }
+        });
+    });
+}
+
+#[test]
+fn a_handover_just_after_a_delivery_does_not_repeat_a_delayed_message() {
+    (0..12).for_each(|early_ms| {
+        scenario(|sim| {
+            let group = sim.raft_group(3, "messageDelayLevel=1s");
+            let leader = group.leader();
+            leader.wait_send("warm");
+            leader.must(message(TOPIC, 0, "once", "DELAY=1"));
+            sim.sleep(1000 - early_ms);
+            let [next, _] = group.others(&leader);
+            group.change("transfer", &next);
+            sim.sleep(2000);
+            assert_eq!(next.bodies(TOPIC), ["once"]);
+        });
     });
 }
