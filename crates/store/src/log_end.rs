@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Once, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use skua_protocol::sync::lock;
 
@@ -30,7 +30,7 @@ pub(crate) struct LogEnd {
     pub shows_unflushed: bool,
     /// Path of the file that exists from a disk error until everything is durable again.
     pub failed_path: PathBuf,
-    failure_noted: Once,
+    failure_noted: Mutex<bool>,
     /// Held during a flush of the log.
     flushing: Mutex<()>,
     /// Wakes the dispatch thread when readers may see more.
@@ -57,7 +57,7 @@ impl LogEnd {
             shows_unflushed: shows_unflushed || watermark.is_raft(),
             watermark,
             failed_path,
-            failure_noted: Once::new(),
+            failure_noted: Mutex::default(),
             flushing: Mutex::default(),
             dispatch_wanted: Signal::default(),
             on_round: OnceLock::new(),
@@ -145,13 +145,16 @@ impl LogEnd {
 
     /// Stops all writes after a disk error. Everyone who waits for a flush gets the error.
     pub fn fail(&self, cause: DiskError) -> Failure {
-        self.failure_noted.call_once(|| {
+        // Not a `Once`, because the simulation can wait only for locks.
+        let mut is_noted = lock(&self.failure_noted);
+        if !std::mem::replace(&mut *is_noted, true) {
             // If this file cannot be written either, nothing more can be done here.
             let _ = self.disk.write_whole(&self.failed_path, b"");
             if let Some(dir) = self.failed_path.parent() {
                 let _ = self.disk.sync_dir(dir);
             }
-        });
+        }
+        drop(is_noted);
         let failure = self.log.fail(cause);
         self.mark.end(FlushError::Failed(failure.clone()));
         failure
