@@ -56,6 +56,7 @@ impl MasterCalls {
     /// Notes that the master is a Skua broker, so its records after `end` count. May write to the disk.
     pub fn follow_log(broker: &Broker, end: PhysicalOffset) -> Result<(), CopyError> {
         broker.tables.follows_java.store(false, Ordering::SeqCst);
+        broker.tables.has_met_skua.store(true, Ordering::SeqCst);
         broker.tables.trust_log_from(end).map_err(with("the position of the tables"))
     }
 

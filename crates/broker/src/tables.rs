@@ -98,6 +98,8 @@ pub struct Tables {
     pub unknown_format: AtomicU32,
     /// This slave's master is a RocketMQ broker, so the tables come by requests.
     pub follows_java: AtomicBool,
+    /// This broker has been master, or the slave of a Skua master, since its start.
+    pub has_met_skua: AtomicBool,
     /// See [`note_files_taken`](Self::note_files_taken).
     has_taken_files: AtomicBool,
     file: ConfigFile,
@@ -169,6 +171,7 @@ impl Tables {
             founded: saved.founded.into(),
             unknown_format: AtomicU32::new(0),
             follows_java: AtomicBool::new(false),
+            has_met_skua: AtomicBool::new(false),
             has_taken_files: AtomicBool::new(false),
             file: file(FILE),
             saved: Mutex::new(saved),
@@ -213,6 +216,12 @@ impl Tables {
             self.has_taken_files.store(false, Ordering::SeqCst);
         }
         Ok(())
+    }
+
+    /// Whether the tables of this slave may not come from a log, because its master may be RocketMQ's.
+    pub fn may_follow_java(&self) -> bool {
+        self.follows_java.load(Ordering::SeqCst)
+            || !self.has_met_skua.load(Ordering::SeqCst) && lock(&self.log).source != Source::Log
     }
 
     /// Records from `end` on count, because the log may have been truncated since it was overruled.

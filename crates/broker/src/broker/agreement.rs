@@ -629,6 +629,7 @@ impl Agreement<'_> {
         // read the records in between.
         let epoch = self.epoch();
         self.tables.follows_java.store(false, Ordering::SeqCst);
+        self.tables.has_met_skua.store(true, Ordering::SeqCst);
         let is_from_log = self.follow_to_end();
         self.tables.trust_log_from(self.store.appended())?;
         let mut log = lock(&self.tables.log);

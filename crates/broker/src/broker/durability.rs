@@ -231,7 +231,9 @@ impl Durability<'_> {
         };
         let confirmed = epoch.map(|epoch| store.confirmed_when(end, epoch));
         let copied = match copies {
-            CopiesWanted::Slaves(copies) => Some(self.replicas.wait(end.0, copies)),
+            CopiesWanted::Slaves(copies) => {
+                Some((self.replicas.wait(end.0, copies), store.clone()))
+            }
             CopiesWanted::Nothing | CopiesWanted::NotAvailable => None,
         };
         if let (None, None, None, None) = (&separate_flush, &first_flush, &confirmed, &copied) {
@@ -255,8 +257,10 @@ impl Durability<'_> {
                         RequestError::NotAgreed
                     })?;
                 }
-                if let Some(copied) = copied {
+                if let Some((copied, store)) = copied {
                     copied.await;
+                    // The slave's link may not have saved it yet.
+                    store.raise_saved_watermark(end);
                 }
                 Ok::<_, RequestError>(())
             });

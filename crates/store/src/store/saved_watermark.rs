@@ -3,8 +3,8 @@
 //! Such a master dispatches its whole log at a start, because new queue offsets and its tables follow
 //! from the queues. So consumers need a limit of their own, until the slaves have that part of the log.
 //!
-//! The watermark is written to the checkpoint file at each change, and is not synced. So it is exact
-//! after the end of a process, but not after a power failure.
+//! The watermark is written to the checkpoint file before a producer or a consumer learns of it, and
+//! is not synced. So it is exact after the end of a process, but not after a power failure.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,20 +23,20 @@ const NO_LIMIT: u64 = u64::MAX;
 pub(super) struct SavedWatermark {
     /// Consumers get no record from here on, although it is dispatched; or [`NO_LIMIT`].
     withheld_from: AtomicU64,
+    /// The watermark in the file, or [`NO_LIMIT`]. It changes only under the lock of `state`.
+    written: AtomicU64,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// The watermark in the file.
-    written: Option<u64>,
     file: Option<Arc<dyn DiskFile>>,
     has_warned: bool,
 }
 
 impl Default for SavedWatermark {
     fn default() -> Self {
-        Self { withheld_from: AtomicU64::new(NO_LIMIT), state: Mutex::default() }
+        Self { withheld_from: NO_LIMIT.into(), written: NO_LIMIT.into(), state: Mutex::default() }
     }
 }
 
@@ -47,42 +47,61 @@ impl Store {
     pub fn restore_high_watermark(&self, is_exact: bool) -> DiskResult<Option<PhysicalOffset>> {
         let saved = self.checkpoint_file.read_watermark(&*self.disk)?;
         let mut state = lock(&self.saved_watermark.state);
-        state.written = saved;
+        self.saved_watermark.written.store(saved.unwrap_or(NO_LIMIT), Ordering::SeqCst);
         let saved = saved.filter(|_| is_exact && !self.watermark.is_on());
         let from = saved.filter(|from| *from < self.recovered.end);
         self.saved_watermark.withheld_from.store(from.unwrap_or(NO_LIMIT), Ordering::SeqCst);
-        self.write_watermark(&mut state, saved.map(|saved| saved.min(self.recovered.end)));
+        self.write_watermark(&mut state, saved.map_or(NO_LIMIT, |it| it.min(self.recovered.end)));
         Ok(from.map(PhysicalOffset))
     }
 
-    /// Saves the high watermark after [`show_until`](Self::show_until) with the same `held`. If consumers
-    /// may now get the withheld records, returns the topics of these records.
-    pub fn save_high_watermark(&self, held: Option<PhysicalOffset>) -> BTreeSet<String> {
-        let SavedWatermark { withheld_from, state } = &self.saved_watermark;
-        let mut state = lock(state);
-        let mut released = BTreeSet::new();
-        let from = withheld_from.load(Ordering::SeqCst);
-        if from != NO_LIMIT && held.is_none_or(|held| held.0 >= self.recovered.end) {
-            withheld_from.store(NO_LIMIT, Ordering::SeqCst);
-            let queues = self.queues.loaded();
-            let withheld = queues.iter().filter(|queue| queue.physical_end() > from);
-            released.extend(withheld.map(|queue| queue.topic().to_owned()));
+    /// Notes for the next start that the records before `end` have their copies. Call this before a client
+    /// learns of that. It costs nothing if the file has this watermark, a higher one, or none.
+    #[inline]
+    pub fn raise_saved_watermark(&self, end: PhysicalOffset) {
+        let SavedWatermark { written, state, .. } = &self.saved_watermark;
+        if written.load(Ordering::SeqCst) < end.0 {
+            let mut state = lock(state);
+            self.write_watermark(&mut state, written.load(Ordering::SeqCst).max(end.0));
         }
-        let watermark = withheld_from.load(Ordering::SeqCst).min(self.watermark.confirmed());
-        self.write_watermark(&mut state, Some(watermark).filter(|it| *it != NO_LIMIT));
-        released
+    }
+
+    /// Saves whether there is a high watermark, after [`show_until`](Self::show_until) with the same
+    /// `held`. If consumers may now get the withheld records, returns the topics of these records.
+    pub fn save_high_watermark(&self, held: Option<PhysicalOffset>) -> BTreeSet<String> {
+        let SavedWatermark { withheld_from, written, state } = &self.saved_watermark;
+        let mut state = lock(state);
+        let from = withheld_from.load(Ordering::SeqCst);
+        let releases = from != NO_LIMIT && held.is_none_or(|held| held.0 >= self.recovered.end);
+        let watermark = self.watermark.confirmed().min(if releases { NO_LIMIT } else { from });
+        let saved = written.load(Ordering::SeqCst);
+        if saved == NO_LIMIT || saved < watermark {
+            self.write_watermark(&mut state, watermark);
+        }
+        if !releases {
+            return BTreeSet::new();
+        }
+        withheld_from.store(NO_LIMIT, Ordering::SeqCst);
+        let queues = self.queues.loaded();
+        let withheld = queues.iter().filter(|queue| queue.physical_end() > from);
+        withheld.map(|queue| queue.topic().to_owned()).collect()
     }
 
     /// A failure harms no message, so the store goes on.
-    fn write_watermark(&self, state: &mut State, watermark: Option<u64>) {
-        if state.written == watermark {
+    fn write_watermark(&self, state: &mut State, watermark: u64) {
+        let written = &self.saved_watermark.written;
+        if written.load(Ordering::SeqCst) == watermark {
             return;
         }
+        let limit = Some(watermark).filter(|it| *it != NO_LIMIT);
         let file = state.file.take().map_or_else(|| self.checkpoint_file.open(&*self.disk), Ok);
-        match file.and_then(|file| checkpoint::write_watermark(&*file, watermark).map(|()| file)) {
-            Ok(file) => (state.file, state.written) = (Some(file), watermark),
+        match file.and_then(|file| checkpoint::write_watermark(&*file, limit).map(|()| file)) {
+            Ok(file) => {
+                state.file = Some(file);
+                written.store(watermark, Ordering::SeqCst);
+            }
             Err(cause) if !std::mem::replace(&mut state.has_warned, true) => {
-                tracing::warn!(%cause, "the high watermark is not saved for the next start");
+                tracing::warn!(%cause, "the high watermark is not saved; after a restart, consumers may get the newer messages only when a slave follows");
             }
             Err(_) => {}
         }

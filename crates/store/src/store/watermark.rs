@@ -77,6 +77,7 @@ impl Store {
         }
         let until = if held >= end { end } else { self.last_record_end(before, held) };
         if until > before {
+            self.raise_saved_watermark(PhysicalOffset(until));
             self.watermark.confirm(until);
         }
         until > before

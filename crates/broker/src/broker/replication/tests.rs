@@ -239,3 +239,18 @@ fn what_a_slave_sends_back_never_lowers_an_offset() {
     test.request(&commit(4));
     assert_eq!(committed(&test), Some(4), "the consumer itself may");
 }
+
+/// The process ends before the slave's link has called `slaves_changed`.
+#[test]
+fn the_high_watermark_is_saved_before_a_send_is_acknowledged() {
+    let test = with_topic("brokerRole=SYNC_MASTER\n");
+    let replica = slave(&test, end(&test));
+    test.broker.slaves_changed();
+    let Err(waiting) = send(&test) else { panic!("no copy yet") };
+    holds(&replica, end(&test));
+    assert_eq!(ready(waiting).code, ResponseCode::Success as i32);
+    // `docs/inside/disk.md` has the layout.
+    let files = skua_store::Disk::read_whole(&test.disk, "/store/checkpoint".as_ref());
+    let checkpoint = files.expect("the disk works").expect("a checkpoint");
+    assert_eq!(checkpoint[512..520], end(&test).to_be_bytes());
+}
