@@ -90,7 +90,7 @@ fn metrics_and_tools_show_damage_and_a_command_repairs_it() {
     let scene = Scene::new();
     let (namesrv, master, mut slave) = written_twice(&scene);
     fill(&master.addr);
-    let (right, log) = (consume(&master.addr), master.log());
+    let (log, right) = (master.log(), consume(&master.addr));
     wait_summed(&master.store());
     wait_summed(&slave.store());
 
@@ -119,7 +119,10 @@ fn metrics_and_tools_show_damage_and_a_command_repairs_it() {
     damage_files(&slave.store());
     let folder = master.commit_log().display().to_string();
     assert_eq!(tool(&["store", "verify", &store, "--repair-from", &folder]).0, 0);
-    assert!(slave.log() == log && master.log() == log);
+    // The logs have grown since, because the consumer's group is a record, too.
+    for repaired in [slave.log(), master.log()] {
+        assert!(log.iter().all(|(name, bytes)| repaired[name].starts_with(bytes)));
+    }
 }
 
 #[test]

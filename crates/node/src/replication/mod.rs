@@ -17,7 +17,7 @@ mod truncation;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use anyhow::Context;
 use bytes::BytesMut;
@@ -75,6 +75,9 @@ struct Shared {
     java_slaves: Arc<JavaSlaves>,
     /// `None` outside of controller mode.
     epoch_log: Option<Arc<EpochLog>>,
+    /// This slave was empty, and does not know yet where the queues continue whose messages have all
+    /// expired. It reports no progress meanwhile, so that nobody takes it for a copy or makes it master.
+    lacks_ended_queues: AtomicBool,
 }
 
 /// The key by which a slave proves to the master at `to` that it has the brokers' account. `None` if
@@ -158,6 +161,7 @@ impl Replication {
             connected: Notify::new(),
             java_slaves: start.java_slaves,
             epoch_log: start.epoch_log,
+            lacks_ended_queues: AtomicBool::new(false),
         });
         let (host, port) =
             (&shared.settings.server.bind_address, shared.settings.store.ha_listen_port);

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -321,6 +322,11 @@ impl Slave {
                 if is_empty {
                     is_empty = false;
                     store.begin_at(offset)?;
+                    if offset.0 > 0 && link.is_skua() && !self.is_master {
+                        shared.lacks_ended_queues.store(true, Ordering::SeqCst);
+                        // The task `tables` asks for them now, and not after its pause.
+                        self.news.send_modify(|_| ());
+                    }
                 }
                 store.append_copy(offset, &piece.bytes)?;
                 rate.add(piece.bytes.len() as u64, runtime.monotonic());
@@ -330,7 +336,10 @@ impl Slave {
                 log.copy_confirmed(&link);
             }
             let (appended, flushed) = (store.appended(), store.flushed_offset());
-            let held = if self.syncs() { flushed } else { appended };
+            let mut held = if self.syncs() { flushed } else { appended };
+            if shared.lacks_ended_queues.load(Ordering::SeqCst) {
+                held = held.min(store.min_physical_offset());
+            }
             if self.syncs() && flushed < appended && flushing.is_none() {
                 flushing = Some(store.flushed(appended));
             }

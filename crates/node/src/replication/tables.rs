@@ -2,6 +2,7 @@
 //! ends of queues whose messages have all expired. A Java master is asked for its tables.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -113,6 +114,7 @@ impl Link<'_> {
         ensure!(self.reaches(store.appended()).await, "the log is not dispatched yet");
         runtime.spawn_blocking(move |_| master.continue_queues(&ended)).await??;
         self.has_ended_queues = true;
+        self.shared.lacks_ended_queues.store(false, Ordering::SeqCst);
         Ok(())
     }
 

@@ -500,7 +500,10 @@ impl Checker {
         let due = (message.first_sent + ms).min(first_at);
         let near = (due - 2 * SETTLED_MS).max(1)..first_at + SETTLED_MS;
         let is_near = |(_, disruption): &(String, i64)| near.contains(disruption);
-        if offset != first_offset && !self.disruptions.iter().any(is_near) {
+        // A clock that is set back can make the timer rebuild its files (`wrong-clock.md`).
+        let may_rebuild = matches!(message.kind, Kind::Timer(_))
+            && self.clocks.iter().any(|(_, set, _)| (first_at..=at).contains(set));
+        if offset != first_offset && !may_rebuild && !self.disruptions.iter().any(is_near) {
             self.found.push(Violation::StoredAgain { message: id });
         }
     }

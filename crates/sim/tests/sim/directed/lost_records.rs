@@ -1,8 +1,9 @@
 //! Masters that have lost the end of their log in a power cut, or their whole store, while a slave
 //! still has it. Also slaves that have more than their master.
 
+use skua_protocol::RequestCode::{GetEndedQueues, HandOver};
 use skua_protocol::ResponseCode::{ServiceNotAvailable, SlaveNotAvailable, Success};
-use skua_sim::scenario::{Files, Scenario, Server, scenario};
+use skua_sim::scenario::{Files, Scenario, Server, request, scenario};
 
 use super::{TOPIC, count_in, log_file};
 
@@ -194,21 +195,41 @@ fn a_topic_made_just_before_the_master_was_lost_is_at_its_slave() {
     });
 }
 
+/// A pair whose master has no messages of the topic `Old` any more. The slave is stopped and empty.
+fn after_expiry(sim: &Scenario) -> [Server; 2] {
+    let [master, slave] = written_twice(sim);
+    master.send_many("Old", 8, 10);
+    master.send_many(TOPIC, 12, 30_000);
+    master.stop();
+    // Like its expiry.
+    master.remove(&log_file(0));
+    master.start();
+    assert_eq!(master.min_offset("Old"), Some(8), "all have expired");
+    slave.stop();
+    slave.remove("/store");
+    [master, slave]
+}
+
 #[test]
 fn a_refilled_slave_knows_where_queues_go_on_whose_messages_have_expired() {
     scenario(|sim| {
-        let [master, slave] = written_twice(sim);
-        master.send_many("Old", 8, 10);
-        master.send_many(TOPIC, 12, 30_000);
-        master.stop();
-        // Like its expiry.
-        master.remove(&log_file(0));
-        master.start();
-        assert_eq!(master.min_offset("Old"), Some(8), "all have expired");
-        slave.stop();
-        slave.remove("/store");
+        let [master, slave] = after_expiry(sim);
         slave.launch();
         sim.wait_same_logs([&master, &slave]);
-        sim.until("the queue's next offset", || slave.max_offset("Old") == Some(8));
+        master.switch_to(&slave);
+        assert_eq!(slave.max_offset("Old"), Some(8));
+    });
+}
+
+#[test]
+fn a_refilled_slave_is_no_copy_until_it_knows_where_these_queues_go_on() {
+    scenario(|sim| {
+        let [master, slave] = after_expiry(sim);
+        sim.drop_requests(&slave, GetEndedQueues);
+        slave.launch();
+        sim.wait_same_logs([&master, &slave]);
+        let asked = request(HandOver, &format!("brokerId=1 slaveAddress={}", slave.addr()));
+        assert_ne!(master.call_within(60_000, asked).map(|answer| answer.code), Some(0));
+        assert_ne!(master.send(TOPIC), Success);
     });
 }
