@@ -4,6 +4,7 @@ pub mod filter;
 
 use std::sync::Arc;
 
+use futures_util::future::{Either, select};
 use skua_config::Settings;
 use skua_protocol::body::{
     ConsumeType, EXPRESSION_TAG, MessageModel, PERM_READ, SubscriptionGroupConfig,
@@ -22,12 +23,14 @@ use super::bounds::{max_of, min_of, readable_max_of};
 use super::call::Call;
 use super::retries::RetryUser;
 use crate::broker::Broker;
+use crate::broker::agreement::WAIT_MS;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::filter::{Filter, SubscriptionLength};
 use crate::group_queue::GroupQueue;
 use crate::long_poll::{LongPoll, PollOwner, PullPosition, Woken};
 use crate::oneshot::oneshot;
+use crate::replica_set::Quorum;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
 use crate::waiting::Waiter;
@@ -332,8 +335,31 @@ fn first_attempt(
         Some(suspend_ms) if answer.code == ResponseCode::PullNotFound as i32 => {
             park(broker, peer, pull, broker.clock.monotonic(now).plus(suspend_ms.max(0)), is_ahead)
         }
+        _ if is_ahead && answer.code == ResponseCode::PullOffsetMoved as i32 => {
+            if_still_master(broker, pull, answer, now)
+        }
         _ => Outcome::Reply(answer),
     }
+}
+
+/// Sends a consumer back only if no newer master exists, because the consumer may have read there.
+fn if_still_master(broker: &Arc<Broker>, pull: Pull, moved: Command, now: Millis) -> Outcome {
+    if broker.lacks_lease() || broker.agreement().has_lost_leadership() {
+        return nothing_yet(broker, &pull, OLD_QUEUES_MS, now);
+    }
+    if broker.replica_set.quorum != Quorum::Majority {
+        return Outcome::Reply(moved);
+    }
+    let Some(epoch) = broker.store.epoch() else {
+        return nothing_yet(broker, &pull, OLD_QUEUES_MS, now);
+    };
+    let (leads, broker) = (broker.store.confirm_leadership(epoch), broker.clone());
+    Outcome::Later(Box::pin(async move {
+        match select(leads, broker.clock.sleep(WAIT_MS)).await {
+            Either::Left((Ok(()), _)) => moved,
+            _ => nothing(&broker, &pull, broker.clock.now()),
+        }
+    }))
 }
 
 /// If the pull asks for an offset from before a loss, returns where the consumer must go back to, and

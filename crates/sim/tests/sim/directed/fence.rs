@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use skua_protocol::RequestCode as Code;
-use skua_protocol::ResponseCode::{PullNotFound, ServiceNotAvailable, Success};
+use skua_protocol::ResponseCode::{PullNotFound, PullOffsetMoved, ServiceNotAvailable, Success};
 use skua_sim::scenario::{SLAVE, Server, message, pull, request, scenario};
 
 use super::{ACCOUNTS, TOPIC, create_user, has_pop_mode, has_user, lock_request, locks, pop_mode};
@@ -215,5 +215,27 @@ fn a_slave_passes_the_changes_of_an_operator_to_its_master_or_refuses_them() {
         for broker in [&master, &slave] {
             assert!(!broker.has_topic(TOPIC) && broker.has_topic("new"));
         }
+    });
+}
+
+/// The consumer has read at the next master, which the old one does not know yet.
+#[test]
+fn a_master_that_is_cut_off_sends_no_consumer_back() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, "");
+        let leader = group.leader();
+        leader.wait_send(TOPIC);
+        assert_eq!(leader.code(pull(TOPIC, 0, 5)), PullOffsetMoved);
+        group.others(&leader).iter().for_each(|other| sim.cut(&leader, other));
+        assert_eq!(leader.code(pull(TOPIC, 0, 5)), PullNotFound);
+    });
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "");
+        let master = cluster.wait_in_sync(2);
+        master.wait_send(TOPIC);
+        assert_eq!(master.code(pull(TOPIC, 0, 5000)), PullOffsetMoved);
+        sim.cut(&master, &cluster.controller);
+        sim.until("the end of the lease", || master.send(TOPIC) == ServiceNotAvailable);
+        assert_eq!(master.code(pull(TOPIC, 0, 5000)), PullNotFound);
     });
 }
