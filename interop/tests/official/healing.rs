@@ -90,7 +90,12 @@ fn metrics_and_tools_show_damage_and_a_command_repairs_it() {
     let scene = Scene::new();
     let (namesrv, master, mut slave) = written_twice(&scene);
     fill(&master.addr);
-    let (log, right) = (master.log(), consume(&master.addr));
+    let right = consume(&master.addr);
+    // The first pull creates the consumer's group, and its record reaches the log a moment later.
+    let has_group = |file: &Vec<u8>| file.windows(7).any(|bytes| bytes == b"readers");
+    wait_until("the group's record", LIMIT, || master.log().values().any(has_group).then_some(()));
+    wait_same_log(&master, &slave);
+    let log = master.log();
     wait_summed(&master.store());
     wait_summed(&slave.store());
 
@@ -119,10 +124,7 @@ fn metrics_and_tools_show_damage_and_a_command_repairs_it() {
     damage_files(&slave.store());
     let folder = master.commit_log().display().to_string();
     assert_eq!(tool(&["store", "verify", &store, "--repair-from", &folder]).0, 0);
-    // The logs have grown since, because the consumer's group is a record, too.
-    for repaired in [slave.log(), master.log()] {
-        assert!(log.iter().all(|(name, bytes)| repaired[name].starts_with(bytes)));
-    }
+    assert!(slave.log() == log && master.log() == log);
 }
 
 #[test]
