@@ -120,6 +120,7 @@ impl Broker {
             broker_addr,
             replica_set,
             takes_files,
+            founds_group,
             succession,
             replicas,
             ha_address,
@@ -248,7 +249,16 @@ impl Broker {
             };
             broker.store.calculate_bit_maps(Box::new(bits));
         }
-        if broker.is_master() {
+        if founds_group && !is_from_log {
+            // The other members copy only the log, and each of them may be the first leader.
+            broker.store.open_appends();
+            broker.take_over_state(None, succession, now)?;
+            let logged = broker.agreement().log_for_answer(false);
+            logged.map_err(|cause| OpenError::TablesNotLogged(cause.to_string()))?;
+            broker.store.close_appends();
+            broker.agreement().yield_tables();
+            broker.tables.offsets.keep_local_commits();
+        } else if broker.is_master() {
             broker.take_over_state(None, succession, now)?;
             broker.durability().update_high_watermark();
         } else {

@@ -4,12 +4,16 @@
 //! deliver these messages from a new topic of the same name. The table is filled from the log.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
+use arc_swap::ArcSwap;
+use serde::{Deserialize, Serialize};
 use skua_protocol::sync::lock;
 use skua_protocol::{PhysicalOffset, json};
+use skua_store::is_lmq;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
+use crate::table_change::FORMAT;
 
 /// Name of the file under `config/`.
 pub const FILE: &str = "deletedTopics.json";
@@ -17,9 +21,92 @@ pub const FILE: &str = "deletedTopics.json";
 /// By topic, the end of the log at its last deletion.
 pub type Deletions = BTreeMap<String, u64>;
 
+/// The most topics that [`RecentDeletions`] names. Each replica reads them twice a second.
+const NAMED_MAX: usize = 64;
+
+/// The newest deletions of topics, with the physical offsets of their records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecentDeletions {
+    /// See [`FORMAT`].
+    format: u32,
+    topics: Deletions,
+    /// The newest deletion that `topics` has no room for. It counts for every topic. 0 if there is none.
+    others: u64,
+}
+
+impl RecentDeletions {
+    fn set(&mut self, topic: &str, position: u64) {
+        // Lite topics expire all the time, and their consumers keep no offsets.
+        if is_lmq(topic) || position <= self.others {
+            return;
+        }
+        self.topics.insert(topic.to_owned(), position);
+        if self.topics.len() > NAMED_MAX {
+            self.unname_until(self.topics.values().copied().min().unwrap_or(0));
+        }
+    }
+
+    fn unname_until(&mut self, position: u64) {
+        self.others = self.others.max(position);
+        self.topics.retain(|_, own| *own > position);
+    }
+
+    fn position_of(&self, topic: &str) -> u64 {
+        self.topics.get(topic).copied().unwrap_or(self.others)
+    }
+
+    /// Adds the deletions before the physical offset `end` from a result of [`encode`](Self::encode).
+    /// Ignores any other text, and newer formats.
+    pub fn merge(&mut self, text: &str, end: u64) {
+        let Ok(other) = json::from_slice::<Self>(text.as_bytes()) else { return };
+        if other.format > FORMAT {
+            return;
+        }
+        if other.others < end {
+            self.unname_until(other.others);
+        }
+        for (topic, position) in other.topics.iter().filter(|(_, position)| **position < end) {
+            self.set(topic, self.position_of(topic).max(*position));
+        }
+    }
+
+    /// Returns one line of JSON.
+    pub fn encode(&self) -> String {
+        String::from_utf8_lossy(&json::to_vec(&Self { format: FORMAT, ..self.clone() }))
+            .into_owned()
+    }
+
+    /// Removes the deletions that a broker has: those in `own`, and all before `known_before`. The
+    /// length of its log proves nothing, because a former master can have other records there.
+    fn remove_known(&mut self, own: &Deletions, known_before: u64) {
+        // A log that has one of these records has all earlier ones, too.
+        let shared =
+            self.topics.iter().filter(|(topic, position)| own.get(*topic) == Some(position));
+        let end = shared.map(|(_, position)| position + 1).fold(known_before, u64::max);
+        self.topics.retain(|topic, position| *position >= end && own.get(topic) < Some(position));
+        if self.others < end {
+            self.others = 0;
+        }
+    }
+
+    /// The topics, as a text for operators. `None` if there is none.
+    fn names(&self) -> Option<String> {
+        if self.others > 0 {
+            return Some(format!("all, because more than {NAMED_MAX} were deleted"));
+        }
+        let names: Vec<_> = self.topics.keys().map(String::as_str).collect();
+        (!names.is_empty()).then(|| names.join(" "))
+    }
+}
+
 pub(crate) struct DeletedTopics {
     file: ConfigFile,
     deletions: Mutex<Deletions>,
+    /// The newest deletions in this broker's log. The replicas may not have agreed on them yet.
+    recent: Mutex<RecentDeletions>,
+    /// The deletions that a master has announced, and that `deletions` lacks. Changed under its lock.
+    missed: ArcSwap<RecentDeletions>,
 }
 
 impl DeletedTopics {
@@ -34,7 +121,38 @@ impl DeletedTopics {
         {
             tracing::error!(%error, "deletions of topics that are not in the log any more stay");
         }
-        Ok(Self { file, deletions: Mutex::new(deletions) })
+        let mut recent = RecentDeletions::default();
+        deletions.iter().for_each(|(topic, end)| recent.set(topic, *end));
+        let (deletions, recent) = (Mutex::new(deletions), Mutex::new(recent));
+        Ok(Self { file, deletions, recent, missed: ArcSwap::default() })
+    }
+
+    /// The newest deletions at the physical offset `from` or later.
+    pub fn recent_from(&self, from: u64) -> RecentDeletions {
+        let mut recent = lock(&self.recent).clone();
+        recent.remove_known(&Deletions::new(), from);
+        recent
+    }
+
+    /// The log has got a record with these deletions.
+    pub fn note_logged(&self, logged: &Deletions) {
+        logged.iter().for_each(|(topic, position)| lock(&self.recent).set(topic, *position));
+    }
+
+    /// Notes the deletions of the master. Those before `known_before` count as known.
+    pub fn note_announced(&self, mut announced: RecentDeletions, known_before: u64) {
+        let deletions = lock(&self.deletions);
+        announced.remove_known(&deletions, known_before);
+        self.missed.store(Arc::new(announced));
+    }
+
+    pub fn missed_names(&self) -> Option<String> {
+        self.missed.load().names()
+    }
+
+    /// Whether the master has announced a deletion of the topic that is missing here.
+    pub fn is_missed(&self, topic: &str) -> bool {
+        self.missed.load().position_of(topic) > 0
     }
 
     /// Adds deletions and saves the table. Forgets those before `log_begin`, because the log has
@@ -43,8 +161,56 @@ impl DeletedTopics {
         {
             let mut deletions = lock(&self.deletions);
             deletions.extend(new);
+            let mut missed = RecentDeletions::clone(&self.missed.load());
+            missed.remove_known(&deletions, log_begin.0);
+            self.missed.store(Arc::new(missed));
             deletions.retain(|_, end| *end > log_begin.0);
         }
         self.file.save(|| json::to_vec(&*lock(&self.deletions)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn deleted(count: u64) -> RecentDeletions {
+        let mut recent = RecentDeletions::default();
+        (1..=count).for_each(|nth| recent.set(&format!("topic{nth}"), nth * 10));
+        recent
+    }
+
+    fn missed(count: u64, own: &[(&str, u64)], known_before: u64) -> Option<String> {
+        let own = own.iter().map(|(topic, position)| ((*topic).to_owned(), *position)).collect();
+        let mut announced = deleted(count);
+        announced.remove_known(&own, known_before);
+        announced.names()
+    }
+
+    #[test]
+    fn only_the_same_record_proves_that_a_replica_has_earlier_deletions() {
+        assert_eq!(missed(3, &[("topic2", 20)], 0).as_deref(), Some("topic3"));
+        assert_eq!(
+            missed(3, &[("topic2", 25), ("other", 99)], 0).as_deref(),
+            Some("topic1 topic3")
+        );
+        assert_eq!(missed(3, &[("topic2", 15)], 20).as_deref(), Some("topic2 topic3"));
+        assert_eq!(missed(3, &[], 31), None);
+    }
+
+    #[test]
+    fn old_deletions_lose_their_names_and_count_for_every_topic() {
+        assert!(deleted(10_000).encode().len() < 2000);
+        assert_eq!(missed(100, &[("topic99", 990)], 0).as_deref(), Some("topic100"));
+        assert!(missed(100, &[("topic7", 70)], 0).is_some_and(|names| names.starts_with("all")));
+    }
+
+    #[test]
+    fn a_merge_takes_only_earlier_deletions_in_a_known_format() {
+        let mut merged = RecentDeletions::default();
+        for text in ["", "no JSON", r#"{"format":99,"others":5}"#, &deleted(3).encode()] {
+            merged.merge(text, 30);
+        }
+        assert_eq!(merged, deleted(2));
     }
 }

@@ -258,6 +258,7 @@ impl TestBroker {
             BrokerOptions {
                 replica_set: crate::ReplicaSetRules::of(&settings),
                 takes_files: false,
+                founds_group: false,
                 succession: crate::Succession::Clean,
                 settings: Arc::new(settings),
                 store: store.clone(),

@@ -8,11 +8,13 @@
 
 mod acting;
 mod controller;
+mod deletion_notices;
 mod elector;
 mod healing;
 mod java_slaves;
 mod known_master;
 mod last_run;
+mod name_server_entry;
 mod name_servers;
 mod neighbours;
 mod node;

@@ -17,6 +17,7 @@ use skua_store::{Step, Store, check_start, check_tables};
 use tokio::sync::{Notify, watch};
 
 use crate::acting::Acting;
+use crate::deletion_notices::DeletionNotices;
 use crate::elector::controller::{self, Member};
 use crate::elector::raft::{self, Control, Raft, peers};
 use crate::healing::Copies;
@@ -70,7 +71,7 @@ pub struct Node {
     replication: Option<Replication>,
     raft: Option<Raft>,
     member: Option<Member>,
-    /// The scrub of the log, and the time limits of requests.
+    /// The scrub of the log, the time limits of requests, and the notices of deletions.
     tasks: Vec<Task>,
     ends_timed_work: Arc<AtomicBool>,
     threads: Vec<Thread>,
@@ -169,6 +170,9 @@ impl Node {
             runtime: outbound.clone(),
             replica_set: rules,
             takes_files,
+            founds_group: group.is_some()
+                && may_be_javas
+                && store.min_physical_offset() < store.appended(),
             succession: last_run.succession(),
             replicas: replicas.clone(),
             address: store_host,
@@ -231,13 +235,26 @@ impl Node {
             let _ = outbound.group.set(raft.control());
         }
         let (due_runs, ends_timed_work) = (Arc::<Notify>::default(), Arc::<AtomicBool>::default());
-        let tasks = vec![
+        let mut tasks = vec![
             runtime.spawn(copies.scrub(broker.clone(), store.clone())),
             runtime.spawn(keep_time_limits(runtime.clone(), broker.clone(), due_runs.clone())),
         ];
         let mut threads = runtime.spawn_workers(&store)?;
         let due = timed_work(broker.clone(), outbound.clone(), due_runs, ends_timed_work.clone());
         threads.push(runtime.spawn_thread("due", due)?);
+
+        let notices = DeletionNotices::new(
+            runtime.clone(),
+            broker.clone(),
+            store.clone(),
+            client.clone(),
+            name_servers.clone(),
+        );
+        if lacks.is_none() {
+            // Before the ports open, because topics may have been deleted while this broker was down.
+            notices.ask().await;
+        }
+        tasks.push(runtime.spawn(notices.clone().keep_asking()));
 
         let java_slaves = Arc::<JavaSlaves>::default();
         let serving = Serving {
@@ -287,6 +304,7 @@ impl Node {
             broker: broker.clone(),
             client,
             requests: outbound.registrations.clone(),
+            notices,
             role,
         };
         let registrar = Registrar::start(parts, name_servers, online);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
-use skua_broker::{Broker, Registration};
+use skua_broker::{Broker, RecentDeletions, Registration, ReplicaDeletions};
 use skua_protocol::json;
 use skua_protocol::request::{
     GetKvConfig, QueryDataVersion, QueryDataVersionResponse, RegisterBrokerResponse,
@@ -16,6 +16,7 @@ use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, ResponseCode};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
+use crate::deletion_notices::DeletionNotices;
 use crate::name_servers::NameServers;
 use crate::role::RoleChanger;
 use crate::runtime::{Client, Runtime, Task};
@@ -68,6 +69,7 @@ pub struct Parts {
     pub broker: Arc<Broker>,
     pub client: Client,
     pub requests: Arc<Requests>,
+    pub notices: DeletionNotices,
     pub role: Arc<RoleChanger>,
 }
 
@@ -88,8 +90,11 @@ enum Content {
 }
 
 struct Job {
-    registration: Arc<Registration>,
+    /// `None` if there are only new deletions.
+    registration: Option<Arc<Registration>>,
     content: Content,
+    /// A master's deletions of topics, if the name server may lack them.
+    deletions: Option<RecentDeletions>,
     /// Dropped when the job is done.
     _done: oneshot::Sender<()>,
 }
@@ -225,6 +230,7 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
     // The number of registrations, and how many of them all name servers have finished.
     let mut sent = 0;
     let told = Arc::new(watch::Sender::new(0));
+    let mut announced = None;
     loop {
         if broker.lacks_master() {
             // A slave learns its master's address from the answer. A master that has lost the end
@@ -260,7 +266,11 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
         } else {
             broker.changes()
         };
-        let Some(registration) = registration.map(Arc::new) else {
+        let registration = registration.map(Arc::new);
+        // After the topics, so that no new topic is registered without the deletion of its old one.
+        let before = std::mem::replace(&mut announced, ReplicaDeletions(broker).to_announce());
+        let deletions = announced.clone().filter(|_| timed || missed || announced != before);
+        if registration.is_none() && deletions.is_none() {
             // An earlier registration that is still on its way may contain the change.
             let (requests, mut told) = (requests.clone(), told.subscribe());
             runtime.detach(async move {
@@ -269,7 +279,7 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
                 }
             });
             continue;
-        };
+        }
         sent += 1;
         let mut waiting = Vec::new();
         for Link { server, jobs, .. } in &links.all {
@@ -279,7 +289,8 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
                 (true, false) => Content::Everything,
                 (false, _) => Content::Changes,
             };
-            let job = Job { registration: registration.clone(), content, _done: done };
+            let (registration, deletions) = (registration.clone(), deletions.clone());
+            let job = Job { registration, content, deletions, _done: done };
             if jobs.try_send(job).is_err() {
                 server.wants_all.store(true, Ordering::Release);
             }
@@ -325,7 +336,12 @@ async fn tell(server: Arc<NameServer>, mut jobs: mpsc::Receiver<Job>, parts: Par
             // A success would hide that the name server has missed earlier changes.
             continue;
         }
-        let told = tell_one(&server.addr, &job, &parts).await;
+        let announce = async {
+            if let Some(deletions) = job.deletions.clone() {
+                parts.notices.announce(&server.addr, deletions).await;
+            }
+        };
+        let (told, ()) = tokio::join!(biased; tell_one(&server.addr, &job, &parts), announce);
         server.wants_all.store(told.is_err(), Ordering::Release);
         let well = told.is_ok();
         may_hurry |= well;
@@ -350,7 +366,9 @@ async fn probe(addr: &str, parts: &Parts) -> bool {
 
 async fn tell_one(addr: &str, job: &Job, parts: &Parts) -> anyhow::Result<()> {
     let Parts { runtime, broker, client, role, .. } = parts;
-    let Registration { header, body, version } = &*job.registration;
+    let Some(Registration { header, body, version }) = job.registration.as_deref() else {
+        return Ok(());
+    };
     if matches!(job.content, Content::EverythingIfChanged) {
         let query = QueryDataVersion {
             broker_name: header.broker_name.clone(),

@@ -242,7 +242,9 @@ impl Cluster {
     /// Returns true if all replicas have the same log and the same topics and queues. Consumers then
     /// get the same messages from each of them.
     pub fn is_copied(&self) -> bool {
-        self.has_one_log() && self.agree_on(|running| running.queue_ends())
+        self.has_one_log()
+            && self.agree_on(|running| running.queue_ends())
+            && self.agree_on(|running| skua_broker::ReplicaDeletions(&running.broker).missed())
     }
 
     /// The first broker that thinks it is master.

@@ -243,7 +243,13 @@ impl Agreement<'_> {
                     let topics = change.topics.into_iter().flat_map(|topics| topics.entries);
                     let deleted = topics.filter(|(_, config)| config.is_none());
                     let end = receipt.physical_offset.0;
-                    log.deletes(change.at, deleted.map(|(topic, _)| (topic, end)).collect());
+                    let deleted: Deletions = deleted.map(|(topic, _)| (topic, end)).collect();
+                    if !deleted.is_empty() {
+                        // The name servers pass deletions on to replicas that are away.
+                        self.deleted_topics.note_logged(&deleted);
+                        drop(self.scheduler.register_topics());
+                    }
+                    log.deletes(change.at, deleted);
                     if sets_back {
                         log.set_back();
                     }
@@ -594,7 +600,9 @@ impl Agreement<'_> {
         self.tables.apply_logged(change, |deleted| {
             has_new_topics = true;
             let end = PhysicalOffset(message.physical_offset as u64);
-            self.keep_deletions(deleted.iter().map(|topic| (topic.clone(), end.0)).collect());
+            let logged = deleted.iter().map(|topic| (topic.clone(), end.0)).collect();
+            self.deleted_topics.note_logged(&logged);
+            self.keep_deletions(logged);
             for topic in deleted {
                 // Otherwise this member would deliver the old messages if it led after the topic
                 // was created again.

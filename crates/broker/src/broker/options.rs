@@ -32,6 +32,8 @@ pub struct BrokerOptions {
     /// The files in `config/` count, and not the tables in the log, because another server or an
     /// operator has changed them.
     pub takes_files: bool,
+    /// The log of this broker is about to become the start of a new Raft group.
+    pub founds_group: bool,
     /// For a broker that is master from its start.
     pub succession: Succession,
     /// The slaves of this broker.
@@ -66,6 +68,8 @@ pub enum OpenError {
     BatchTopicsRestored,
     #[error(transparent)]
     Lead(#[from] LeadError),
+    #[error("the tables in config/ must be written to the commit log before the group starts: {0}")]
+    TablesNotLogged(String),
 }
 
 /// The files whose tables every log with a snapshot has. That is not true of the users.

@@ -52,6 +52,7 @@ use skua_protocol::{Command, Millis, RequestCode, sync};
 
 use crate::broker::Broker;
 use crate::error::RequestError;
+use crate::replica_deletions::ReplicaDeletions;
 use crate::replica_set::Quorum;
 use crate::role::Role;
 use crate::tables::{SET_BACK_AT, TABLES_AT};
@@ -110,6 +111,9 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
         let is_own = has_own_copy(broker, code) && !forwarded::is_forwarded(&request);
         return if is_own { run(call, &row, request) } else { forward::serve(call, request) };
     }
+    if asks_deleted_queue(broker, &row, &request) {
+        return forward::serve(call, request);
+    }
     // One-way commits promise nothing, so a slave accepts them and passes them to the master later.
     let is_masters = row.served_by == ServedBy::Master
         || is_fenced && broker.replica_set.has_elections
@@ -133,6 +137,15 @@ fn has_own_copy(broker: &Broker, code: RequestCode) -> bool {
         false => broker.slave().follows_java(),
     };
     is_java || is_users && !broker.tables.users.are_shared()
+}
+
+/// Whether a replica is asked for an offset of a topic whose deletion it lacks.
+#[inline]
+fn asks_deleted_queue(broker: &Broker, row: &Row, request: &Command) -> bool {
+    let reads =
+        row.queue.filter(|it| !matches!(it.about, About::Send | About::Pull | About::Commit));
+    let topic = reads.and_then(|queue| request.fields.get(queue.topic));
+    topic.is_some_and(|topic| ReplicaDeletions(broker).lacks_deletion_of(topic))
 }
 
 /// Whether a follower is asked for an offset of a queue that may belong to a deleted topic.

@@ -30,6 +30,7 @@ use crate::filter::{Filter, SubscriptionLength};
 use crate::group_queue::GroupQueue;
 use crate::long_poll::{LongPoll, PollOwner, PullPosition, Woken};
 use crate::oneshot::oneshot;
+use crate::replica_deletions::ReplicaDeletions;
 use crate::replica_set::Quorum;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
@@ -105,7 +106,8 @@ fn start(
         return refuse(&RequestError::LimitedPull(exceeded));
     }
     let is_long = !may_block && is_long(broker, &pull);
-    if broker.slave().has_old_queues() {
+    if broker.slave().has_old_queues() || ReplicaDeletions(broker).lacks_deletion_of(&header.topic)
+    {
         return nothing_yet(broker, &pull, OLD_QUEUES_MS, now);
     }
     let found = match may_block {

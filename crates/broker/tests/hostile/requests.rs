@@ -222,6 +222,7 @@ fn start(disk: &SimDisk) -> (Arc<Broker>, Arc<Store>) {
     let options = BrokerOptions {
         replica_set: skua_broker::ReplicaSetRules::of(&settings),
         takes_files: false,
+        founds_group: false,
         succession: skua_broker::Succession::Clean,
         settings: Arc::new(settings),
         store: store.clone(),

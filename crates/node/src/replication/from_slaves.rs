@@ -12,8 +12,7 @@
 //! would get those messages any more. The master takes no requests until an operator decides: either
 //! the slave becomes the master, which is quick, or this store is filled from the slave, which may
 //! take long. The master learns of such a slave from the name servers, which also remember a slave
-//! that is away (`had_slaves.rs`). If none answers, the master waits for
-//! [`KNOCK`], because a running slave still knows the master's address.
+//! that is away (`had_slaves.rs`). So an empty master serves only after a name server has answered.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,15 +20,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
-use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use skua_broker::{MasterAddresses, SlaveView};
 use skua_config::Settings;
 use skua_protocol::body::ClusterInfo;
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::GetBrokerClusterInfo;
-use skua_protocol::{PhysicalOffset, ReplicaSetId, json};
+use skua_protocol::{Command, PhysicalOffset, ReplicaSetId, ResponseCode, json};
 use skua_store::Store;
 use tokio::sync::watch;
 
@@ -49,9 +48,6 @@ const WAIT: Duration = Duration::from_secs(5);
 /// How long a master with a log waits for name servers, which know the slaves. Without name servers
 /// no new client finds this broker anyway.
 const WAIT_FOR_NAMESRVS: Duration = Duration::from_secs(30);
-/// How long an empty master without name servers waits for a connection of a slave. A slave of Skua
-/// tries every second.
-const KNOCK: Duration = Duration::from_millis(1200);
 /// The pause between two attempts to find slaves.
 const LOOK: Duration = Duration::from_millis(100);
 /// The time limit of one answer, in milliseconds.
@@ -126,7 +122,9 @@ impl Slaves {
         }
         if store.appended() == store.min_physical_offset() {
             let (addrs, has_lost) = tokio::join!(self.addresses(), self.has_lost_store(root));
-            let Some(addrs) = addrs else { return Some(MissingLog::Unknown) };
+            let Some((addrs, has_lost)) = addrs.zip(has_lost) else {
+                return Some(MissingLog::Unknown);
+            };
             return (!addrs.is_empty() || has_lost).then_some(MissingLog::Everything);
         }
         noted?;
@@ -149,19 +147,23 @@ impl Slaves {
         Some(slaves.map(|(_, addr)| addr).collect())
     }
 
-    /// Whether this store is new, although a master in its place has had a slave.
-    async fn has_lost_store(&self, root: &Path) -> bool {
-        !self.runtime.disk().exists(&root.join(crate::replica_set::FILE))
-            && self.had_slaves.is_recorded().await
+    /// Whether this store is new, although a master in its place has had a slave. `None` if no name
+    /// server answers.
+    async fn has_lost_store(&self, root: &Path) -> Option<bool> {
+        if self.runtime.disk().exists(&root.join(crate::replica_set::FILE)) {
+            return Some(false);
+        }
+        self.had_slaves.is_recorded().await
     }
 
     /// The ids and addresses of all other brokers of this name. `None` if no name server answers.
     pub async fn other_brokers(&self) -> Option<Vec<(i64, String)>> {
         let ask = |namesrv: String| async move {
-            let asked = GetBrokerClusterInfo {};
-            let ((), body) =
-                self.client.request_with_body(&namesrv, &asked, "", CALL_MS).await.ok()?;
-            json::from_trusted::<ClusterInfo>(&body).ok()
+            let asked = Command::request(&GetBrokerClusterInfo {});
+            let answer = self.client.call(&namesrv, asked, CALL_MS).await.ok()?;
+            // A name server that refuses the question will never name a slave.
+            let is_busy = answer.code == ResponseCode::SystemBusy as i32;
+            (!is_busy).then(|| json::from_trusted::<ClusterInfo>(&answer.body).unwrap_or_default())
         };
         let mut asking: FuturesUnordered<_> = self.namesrvs.now().into_iter().map(ask).collect();
         let mut told = Vec::new();
@@ -190,21 +192,11 @@ impl Slaves {
 pub(super) async fn run(
     shared: Arc<Shared>,
     slaves: Slaves,
-    mut lacks: MissingLog,
+    lacks: MissingLog,
     serves: Arc<watch::Sender<bool>>,
 ) {
     let runtime = &shared.runtime;
     let broker = shared.broker.clone();
-    if lacks == MissingLog::Unknown
-        && runtime.timeout(KNOCK, shared.connected.notified()).await.is_ok()
-    {
-        tracing::warn!(
-            "the store of this master is empty, but something has connected to haListenPort. This \
-             broker takes no requests until a name server answers, because that may be a slave with \
-             messages"
-        );
-        lacks = MissingLog::Everything;
-    }
     let before = shared.store.appended();
     let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
     let must = runtime.disk().exists(&root.join(FILLING));
@@ -253,10 +245,13 @@ struct LogCompletion {
 impl LogCompletion {
     async fn take_all(&mut self) {
         let runtime = &self.shared.runtime.clone();
+        if self.lacks == MissingLog::Unknown {
+            let Some(lacks) = self.wait_for_name_server().await else { return };
+            self.lacks = lacks;
+        }
         let (part, needed, mut limit) = match self.lacks {
             MissingLog::End { slaves } => ("the end", slaves, WAIT_FOR_NAMESRVS),
-            MissingLog::Everything => ("everything", 1, Duration::MAX),
-            MissingLog::Unknown => return,
+            MissingLog::Everything | MissingLog::Unknown => ("everything", 1, Duration::MAX),
         };
         tracing::info!(part, "this master asks its slaves for what its log may lack");
         let mut began = runtime.instant();
@@ -299,7 +294,7 @@ impl LogCompletion {
             let is_done = self.asked.len() >= needed;
             let is_late = runtime.elapsed(began) > limit;
             if self.lacks == MissingLog::Everything && !self.must && !is_done {
-                has_lost = self.slaves.has_lost_store(&self.root).await;
+                has_lost = self.slaves.has_lost_store(&self.root).await != Some(false);
                 if has_lost && is_late && warned.is_none_or(|at| runtime.elapsed(at) > SAY) {
                     warned = Some(runtime.instant());
                     self.wait_for_slave();
@@ -315,6 +310,30 @@ impl LogCompletion {
                 return;
             }
             runtime.sleep(LOOK).await;
+        }
+    }
+
+    /// Waits until a name server says whether this empty master may lack messages.
+    async fn wait_for_name_server(&self) -> Option<MissingLog> {
+        let Shared { runtime, store, connected, .. } = &*self.shared;
+        let mut said: Option<Instant> = None;
+        loop {
+            if said.is_none_or(|said| runtime.elapsed(said) > SAY) {
+                said = Some(runtime.instant());
+                tracing::warn!(
+                    namesrvAddr = self.slaves.namesrvs.now().join(";"),
+                    "the store of this master is empty, and no name server answers. This broker takes \
+                     no requests until one does, because the name servers know whether a slave has \
+                     its messages. Start a name server, or correct namesrvAddr"
+                );
+            }
+            runtime.sleep(LOOK).await;
+            let lacks = self.slaves.look(store, &self.root).await;
+            if lacks != Some(MissingLog::Unknown) {
+                // A name server that has lost its disk may not know a slave that has connected here.
+                let may_have_slave = connected.notified().now_or_never();
+                return lacks.or(may_have_slave.map(|()| MissingLog::Everything));
+            }
         }
     }
 
@@ -342,7 +361,7 @@ impl LogCompletion {
             "the store of this master is empty, but the name servers know that it had a slave. This \
              broker takes no requests until that slave answers, because it may have messages. Start \
              the slave. If it is gone for good, run `{}`",
-            self.slaves.had_slaves.how_to_remove()
+            self.slaves.had_slaves.entry.how_to_remove()
         ));
     }
 

@@ -372,7 +372,7 @@ fn a_new_broker_that_was_started_as_a_master_by_mistake_can_be_a_slave() {
     let lab = Lab::new(5);
     let ours = lab.pair(OURS);
     ours[1].set_keys(&MASTER);
-    ours[1].start();
+    ours[1..].iter().for_each(Machine::start);
     lab.until("it serves", || is_master(&ours[1]));
     lab.stop(&ours[1]);
     ours[1].set_keys(&SLAVE);

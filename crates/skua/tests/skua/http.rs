@@ -11,10 +11,14 @@ use crate::common::{Server, ports, skua};
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn broker(dir: &Path, conf: &str) -> Server {
-    let file = dir.join("broker.conf");
+    start("broker", dir, conf)
+}
+
+fn start(role: &str, dir: &Path, conf: &str) -> Server {
+    let file = dir.join(format!("{role}.conf"));
     std::fs::write(&file, conf).expect("the folder is there");
     let mut command = skua();
-    command.arg("broker").arg("-c").arg(file).stdout(Stdio::null()).stderr(Stdio::null());
+    command.arg(role).arg("-c").arg(file).stdout(Stdio::null()).stderr(Stdio::null());
     Server(command.spawn().expect("the binary runs"))
 }
 
@@ -60,10 +64,15 @@ fn a_broker_reports_health_readiness_and_metrics() {
     assert_eq!(status, 200, "{body}");
     assert!(body.contains("\"status\":\"degraded\"") && body.contains(&reason), "{body}");
 
-    // An empty master without name servers first waits for a slave.
-    let (status, page) = until("the master", || {
-        get(http, "/metrics").filter(|(_, page)| page.contains("rocketmq_pop_revive_lag{"))
-    });
+    let (_, page) = get(http, "/metrics").expect("it lives");
+    assert!(page.contains("\nskua_name_servers{registered=\"false\"} 1.0\n"), "{page}");
+
+    // An empty master serves only after a name server has answered.
+    let kv = dir.path().join("kv.json");
+    let conf = format!("listenPort={namesrv}\nhttpPort=-1\nkvConfigPath={}\n", kv.display());
+    let _namesrv = start("namesrv", dir.path(), &conf);
+    until("readiness", || get(http, "/ready").filter(|(status, _)| *status == 200));
+    let (status, page) = get(http, "/metrics").expect("it lives");
     assert_eq!(status, 200);
     let node = "cluster=\"DefaultCluster\",node_type=\"broker\",node_id=\"a\"";
     for line in [
@@ -76,7 +85,7 @@ fn a_broker_reports_health_readiness_and_metrics() {
             "rocketmq_storage_size{{{node},storage_type=\"local\",storage_medium=\"disk\"}} 0.0"
         ),
         format!("skua_storage_failed{{{node}}} 0.0"),
-        "skua_name_servers{registered=\"false\"} 1.0".to_owned(),
+        "skua_name_servers{registered=\"true\"} 1.0".to_owned(),
         "# TYPE process_resident_memory_bytes gauge".to_owned(),
         "# EOF".to_owned(),
     ] {

@@ -1,7 +1,7 @@
 //! Masters that have lost the end of their log in a power cut, or their whole store, while a slave
 //! still has it. Also slaves that have more than their master.
 
-use skua_protocol::RequestCode::{GetEndedQueues, HandOver};
+use skua_protocol::RequestCode::{GetEndedQueues, GetKvConfig, HandOver};
 use skua_protocol::ResponseCode::{ServiceNotAvailable, SlaveNotAvailable, Success};
 use skua_sim::scenario::{Files, Scenario, Server, request, scenario};
 
@@ -151,6 +151,50 @@ fn an_empty_master_waits_for_the_slave_that_the_name_servers_remember() {
             }
         });
     }
+}
+
+#[test]
+fn an_empty_master_serves_only_after_a_name_server_has_answered() {
+    for had_slave in [false, true] {
+        scenario(|sim| {
+            let [master, slave] = written_twice(sim);
+            // In this time the slave flushes its log.
+            sim.sleep(2000);
+            let name_server = sim.first_name_server();
+            slave.cut_power();
+            if !had_slave {
+                super::forget_slaves(sim);
+            }
+            [&master, &name_server].into_iter().for_each(Server::cut_power);
+            master.remove("/store");
+            master.launch();
+            sim.sleep(60_000);
+            assert_eq!(master.send(TOPIC), ServiceNotAvailable);
+            assert!(master.logged("Start a name server, or correct namesrvAddr") > 0);
+            name_server.launch();
+            if had_slave {
+                master.wait_logged("Start the slave");
+                assert_eq!(master.send(TOPIC), ServiceNotAvailable);
+            } else {
+                sim.within(2000, "the master in the routes", || {
+                    name_server.id_of(&master) == Some(0)
+                });
+            }
+        });
+    }
+}
+
+#[test]
+fn an_empty_master_waits_if_only_its_question_for_a_slave_gets_no_answer() {
+    scenario(|sim| {
+        let [master, slave] = written_twice(sim);
+        [&slave, &master].into_iter().for_each(Server::kill);
+        master.remove("/store");
+        sim.drop_requests(&master, GetKvConfig);
+        master.launch();
+        sim.sleep(10_000);
+        assert_eq!(master.send(TOPIC), ServiceNotAvailable);
+    });
 }
 
 /// The master must also get topics that were created after the copy.

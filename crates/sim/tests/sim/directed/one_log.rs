@@ -52,6 +52,8 @@ fn assert_unlocked_tables(sim: &Scenario, leader: &Server) {
 fn make_leader(sim: &Scenario, group: &RaftGroup, member: &Server) {
     let end = log_end(&group.leader());
     sim.until("the whole log", || log_end(member) >= end);
+    // A member that was filled again refuses the lead until it may vote.
+    sim.until("a member that votes", || member.raft_status()["suspect"] == false);
     group.change("transfer", member);
     sim.until("the new leader", || group.leader() == *member);
 }
@@ -176,6 +178,46 @@ fn the_files_count_if_the_store_has_run_without_its_group() {
             assert!(broker.has_topic("before") && broker.has_topic("meanwhile"));
         }
     });
+}
+
+/// The log of a RocketMQ store has no tables, and the other members copy only the log.
+#[test]
+fn a_new_group_has_the_tables_of_its_first_store_although_that_member_dies_at_once() {
+    for lives_ms in 0..3 {
+        scenario(|sim| {
+            let group = sim.raft_group(3, "");
+            let first = &group.members[0];
+            for member in &group.members {
+                member.kill();
+                member.remove("/store");
+            }
+            first.set("enableDLegerCommitLog=false");
+            first.start();
+            first.send_many(TOPIC, 9, 10);
+            first.create_group("before");
+            first.commit("before", TOPIC, 7);
+            first.stop();
+            for path in
+                ["/store/config/subscriptionGroup.json", "/store/config/consumerOffset.json"]
+            {
+                first.write(path, first.read_text(path).replace("before", "edited"));
+            }
+            first.write("/store/config/useFiles", "");
+            first.set("enableDLegerCommitLog=true");
+            group.members.iter().for_each(Server::launch);
+            while group.others(first).iter().all(|member| member.log().is_empty()) {
+                sim.sleep(1);
+            }
+            sim.sleep(lives_ms);
+            first.kill();
+            sim.sleep(5000);
+            first.launch();
+            let leader = group.leader();
+            assert!(leader.has_group("edited") && leader.has_topic(TOPIC));
+            assert_eq!(leader.committed("edited", TOPIC), Some(7));
+            assert_eq!(leader.consume(TOPIC, 0).len(), 9);
+        });
+    }
 }
 
 #[test]

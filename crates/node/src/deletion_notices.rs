@@ -1,0 +1,94 @@
+//! Tells replicas of deleted topics through the name servers.
+//!
+//! A replica without a link to its master still serves consumers. If it lacks the deletion of a
+//! topic, it gives them offsets of the old topic, and they skip messages of a new one with that name.
+//! So the master records its [`RecentDeletions`] at the name servers, and the other brokers read them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use skua_broker::{Broker, RecentDeletions, ReplicaDeletions};
+use skua_store::Store;
+
+use crate::name_server_entry::NameServerEntry;
+use crate::name_servers::NameServers;
+use crate::runtime::{Client, Runtime};
+
+/// How often a broker that is not the master asks for deletions.
+const PERIOD: Duration = Duration::from_millis(500);
+/// How long a master waits for its group to confirm that it still leads.
+const CONFIRM: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub struct DeletionNotices {
+    runtime: Runtime,
+    broker: Arc<Broker>,
+    store: Arc<Store>,
+    entry: NameServerEntry,
+}
+
+impl DeletionNotices {
+    pub fn new(
+        runtime: Runtime,
+        broker: Arc<Broker>,
+        store: Arc<Store>,
+        client: Client,
+        namesrvs: NameServers,
+    ) -> Self {
+        let settings = broker.current_settings();
+        let entry = NameServerEntry::new("deletedTopics", client, namesrvs, &settings.broker);
+        Self { runtime, broker, store, entry }
+    }
+
+    /// Records the master's deletions at one name server. Each registration does this after a deletion,
+    /// so the name server has the deletion before the creation of a new topic is answered.
+    pub async fn announce(&self, namesrv: &str, mut own: RecentDeletions) {
+        let deletions = ReplicaDeletions(&self.broker);
+        let Some(old) = self.entry.value_at(namesrv).await else { return };
+        // A refilled broker does not know the oldest deletions, so those stay. All others that it lacks
+        // were lost with an earlier master, or belong to another installation.
+        own.merge(old.as_deref().unwrap_or_default(), self.store.min_physical_offset().0);
+        let new = own.encode();
+        if new == old.unwrap_or_else(|| RecentDeletions::default().encode()) {
+            return;
+        }
+        // A master that was replaced must not remove the deletions of its successor.
+        if self.runtime.timeout(CONFIRM, deletions.confirm_lead()).await.unwrap_or(false) {
+            self.entry.put(namesrv, &new).await;
+        }
+    }
+
+    /// Reads what the master has announced.
+    pub async fn ask(&self) {
+        let deletions = ReplicaDeletions(&self.broker);
+        let mut announced = RecentDeletions::default();
+        if !deletions.leads() {
+            let values = self.entry.read().await.values;
+            values.iter().for_each(|value| announced.merge(value, u64::MAX));
+        }
+        deletions.note_announced(announced);
+    }
+
+    /// Asks again and again. Never ends.
+    pub async fn keep_asking(self) {
+        let (mut last, mut logged) = (None, None);
+        loop {
+            self.runtime.sleep(PERIOD).await;
+            self.ask().await;
+            let missed = ReplicaDeletions(&self.broker).missed();
+            // A healthy replica can hear of a deletion a moment before its record arrives.
+            if std::mem::replace(&mut last, missed.clone()) != missed || missed == logged {
+                continue;
+            }
+            logged = missed;
+            let Some(topics) = &logged else { continue };
+            tracing::warn!(
+                topics,
+                "the master has deleted these topics, but this broker has not copied that yet. So it \
+                 does not serve their consumers. If that master is gone for good, make another broker \
+                 the master. Or run `{}` and restart this broker",
+                self.entry.how_to_remove()
+            );
+        }
+    }
+}

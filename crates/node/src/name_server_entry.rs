@@ -1,0 +1,105 @@
+//! An entry in the key-value configuration of the name servers.
+//!
+//! Brokers of one replica set keep a fact there if they need it while they cannot reach each other.
+//! Name servers save these entries on their disks. RocketMQ's name servers do that, too.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::join_all;
+use skua_config::BrokerConfig;
+use skua_protocol::names::SKUA_NAMESPACE;
+use skua_protocol::request::{GetKvConfig, PutKvConfig};
+use skua_protocol::sync::lock;
+use skua_protocol::{Command, ResponseCode};
+
+use crate::name_servers::NameServers;
+use crate::runtime::Client;
+
+/// The time limit of one answer, in milliseconds.
+const CALL_MS: u64 = 1_000;
+
+/// What the name servers say.
+pub struct Found {
+    /// The values of those that have the entry. For a silent name server, its last answer counts.
+    pub values: Vec<String>,
+    /// There are name servers, and none has answered this time.
+    pub is_silent: bool,
+}
+
+/// All clones share what the name servers have answered.
+#[derive(Clone)]
+pub struct NameServerEntry {
+    client: Client,
+    namesrvs: NameServers,
+    key: String,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The name servers whose last answer had the entry, with its value.
+    values: BTreeMap<String, String>,
+    has_warned: bool,
+}
+
+impl NameServerEntry {
+    /// The entry `KIND/CLUSTER/BROKER_NAME`.
+    pub fn new(kind: &str, client: Client, namesrvs: NameServers, names: &BrokerConfig) -> Self {
+        let key = format!("{kind}/{}/{}", names.broker_cluster_name, names.broker_name);
+        Self { client, namesrvs, key, state: Arc::default() }
+    }
+
+    /// Asks all name servers.
+    pub async fn read(&self) -> Found {
+        let namesrvs = self.namesrvs.now();
+        let answers = join_all(namesrvs.iter().map(|namesrv| self.value_at(namesrv))).await;
+        let is_silent = self.namesrvs.is_configured() && answers.iter().all(Option::is_none);
+        let values = &mut lock(&self.state).values;
+        let known = |(namesrv, answer): (String, Option<Option<String>>)| {
+            let value = answer.unwrap_or_else(|| values.remove(&namesrv))?;
+            Some((namesrv, value))
+        };
+        *values = namesrvs.into_iter().zip(answers).filter_map(known).collect();
+        Found { values: values.values().cloned().collect(), is_silent }
+    }
+
+    /// The value at one name server. The outer `None` means that it is silent or busy.
+    pub async fn value_at(&self, namesrv: &str) -> Option<Option<String>> {
+        let asked = GetKvConfig { namespace: SKUA_NAMESPACE.into(), key: self.key.as_str().into() };
+        let answer = self.client.call(namesrv, Command::request(&asked), CALL_MS).await.ok()?;
+        let is_busy = answer.code == ResponseCode::SystemBusy as i32;
+        (!is_busy).then(|| answer.fields.get("value").map(str::to_owned))
+    }
+
+    /// Saves the value at one name server. Only the first failure is logged.
+    pub async fn put(&self, namesrv: &str, value: &str) {
+        let (namespace, key) = (SKUA_NAMESPACE.into(), self.key.as_str().into());
+        let put = PutKvConfig { namespace, key, value: value.into() };
+        if let Err(error) = self.client.request(namesrv, &put, CALL_MS).await
+            && !std::mem::replace(&mut lock(&self.state).has_warned, true)
+        {
+            tracing::warn!(
+                %error,
+                key = self.key,
+                "a name server has not saved an entry of this master; check its kvConfigPath"
+            );
+        }
+    }
+
+    /// Saves the value at each name server that has another one.
+    pub async fn put_everywhere(&self, value: &str) {
+        let put = |namesrv: String| async move {
+            if self.value_at(&namesrv).await.is_some_and(|old| old.as_deref() != Some(value)) {
+                self.put(&namesrv, value).await;
+            }
+        };
+        join_all(self.namesrvs.now().into_iter().map(put)).await;
+    }
+
+    /// The command that removes the entry.
+    pub fn how_to_remove(&self) -> String {
+        let namesrvs = self.namesrvs.now().join(";");
+        format!("mqadmin deleteKvConfig -n '{namesrvs}' -s {SKUA_NAMESPACE} -k {}", self.key)
+    }
+}
