@@ -85,7 +85,8 @@ impl RecentDeletions {
             self.topics.iter().filter(|(topic, position)| own.get(*topic) == Some(position));
         let end = shared.map(|(_, position)| position + 1).fold(known_before, u64::max);
         self.topics.retain(|topic, position| *position >= end && own.get(topic) < Some(position));
-        if self.others < end {
+        // A broker can lack all named deletions, and still have the others.
+        if self.others < end || self.others > 0 && own.values().any(|own| *own == self.others) {
             self.others = 0;
         }
     }
@@ -202,6 +203,9 @@ mod tests {
     fn old_deletions_lose_their_names_and_count_for_every_topic() {
         assert!(deleted(10_000).encode().len() < 2000);
         assert_eq!(missed(100, &[("topic99", 990)], 0).as_deref(), Some("topic100"));
+        assert!(
+            missed(100, &[("topic36", 360)], 0).is_some_and(|names| names.starts_with("topic"))
+        );
         assert!(missed(100, &[("topic7", 70)], 0).is_some_and(|names| names.starts_with("all")));
     }
 
