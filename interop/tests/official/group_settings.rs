@@ -212,7 +212,6 @@ fn a_group_s_retry_max_times_decides_when_a_message_is_dead() {
 
         // Clients that cannot send a message back to the broker send a copy with a counter.
         let send = |times: &str, own_limit: Option<&str>| {
-            let before = back.end("DLQ");
             let mut fields = json!({
                 "a": "interop", "b": format!("%RETRY%{group}"), "c": "TBW102", "d": "1", "e": "0",
                 "f": "0", "g": "1700000000000", "h": "0", "i": "", "j": times, "k": "false",
@@ -223,7 +222,15 @@ fn a_group_s_retry_max_times_decides_when_a_message_is_dead() {
             }
             let (header, _) = wire::call(&broker, 310, fields, b"again").expect("an answer");
             assert_eq!(header["code"], 0, "{header}");
-            back.end("DLQ") > before
+            // The queues get the message after the answer, so the record itself is read (code 33).
+            let id = header["extFields"]["msgId"].as_str().expect("an id");
+            let offset = i64::from_str_radix(&id[id.len() - 16..], 16).expect("hexadecimal");
+            let record = wait_until("the stored message", LIMIT, || {
+                let fields = json!({ "offset": offset.to_string() });
+                let (header, body) = wire::call(&broker, 33, fields, b"")?;
+                (header["code"] == 0).then_some(body)
+            });
+            String::from_utf8_lossy(&record).contains("%DLQ%")
         };
         assert!(!send("3", None));
         assert!(send("4", None));

@@ -63,11 +63,20 @@ fn a_cluster_moves_from_java_to_skua_one_broker_at_a_time() {
         });
     };
     wait_sent(&driver, "to Java");
-    for (master, slave) in masters.iter_mut().zip(&mut slaves) {
+    for ((master, slave), name) in masters.iter_mut().zip(&mut slaves).zip(names) {
         slave.stop();
         slave.start_again(Kind::Skua);
         wait_followed(master);
         wait_sent(&driver, "to a Java master with a Skua slave");
+        // A Java broker that stops can leave a running send without an answer. Code 205 is
+        // `mqadmin wipeWritePerm`.
+        let wiped = wire::call(&namesrv.addr, 205, json!({ "brokerName": name }), &[]);
+        assert_eq!(wiped.expect("an answer").0["code"], 0);
+        wait_until("the last send to the Java master", LIMIT, || {
+            let before = stored(master)?;
+            wait_sent(&driver, "to any master");
+            (stored(master)? == before).then_some(())
+        });
         master.stop();
         wait_sent(&driver, "to the other master");
         master.start_again(Kind::Skua);
