@@ -19,7 +19,7 @@ use crate::runtime::Client;
 /// The time limit of one answer, in milliseconds.
 const CALL_MS: u64 = 1_000;
 
-/// What the name servers say.
+/// The answers of all name servers for one entry.
 pub struct Found {
     /// The values of those that have the entry. For a silent name server, its last answer counts.
     pub values: Vec<String>,
