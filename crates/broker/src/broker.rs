@@ -44,7 +44,6 @@ use crate::client::{Consumers, Producers, PulledSubscriptions};
 use crate::clock::Clock;
 use crate::cold_data::ColdData;
 use crate::delay::{self as delay_levels, DelayLevels, SaveRules};
-use crate::deleted_topics::{self, DeletedTopics};
 use crate::escaped::Escaped;
 use crate::filters::Filters;
 use crate::identity::Identity;
@@ -89,7 +88,6 @@ pub struct Broker {
     acting: acting::Acting,
     pub(crate) escaped: Arc<Escaped>,
     pub(crate) system_topics: SystemTopics,
-    pub(crate) deleted_topics: DeletedTopics,
     pub(crate) deletions: deletion::StartedDeletions,
     pub(crate) filters: Arc<Filters>,
     pub(crate) cold_data: Mutex<ColdData>,
@@ -137,7 +135,7 @@ impl Broker {
         let trace_topic = broker.trace_topic_enable.then_some(broker.msg_trace_topic_name.as_str());
         let users = Users::open(file(users::FILE).private(), &settings.auth, Seal::of(&settings))?;
         users.add_configured(&settings.auth)?;
-        let tables = Tables::open(&settings, trace_topic, users, file, now)?;
+        let tables = Tables::open(&settings, trace_topic, users, file, store.appended(), now)?;
         if takes_files {
             tables.take_files(&store);
         }
@@ -180,7 +178,6 @@ impl Broker {
             unique_counter: AtomicU16::new(0),
         };
         let expire_after_ms = broker.channel_expired_timeout;
-        let deleted_topics = DeletedTopics::open(file(deleted_topics::FILE), store.appended())?;
         let transactions = Transactions::new();
         let is_complete = !broker.enable_slave_acting_master || broker.skip_pre_online;
         let escaped = Arc::new(Escaped::open(store.config_files(), is_complete, now));
@@ -212,7 +209,6 @@ impl Broker {
             controlled: ControlledState::default(),
             acting: acting::Acting::default(),
             escaped,
-            deleted_topics,
             deletions: deletion::StartedDeletions::default(),
             tables,
             filters,

@@ -167,7 +167,13 @@ impl DeletedTopics {
             self.missed.store(Arc::new(missed));
             deletions.retain(|_, end| *end > log_begin.0);
         }
-        self.file.save(|| json::to_vec(&*lock(&self.deletions)))
+        self.file.note_change();
+        self.export()
+    }
+
+    /// See [`ConfigFile::export`].
+    pub fn export(&self) -> Result<(), SaveError> {
+        self.file.export(|| json::to_vec(&*lock(&self.deletions)))
     }
 }
 

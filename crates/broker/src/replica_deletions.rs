@@ -28,7 +28,7 @@ impl ReplicaDeletions<'_> {
 
     /// The deletions in this broker's log. `None` unless this broker is the master.
     pub fn to_announce(&self) -> Option<RecentDeletions> {
-        self.0.is_master().then(|| self.0.deleted_topics.recent_from(self.founded()))
+        self.0.is_master().then(|| self.0.tables.deleted_topics.recent_from(self.founded()))
     }
 
     /// The log before this physical offset was written by another server, and may have no tables.
@@ -38,22 +38,23 @@ impl ReplicaDeletions<'_> {
 
     /// Notes what the master has announced.
     pub fn note_announced(&self, announced: RecentDeletions) {
-        let known_before = match self.0.slave().follows_java() {
+        let known_before = if self.0.slave().follows_java() {
             // RocketMQ announces nothing, so the deletions are from an earlier master.
-            true => u64::MAX,
-            false => self.founded().max(self.0.store.min_physical_offset().0),
+            u64::MAX
+        } else {
+            self.founded().max(self.0.store.min_physical_offset().0)
         };
-        self.0.deleted_topics.note_announced(announced, known_before);
+        self.0.tables.deleted_topics.note_announced(announced, known_before);
     }
 
     /// The topics whose announced deletion this broker lacks, as a text for operators.
     pub fn missed(&self) -> Option<String> {
-        self.0.deleted_topics.missed_names()
+        self.0.tables.deleted_topics.missed_names()
     }
 
     /// Whether the master has deleted the topic in a record that this broker does not have.
     #[inline]
     pub(crate) fn lacks_deletion_of(&self, topic: &str) -> bool {
-        !self.leads() && self.0.deleted_topics.is_missed(topic)
+        !self.leads() && self.0.tables.deleted_topics.is_missed(topic)
     }
 }

@@ -20,6 +20,7 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::Store;
 
 use crate::consumer_offsets::{self, ConsumerOffsets};
+use crate::deleted_topics::{self, DeletedTopics};
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::group_queue::GroupQueue;
 use crate::group_table::GroupTable;
@@ -79,6 +80,7 @@ pub struct Tables {
     pub users: Users,
     pub progress: Progress,
     pub pause: Pause,
+    pub(crate) deleted_topics: DeletedTopics,
     pub log: Mutex<TableLog>,
     /// The epoch in which this broker became master; 0 if it is not master.
     pub mastered: AtomicU64,
@@ -116,6 +118,7 @@ impl Tables {
         trace_topic: Option<&str>,
         users: Users,
         file: impl Fn(&'static str) -> ConfigFile,
+        log_end: PhysicalOffset,
         now: Millis,
     ) -> Result<Self, LoadError> {
         let (broker, stored) = (&settings.broker, &settings.store);
@@ -161,6 +164,7 @@ impl Tables {
             users,
             progress: Progress::default(),
             pause: Pause::default(),
+            deleted_topics: DeletedTopics::open(file(deleted_topics::FILE), log_end)?,
             log: Mutex::new(TableLog::from(saved.next)),
             mastered: AtomicU64::new(0),
             followed: AtomicU64::new(0),
@@ -328,6 +332,7 @@ impl Tables {
         }
         self.orders.save()?;
         self.export_definitions()?;
+        self.deleted_topics.export()?;
         self.note_files_taken(store)?;
         self.save_position(next)
     }

@@ -24,7 +24,7 @@ use super::scheduler::{GATHER_MS, Scheduler};
 use crate::clock::{Clock, earlier};
 use crate::consumer_offsets::LocalCommit;
 use crate::delay::DelayLevels;
-use crate::deleted_topics::{DeletedTopics, Deletions};
+use crate::deleted_topics::Deletions;
 use crate::files::SaveError;
 use crate::group_queue::GroupQueue;
 use crate::identity::Identity;
@@ -96,7 +96,6 @@ impl From<Unconfirmed> for NotLogged {
 pub(crate) struct Agreement<'a> {
     pub(super) tables: &'a Tables,
     pub(super) store: &'a Store,
-    pub(super) deleted_topics: &'a DeletedTopics,
     pub(super) delay: &'a DelayLevels,
     pub(super) identity: &'a Identity,
     pub(super) role: &'a RoleState,
@@ -246,7 +245,7 @@ impl Agreement<'_> {
                     let deleted: Deletions = deleted.map(|(topic, _)| (topic, end)).collect();
                     if !deleted.is_empty() {
                         // The name servers pass deletions on to replicas that are away.
-                        self.deleted_topics.note_logged(&deleted);
+                        self.tables.deleted_topics.note_logged(&deleted);
                         drop(self.scheduler.register_topics());
                     }
                     log.deletes(change.at, deleted);
@@ -453,8 +452,12 @@ impl Agreement<'_> {
     }
 
     /// Applies all records that can be read. Tables that may differ from the log are then restored,
-    /// unless there are fewer than `least` records, because the files would be newer.
+    /// unless there are fewer than `least` records, because the files would be newer. A leader reads
+    /// nothing before it has given up, because its handover may still fail.
     fn follow_tables(&self, log: &mut TableLog, least: u64) {
+        if log.is_leader() {
+            return;
+        }
         let min = self.store.min_offset(TABLES_TOPIC, QUEUE).map_or(0, |min| min.0);
         let max = records_in(self.store);
         if log.bound(min, max) {
@@ -583,9 +586,10 @@ impl Agreement<'_> {
     /// Saves deletions that the group has agreed on, so that rebuilt queues lack their messages.
     fn keep_deletions(&self, agreed: Deletions) {
         if !agreed.is_empty()
-            && let Err(error) = self.deleted_topics.add(agreed, self.store.min_physical_offset())
+            && let Err(error) =
+                self.tables.deleted_topics.add(agreed, self.store.min_physical_offset())
         {
-            tracing::error!(%error, "deletions of topics are not saved");
+            tracing::error!(%error, "deletions of topics are not saved yet");
         }
     }
 
@@ -601,7 +605,7 @@ impl Agreement<'_> {
             has_new_topics = true;
             let end = PhysicalOffset(message.physical_offset as u64);
             let logged = deleted.iter().map(|topic| (topic.clone(), end.0)).collect();
-            self.deleted_topics.note_logged(&logged);
+            self.tables.deleted_topics.note_logged(&logged);
             self.keep_deletions(logged);
             for topic in deleted {
                 // Otherwise this member would deliver the old messages if it led after the topic
@@ -638,6 +642,7 @@ impl Agreement<'_> {
         let epoch = self.epoch();
         self.tables.follows_java.store(false, Ordering::SeqCst);
         self.tables.has_met_skua.store(true, Ordering::SeqCst);
+        lock(&self.tables.log).give_up();
         let is_from_log = self.follow_to_end();
         self.tables.trust_log_from(self.store.appended())?;
         let mut log = lock(&self.tables.log);

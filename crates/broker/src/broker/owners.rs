@@ -87,7 +87,6 @@ impl Broker {
         Agreement {
             tables: &self.tables,
             store: &self.store,
-            deleted_topics: &self.deleted_topics,
             delay: &self.delay,
             identity: &self.identity,
             role: &self.role,

@@ -115,6 +115,11 @@ impl TableLog {
         self.leads.is_some() && self.leads == epoch
     }
 
+    /// Whether this broker has led and has not given up. Its log may be closed for a handover.
+    pub fn is_leader(&self) -> bool {
+        self.leads.is_some()
+    }
+
     /// Applies the bounds of the queue. Returns true if records are gone that this broker has not
     /// read.
     pub fn bound(&mut self, min: u64, max: u64) -> bool {
@@ -207,6 +212,7 @@ impl TableLog {
 
     /// A follower has applied the records before `next`.
     pub fn took(&mut self, next: u64) {
+        assert!(!self.is_leader(), "a leader would skip the deletions in its own records");
         (self.next, self.kept) = (next, next);
     }
 

@@ -86,6 +86,12 @@ impl Server {
         self.sim.sleep(1);
     }
 
+    /// Sends SIGTERM.
+    pub fn begin_stop(&self) {
+        let machine = self.machine.clone();
+        self.sim.spawn(async move { machine.stop().await });
+    }
+
     pub fn kill(&self) {
         self.machine.crash(Crash::Process);
     }

@@ -96,6 +96,25 @@ fn old_messages_stay_away_from_a_follower_whose_disk_was_full() {
     assert_eq!(pulled(&follower), [""; 0]);
 }
 
+/// The next start does not read the record again.
+#[test]
+fn a_deletion_is_saved_later_if_the_disk_fails_at_first() {
+    let (leader, mut follower) = members();
+    let at = follower.store.appended();
+    create_again(&leader);
+    let bytes = leader.store.log_bytes(at, (leader.store.confirmed().0 - at.0) as usize);
+    follower.store.append_copy(at, &bytes.expect("its log")).expect("the disk has space");
+    agree(&follower.store);
+    follower.disk.set_faults(Faults { write_fails_in: Some(0), ..Faults::default() });
+    follower.run_after(1);
+    follower.disk.set_faults(Faults::default());
+    let saved = |member: &TestBroker| {
+        member.store.config_files().read(crate::deleted_topics::FILE).expect("the disk works")
+    };
+    assert_eq!(saved(&follower), None);
+    assert!(saved(&follower.restart()).is_some_and(|file| file.starts_with(br#"{"T":"#)));
+}
+
 #[test]
 fn messages_of_a_deleted_topic_stay_away_when_members_rebuild_their_queues() {
     use skua_store::Disk;

@@ -197,3 +197,24 @@ fn a_leader_that_was_frozen_does_not_remove_the_deletions_of_its_successor() {
         assert_hides_only_the_old_topic(&old);
     });
 }
+
+/// The master saves a deletion a moment after its answer. By then its log is closed.
+#[test]
+fn a_master_that_hands_over_just_after_a_deletion_serves_the_new_topic() {
+    scenario(|sim| {
+        let set = sim.controlled(2, "slaveReadEnable=true");
+        let old = set.wait_in_sync(2);
+        let new = set.brokers.iter().find(|it| **it != old).expect("a slave").clone();
+        fill(sim, &old, &new);
+        delete(sim, &old, TOPIC);
+        new.freeze(200, || old.begin_stop());
+        new.wait_send("probe");
+        new.create_topic(TOPIC, 1);
+        new.send_many(TOPIC, 30, 12);
+        old.wait_logged("stopped");
+        sim.sleep(1);
+        old.start();
+        sim.sleep(NOTICE_MS);
+        wait_new_messages(sim, &old);
+    });
+}
