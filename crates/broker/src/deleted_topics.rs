@@ -1,24 +1,26 @@
 //! Topics that were deleted, and where the log ended then.
 //!
 //! The log still has their messages. Without this table, a broker that rebuilds its queues would
-//! deliver these messages from a new topic of the same name. The table is filled from the log.
+//! deliver these messages from a new topic of the same name. The table is filled from the log,
+//! and its snapshots have it. The store reads the file before it can read the log.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
+use skua_protocol::body::DataVersion;
 use skua_protocol::sync::lock;
 use skua_protocol::{PhysicalOffset, json};
 use skua_store::is_lmq;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::table_change::FORMAT;
+use crate::table_change::{Change, FORMAT, Journal, LoggedTable, OFFSETS_MAX};
 
 /// Name of the file under `config/`.
 pub const FILE: &str = "deletedTopics.json";
 
-/// By topic, the end of the log at its last deletion.
+/// By topic, the physical offset of the record of its last deletion.
 pub type Deletions = BTreeMap<String, u64>;
 
 /// The most topics that [`RecentDeletions`] names. Each replica reads them twice a second.
@@ -103,8 +105,11 @@ impl RecentDeletions {
 
 pub(crate) struct DeletedTopics {
     file: ConfigFile,
+    /// The replicas may not have agreed on the newest ones yet.
     deletions: Mutex<Deletions>,
-    /// The newest deletions in this broker's log. The replicas may not have agreed on them yet.
+    /// The entries for a snapshot. Lock `deletions` first.
+    journal: Mutex<Journal>,
+    /// The newest of `deletions`.
     recent: Mutex<RecentDeletions>,
     /// The deletions that a master has announced, and that `deletions` lacks. Changed under its lock.
     missed: ArcSwap<RecentDeletions>,
@@ -125,7 +130,7 @@ impl DeletedTopics {
         let mut recent = RecentDeletions::default();
         deletions.iter().for_each(|(topic, end)| recent.set(topic, *end));
         let (deletions, recent) = (Mutex::new(deletions), Mutex::new(recent));
-        Ok(Self { file, deletions, recent, missed: ArcSwap::default() })
+        Ok(Self { file, deletions, journal: Mutex::default(), recent, missed: ArcSwap::default() })
     }
 
     /// The newest deletions at the physical offset `from` or later.
@@ -135,9 +140,28 @@ impl DeletedTopics {
         recent
     }
 
-    /// The log has got a record with these deletions.
-    pub fn note_logged(&self, logged: &Deletions) {
-        logged.iter().for_each(|(topic, position)| lock(&self.recent).set(topic, *position));
+    /// The deletions of `change` that this table does not have.
+    pub fn new_in<'a>(&self, change: &'a Change) -> Vec<(&'a str, u64)> {
+        let own = lock(&self.deletions);
+        let logged = change.deletions.iter().flat_map(|logged| &logged.entries);
+        let logged = logged.filter_map(|(topic, position)| Some((topic.as_str(), (*position)?)));
+        logged.filter(|(topic, position)| own.get(*topic) != Some(position)).collect()
+    }
+
+    /// The log has records with these deletions.
+    pub fn add(&self, new: &[(&str, u64)]) {
+        if new.is_empty() {
+            return;
+        }
+        let mut deletions = lock(&self.deletions);
+        for (topic, position) in new {
+            deletions.insert((*topic).to_owned(), *position);
+            lock(&self.recent).set(topic, *position);
+        }
+        let mut missed = RecentDeletions::clone(&self.missed.load());
+        missed.remove_known(&deletions, 0);
+        self.missed.store(Arc::new(missed));
+        self.file.note_change();
     }
 
     /// Notes the deletions of the master. Those before `known_before` count as known.
@@ -156,24 +180,49 @@ impl DeletedTopics {
         self.missed.load().position_of(topic) > 0
     }
 
-    /// Adds deletions and saves the table. Forgets those before `log_begin`, because the log has
-    /// none of their messages.
-    pub fn add(&self, new: Deletions, log_begin: PhysicalOffset) -> Result<(), SaveError> {
-        {
+    /// Saves the table if the file lacks a change. Forgets the deletions before `log_begin` then, because
+    /// the log has none of their messages.
+    pub fn export(&self, log_begin: PhysicalOffset) -> Result<(), SaveError> {
+        self.file.export(|| {
             let mut deletions = lock(&self.deletions);
-            deletions.extend(new);
-            let mut missed = RecentDeletions::clone(&self.missed.load());
-            missed.remove_known(&deletions, log_begin.0);
-            self.missed.store(Arc::new(missed));
-            deletions.retain(|_, end| *end > log_begin.0);
-        }
-        self.file.note_change();
-        self.export()
+            deletions.retain(|_, position| *position >= log_begin.0);
+            json::to_vec(&*deletions)
+        })
+    }
+}
+
+impl LoggedTable for DeletedTopics {
+    fn begin_journal(&self) {
+        lock(&self.journal).begin();
     }
 
-    /// See [`ConfigFile::export`].
-    pub fn export(&self) -> Result<(), SaveError> {
-        self.file.export(|| json::to_vec(&*lock(&self.deletions)))
+    fn entry_names(&self) -> Vec<String> {
+        lock(&self.deletions).keys().cloned().collect()
+    }
+
+    fn note_entry(&self, name: &str) {
+        lock(&self.journal).note(name);
+    }
+
+    fn has_changes(&self) -> bool {
+        !lock(&self.journal).is_empty()
+    }
+
+    fn take_changes(&self, change: &mut Change) {
+        let deletions = lock(&self.deletions);
+        let position = |topic: &str| deletions.get(topic).copied();
+        change.deletions = lock(&self.journal).take(DataVersion::default(), OFFSETS_MAX, position);
+    }
+
+    fn put_back(&self, change: &mut Change) {
+        lock(&self.journal).put_back(change.deletions.take());
+    }
+
+    /// Entries that the log lacks stay, because this broker's log may begin earlier than its master's.
+    fn apply_logged(&self, change: &mut Change) {
+        let Some(logged) = &change.deletions else { return };
+        lock(&self.journal).replaced_by(logged);
+        self.add(&self.new_in(change));
     }
 }
 
@@ -203,6 +252,17 @@ mod tests {
         );
         assert_eq!(missed(3, &[("topic2", 15)], 20).as_deref(), Some("topic2 topic3"));
         assert_eq!(missed(3, &[], 31), None);
+    }
+
+    #[test]
+    fn a_deletion_in_the_first_record_of_the_log_is_not_forgotten() {
+        let files = Arc::new(crate::files::tests::MemoryFiles::default());
+        let table = DeletedTopics::open(ConfigFile::new(files, FILE), PhysicalOffset(0));
+        let table = table.expect("there is no file");
+        table.add(&[("topic1", 10)]);
+        table.export(PhysicalOffset(10)).expect("saved");
+        table.note_announced(deleted(1), 10);
+        assert!(!table.is_missed("topic1"));
     }
 
     #[test]

@@ -75,9 +75,13 @@ pub struct Change {
     pub progress: Option<TableChanges<i64>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<TableChanges<u64>>,
-    /// Not in the record. Applying `topics` sets it to the topics that were deleted.
+    /// By topic, the physical offset of the record of its last deletion. Only snapshots have this on
+    /// the disk. See [`note_deletions`](Self::note_deletions).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deletions: Option<TableChanges<u64>>,
+    /// Not in the record. Applying `topics` sets it.
     #[serde(skip)]
-    pub deleted_topics: Option<Vec<String>>,
+    pub has_changed_topics: bool,
 }
 
 /// The part of a record that every format has.
@@ -111,8 +115,23 @@ impl Change {
             users: Some(TableChanges::whole()),
             progress: Some(TableChanges::whole()),
             pause: Some(TableChanges::whole()),
+            deletions: Some(TableChanges::whole()),
             ..Self::default()
         }
+    }
+
+    /// Adds the topics that this record deletes to `deletions`. A record cannot have its own physical
+    /// offset in its body, so this follows the append and each read. Returns false if there are none.
+    pub fn note_deletions(&mut self, position: u64) -> bool {
+        let topics = self.topics.iter().flat_map(|topics| &topics.entries);
+        let mut deleted = topics.filter(|(_, config)| config.is_none()).peekable();
+        let has_any = deleted.peek().is_some();
+        if has_any {
+            let none = || TableChanges { is_whole: false, ..TableChanges::whole() };
+            let entries = &mut self.deletions.get_or_insert_with(none).entries;
+            entries.extend(deleted.map(|(topic, _)| (topic.clone(), Some(position))));
+        }
+        has_any
     }
 
     /// Whether this changes a table whose file RocketMQ writes at each change.
@@ -138,10 +157,11 @@ impl Change {
             users,
             progress,
             pause,
+            deletions,
             format: _,
             at: _,
             snapshot: _,
-            deleted_topics: _,
+            has_changed_topics: _,
         } = next;
         for name in groups.iter().flat_map(|groups| groups.entries.keys()) {
             self.forbidden.remove(name);
@@ -157,6 +177,7 @@ impl Change {
         TableChanges::add(&mut self.users, users);
         TableChanges::add(&mut self.progress, progress);
         TableChanges::add(&mut self.pause, pause);
+        TableChanges::add(&mut self.deletions, deletions);
     }
 }
 

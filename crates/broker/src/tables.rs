@@ -255,7 +255,7 @@ impl Tables {
     }
 
     /// The tables in the order in which a record is applied.
-    fn logged(&self) -> [&dyn LoggedTable; 10] {
+    fn logged(&self) -> [&dyn LoggedTable; 11] {
         [
             &self.offsets,
             &self.static_topics,
@@ -267,6 +267,7 @@ impl Tables {
             &self.users,
             &self.progress,
             &self.pause,
+            &self.deleted_topics,
         ]
     }
 
@@ -303,14 +304,10 @@ impl Tables {
         self.logged().iter().for_each(|table| table.put_back(&mut change));
     }
 
-    /// If topics change, `on_topics` gets the deleted ones.
-    pub fn apply_logged(&self, mut change: Change, mut on_topics: impl FnMut(Vec<String>)) {
-        for table in self.logged() {
-            table.apply_logged(&mut change);
-            if let Some(deleted) = change.deleted_topics.take() {
-                on_topics(deleted);
-            }
-        }
+    /// Returns true if topics have changed.
+    pub fn apply_logged(&self, mut change: Change) -> bool {
+        self.logged().iter().for_each(|table| table.apply_logged(&mut change));
+        change.has_changed_topics
     }
 
     /// Saves the files that lack a change, and the position in the log that they are from.
@@ -331,14 +328,14 @@ impl Tables {
             self.orders.tidy(lives, now);
         }
         self.orders.save()?;
-        self.export_definitions()?;
-        self.deleted_topics.export()?;
+        self.export_definitions(store)?;
         self.note_files_taken(store)?;
         self.save_position(next)
     }
 
     /// Saves the tables that RocketMQ writes at each change, if their files lack one.
-    pub fn export_definitions(&self) -> Result<(), SaveError> {
+    pub fn export_definitions(&self, store: &Store) -> Result<(), SaveError> {
+        self.deleted_topics.export(store.min_physical_offset())?;
         self.topics.export()?;
         self.groups.export()?;
         self.modes.export()?;

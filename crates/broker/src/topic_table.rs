@@ -596,7 +596,7 @@ impl LoggedTable for TopicTable {
             is_changed = true;
         }
         changes.version = logged.version;
-        change.deleted_topics = is_changed.then_some(deleted);
+        change.has_changed_topics = is_changed;
     }
 }
 

@@ -21,7 +21,8 @@ const CALL_MS: u64 = 1_000;
 
 /// The answers of all name servers for one entry.
 pub struct Found {
-    /// The values of those that have the entry. For a silent name server, its last answer counts.
+    /// The values of those that have the entry. For a silent name server, its last answer counts until
+    /// another one changes its value.
     pub values: Vec<String>,
     /// There are name servers, and none has answered this time.
     pub is_silent: bool,
@@ -56,6 +57,11 @@ impl NameServerEntry {
         let answers = join_all(namesrvs.iter().map(|namesrv| self.value_at(namesrv))).await;
         let is_silent = self.namesrvs.is_configured() && answers.iter().all(Option::is_none);
         let values = &mut lock(&self.state).values;
+        // A master writes to all name servers, so a changed value is newer than those of the silent ones.
+        let is_changed = |(namesrv, answer): (&String, &Option<Option<String>>)| matches!((values.get(namesrv), answer), (Some(old), Some(Some(new))) if old != new);
+        if namesrvs.iter().zip(&answers).any(is_changed) {
+            values.clear();
+        }
         let known = |(namesrv, answer): (String, Option<Option<String>>)| {
             let value = answer.unwrap_or_else(|| values.remove(&namesrv))?;
             Some((namesrv, value))

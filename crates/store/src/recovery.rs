@@ -83,6 +83,7 @@ impl Recovery<'_> {
                 tracing::warn!(dir = %log.dir().display(), "there is no commit log; the consume queues are deleted");
                 queues.delete_all()?;
             }
+            queues.forget_deleted_after(0);
             queues.recovered()?;
             if let Some(own) = self.checkpoint.own.as_mut().filter(|own| own.flushed > 0) {
                 // The log was to restart at another offset, but there was no space for its first
@@ -116,7 +117,8 @@ impl Recovery<'_> {
         self.dispatcher.limit = limit;
         queues.note_gaps(from > first);
         let mut scan = self.scan(from, files_end)?;
-        if queues.has_gap() {
+        // A deletion has destroyed queues. If its record is cut, their messages count again.
+        while queues.has_gap() || queues.forget_deleted_after(self.dispatcher.position) {
             tracing::warn!(
                 "consume queues lack entries of older records; the whole log is read again"
             );

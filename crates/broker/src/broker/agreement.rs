@@ -24,7 +24,6 @@ use super::scheduler::{GATHER_MS, Scheduler};
 use crate::clock::{Clock, earlier};
 use crate::consumer_offsets::LocalCommit;
 use crate::delay::DelayLevels;
-use crate::deleted_topics::Deletions;
 use crate::files::SaveError;
 use crate::group_queue::GroupQueue;
 use crate::identity::Identity;
@@ -239,17 +238,14 @@ impl Agreement<'_> {
                         return Err(NotLogged::Lost);
                     }
                     log.wrote(change.snapshot, body.len() as u64);
-                    let topics = change.topics.into_iter().flat_map(|topics| topics.entries);
-                    let deleted = topics.filter(|(_, config)| config.is_none());
-                    let end = receipt.physical_offset.0;
-                    let deleted: Deletions = deleted.map(|(topic, _)| (topic, end)).collect();
-                    if !deleted.is_empty() {
+                    let deletes = change.note_deletions(receipt.physical_offset.0);
+                    if deletes {
+                        let deleted_topics = &self.tables.deleted_topics;
+                        deleted_topics.add(&deleted_topics.new_in(&change));
                         // The name servers pass deletions on to replicas that are away.
-                        self.tables.deleted_topics.note_logged(&deleted);
                         drop(self.scheduler.register_topics());
                     }
-                    log.deletes(change.at, deleted);
-                    if sets_back {
+                    if sets_back || deletes {
                         log.set_back();
                     }
                 }
@@ -356,7 +352,7 @@ impl Agreement<'_> {
         // are its own or older.
         let max = records_in(self.store);
         if log.leads(self.epoch()) {
-            self.keep_deletions(log.agreed_up_to(max));
+            log.agreed_up_to(max);
             self.keep_snapshot(&log);
         }
         if !self.role.is_master() {
@@ -468,7 +464,7 @@ impl Agreement<'_> {
         let (next, is_intact) = self.read_records(from..max, |change, message| {
             if self.counts(message) {
                 log.read(change.snapshot, message.body.len() as u64);
-                has_new_topics |= self.follow_record(change, message);
+                has_new_topics |= self.follow_record(change);
             }
         });
         log.took(next);
@@ -532,7 +528,7 @@ impl Agreement<'_> {
         self.keep_snapshot(log);
         let mut has_new_topics = false;
         if is_read {
-            self.tables.apply_logged(whole, |_| has_new_topics = true);
+            has_new_topics = self.apply(whole);
             if is_first {
                 tracing::info!(
                     bytes = lens.replay,
@@ -568,7 +564,8 @@ impl Agreement<'_> {
                     self.tables.unknown_format.store(format, Ordering::SeqCst);
                     return ((message.queue_offset as u64).max(from), true);
                 }
-                let Some(change) = change else { continue };
+                let Some(mut change) = change else { continue };
+                change.note_deletions(message.physical_offset as u64);
                 parsed += 1;
                 if change.at as i64 == message.queue_offset {
                     visit(change, &message);
@@ -583,38 +580,26 @@ impl Agreement<'_> {
         (from, skipped == 0)
     }
 
-    /// Saves deletions that the group has agreed on, so that rebuilt queues lack their messages.
-    fn keep_deletions(&self, agreed: Deletions) {
-        if !agreed.is_empty()
-            && let Err(error) =
-                self.tables.deleted_topics.add(agreed, self.store.min_physical_offset())
-        {
-            tracing::error!(%error, "deletions of topics are not saved yet");
+    /// Applies a record or a whole state. Returns true if topics have changed.
+    fn apply(&self, change: Change) -> bool {
+        for (topic, position) in self.tables.deleted_topics.new_in(&change) {
+            // Otherwise this member would deliver the old messages if it led after the topic was
+            // created again.
+            if let Err(error) = self.store.empty_deleted_topic(topic, PhysicalOffset(position)) {
+                tracing::error!(%topic, %error, "the queues of a deleted topic are not empty");
+            }
         }
+        self.tables.apply_logged(change)
     }
 
     /// Returns true if topics have changed.
-    fn follow_record(&self, change: Change, message: &Message) -> bool {
+    fn follow_record(&self, change: Change) -> bool {
         let is_of_pause = change.pause.is_some();
         if is_of_pause {
             // The records that this follower waits for may be lost.
             self.tables.must_follow.store(0, Ordering::SeqCst);
         }
-        let mut has_new_topics = false;
-        self.tables.apply_logged(change, |deleted| {
-            has_new_topics = true;
-            let end = PhysicalOffset(message.physical_offset as u64);
-            let logged = deleted.iter().map(|topic| (topic.clone(), end.0)).collect();
-            self.tables.deleted_topics.note_logged(&logged);
-            self.keep_deletions(logged);
-            for topic in deleted {
-                // Otherwise this member would deliver the old messages if it led after the topic
-                // was created again.
-                if let Err(error) = self.store.empty_deleted_topic(&topic, end) {
-                    tracing::error!(%topic, %error, "the queues of a deleted topic are not empty");
-                }
-            }
-        });
+        let has_new_topics = self.apply(change);
         if let Some(log_end) = self.tables.pause.log_end().filter(|_| is_of_pause) {
             self.correct_local_commits(log_end);
         }

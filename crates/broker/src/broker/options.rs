@@ -73,7 +73,8 @@ pub enum OpenError {
 }
 
 /// The files whose tables every log with a snapshot has. That is not true of the users.
-pub(super) const LOGGED: [&str; 8] = [
+pub(super) const LOGGED: [&str; 9] = [
+    crate::deleted_topics::FILE,
     TOPICS_FILE,
     GROUPS_FILE,
     modes::FILE,

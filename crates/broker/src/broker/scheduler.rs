@@ -76,7 +76,7 @@ impl Scheduler<'_> {
     pub(super) fn export_due(&self, now: Millis) -> Option<Millis> {
         self.clock.export_tables.at()?;
         self.clock.export_tables.run_due(self.export_pause_ms(), now, || {
-            if let Err(error) = self.tables.export_definitions() {
+            if let Err(error) = self.tables.export_definitions(self.store) {
                 tracing::error!(%error, "topics and groups are only in the commit log for now");
                 self.wake_to_save_offsets(now);
             }

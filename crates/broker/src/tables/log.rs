@@ -4,7 +4,6 @@
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Epoch;
 
-use crate::deleted_topics::Deletions;
 use crate::table_change::Snapshot;
 
 /// A snapshot is written again only after this many times its bytes, which bounds its share of the log.
@@ -29,8 +28,6 @@ pub struct TableLog {
     set_back: u64,
     /// When the disk first had no room for this leader's records.
     full_since: Option<Millis>,
-    /// The deleted topics in this leader's records from `kept` on, with the offset of each record.
-    deleted: Vec<(u64, Deletions)>,
     /// The newest snapshot that is complete before `next`, and before `kept`.
     snapshot: Option<Snapshot>,
     kept_snapshot: Option<Snapshot>,
@@ -212,14 +209,13 @@ impl TableLog {
 
     /// A follower has applied the records before `next`.
     pub fn took(&mut self, next: u64) {
-        assert!(!self.is_leader(), "a leader would skip the deletions in its own records");
+        assert!(!self.is_leader(), "a leader gives up before it reads records");
         (self.next, self.kept) = (next, next);
     }
 
     /// This broker has read everything, and writes from now on.
     pub fn lead(&mut self, epoch: Option<Epoch>) {
         self.leads = epoch;
-        self.deleted.clear();
         self.end = PhysicalOffset(0);
         self.full_since = None;
         // Offsets that earlier leaders set back are not looked for.
@@ -237,26 +233,15 @@ impl TableLog {
             self.source = Source::Unchecked;
         }
         self.draft = None;
-        self.deleted.clear();
         self.next = self.kept;
     }
 
-    /// The record at `at` deletes topics.
-    pub fn deletes(&mut self, at: u64, topics: Deletions) {
-        if !topics.is_empty() {
-            self.set_back();
-            self.deleted.push((at, topics));
-        }
-    }
-
-    /// The group has agreed on this leader's records before `max`. Returns the topics that the
-    /// newly agreed records delete.
-    pub fn agreed_up_to(&mut self, max: u64) -> Deletions {
+    /// The group has agreed on this leader's records before `max`.
+    pub fn agreed_up_to(&mut self, max: u64) {
         self.kept = self.kept.max(max.min(self.next));
         if self.completed_at < self.kept {
             self.kept_snapshot = self.snapshot;
         }
-        self.deleted.extract_if(.., |(at, _)| *at < max).flat_map(|(_, topics)| topics).collect()
     }
 
     /// A record was stored. Returns false if the record is ignored because another leader was in

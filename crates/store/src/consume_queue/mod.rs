@@ -187,9 +187,6 @@ impl Queues {
     pub(crate) fn recovered(&self) -> DiskResult<()> {
         self.recovering.store(false, Ordering::SeqCst);
         self.rewriting.store(false, Ordering::SeqCst);
-        // A deletion after the end of a truncated log must not hide new records.
-        // Other deletions stay, because a member of a group dispatches a part of its log later.
-        lock(&self.deleted).retain(|_, end| *end <= self.log.appended());
         for queue in self.loaded() {
             self.trim(&queue)?;
         }
@@ -400,6 +397,14 @@ impl Queues {
     pub(crate) fn was_deleted(&self, topic: &str, position: u64) -> bool {
         self.any_deleted.load(Ordering::Relaxed)
             && lock(&self.deleted).get(topic).is_some_and(|end| position < *end)
+    }
+
+    /// Forgets the deletions after the end of a truncated log. Returns false if there are none.
+    pub(crate) fn forget_deleted_after(&self, log_end: u64) -> bool {
+        let mut deleted = lock(&self.deleted);
+        let before = deleted.len();
+        deleted.retain(|_, end| *end <= log_end);
+        deleted.len() < before
     }
 
     /// The log was cut at `to`. Deletions must not hide the records that come there next.

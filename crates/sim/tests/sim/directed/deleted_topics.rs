@@ -3,7 +3,7 @@
 
 use skua_protocol::RequestCode as Code;
 use skua_protocol::ResponseCode::Success;
-use skua_sim::scenario::{Scenario, Server, request, scenario};
+use skua_sim::scenario::{Scenario, Server, message, request, scenario};
 
 use super::{TOPIC, promote_by_hand};
 
@@ -216,5 +216,73 @@ fn a_master_that_hands_over_just_after_a_deletion_serves_the_new_topic() {
         old.start();
         sim.sleep(NOTICE_MS);
         wait_new_messages(sim, &old);
+    });
+}
+
+/// The topic lives on at the promoted slave, so the former master needs its queues again.
+#[test]
+fn a_former_master_gets_a_topic_back_whose_deletion_is_truncated() {
+    for was_deleted_before in [false, true] {
+        scenario(|sim| {
+            let [old, new] =
+                sim.pair("ASYNC_MASTER", "slaveReadEnable=true pauseAfterLossMillis=0");
+            if was_deleted_before {
+                old.must(message(TOPIC, 1, "of the first topic", ""));
+                delete(sim, &old, TOPIC);
+            }
+            fill(sim, &old, &new);
+            sim.cut(&old, &new);
+            delete(sim, &old, TOPIC);
+            old.kill();
+            promote_by_hand(&new);
+            new.send_many(TOPIC, 3, 10);
+            sim.heal_network();
+            old.set(skua_sim::scenario::SLAVE);
+            old.launch();
+            sim.wait_same_logs([&old, &new]);
+            sim.sleep(NOTICE_MS);
+            assert_eq!(old.bodies(TOPIC).len(), 23);
+            assert_eq!(old.consume(TOPIC, 1).len(), 0);
+        });
+    }
+}
+
+#[test]
+fn the_log_overrules_the_file_of_deleted_topics() {
+    for content in ["broken", "{}", r#"{"orders":1}"#] {
+        scenario(|sim| {
+            let [master, slave] = sim.pair("ASYNC_MASTER", "slaveReadEnable=true");
+            fill(sim, &master, &slave);
+            master.must(message(TOPIC, 1, "of the first topic", ""));
+            create_again(sim, &master);
+            master.create_topic(TOPIC, 2);
+            // A snapshot follows in the next file of the log.
+            master.send_many(KEPT, 200, 1000);
+            sim.sleep(100);
+            sim.wait_same_logs([&master, &slave]);
+            slave.stop();
+            slave.write("/store/config/deletedTopics.json", content);
+            slave.remove("/store/consumequeue");
+            slave.start();
+            sim.sleep(NOTICE_MS);
+            assert_eq!((slave.bodies(TOPIC).len(), slave.consume(TOPIC, 1).len()), (30, 0));
+        });
+    }
+}
+
+#[test]
+fn the_last_answer_of_a_dead_name_server_ends_with_the_next_announcement() {
+    scenario(|sim| {
+        let (_, second) = (sim.name_server(), sim.name_server());
+        let [old, new] = sim.pair("ASYNC_MASTER", "slaveReadEnable=true pauseAfterLossMillis=0");
+        let other = sim.broker("brokerRole=SLAVE brokerId=2 slaveReadEnable=true");
+        fill(sim, &old, &other);
+        sim.wait_same_logs([&old, &new]);
+        [&new, &other].into_iter().for_each(|slave| sim.cut(&old, slave));
+        delete(sim, &old, TOPIC);
+        sim.sleep(NOTICE_MS);
+        [&old, &second].into_iter().for_each(Server::cut_power);
+        promote_by_hand(&new);
+        sim.within(5000, "the topic at the other slave", || other.bodies(TOPIC).len() == 20);
     });
 }
