@@ -154,18 +154,22 @@ pub fn store_options(
     })
 }
 
+/// The content of a file in `config/`, and then of its backup.
+fn file_and_backup(disk: &dyn Disk, root: &str, name: &str) -> impl Iterator<Item = Vec<u8>> {
+    let file = PathBuf::from(root).join("config").join(name);
+    let backup = file.with_extension("json.bak");
+    [file, backup].into_iter().filter_map(|path| disk.read_whole(&path).ok()?)
+}
+
 /// Topics with batch queues in the last run. Recovery needs to know them.
 fn found_batch_topics(disk: &dyn Disk, root: &str) -> Vec<String> {
-    let file = PathBuf::from(root).join("config").join("topics.json");
-    let backup = file.with_extension("json.bak");
-    let contents = [file, backup].into_iter().filter_map(|path| disk.read_whole(&path).ok()?);
-    contents.flat_map(|content| batch_topics(&content)).collect()
+    file_and_backup(disk, root, "topics.json").flat_map(|content| batch_topics(&content)).collect()
 }
 
 /// Topics that were deleted. Recovery must not bring their messages back.
 pub(crate) fn found_deletions(disk: &dyn Disk, root: &str) -> Option<Deletions> {
-    let file = PathBuf::from(root).join("config").join(deleted_topics::FILE);
-    skua_protocol::json::from_trusted(&disk.read_whole(&file).ok()??).ok()
+    let mut contents = file_and_backup(disk, root, deleted_topics::FILE);
+    contents.find_map(|content| skua_protocol::json::from_slice(&content).ok())
 }
 
 /// Java's counts and sizes are signed. Negative values mean 0.

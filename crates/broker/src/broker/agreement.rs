@@ -582,7 +582,10 @@ impl Agreement<'_> {
 
     /// Applies a record or a whole state. Returns true if topics have changed.
     fn apply(&self, change: Change) -> bool {
-        for (topic, position) in self.tables.deleted_topics.new_in(&change) {
+        // A deletion before the log has no messages here, and its queues belong to a new topic.
+        let log_begin = self.store.min_physical_offset().0;
+        let new = self.tables.deleted_topics.new_in(&change).into_iter();
+        for (topic, position) in new.filter(|(_, position)| *position >= log_begin) {
             // Otherwise this member would deliver the old messages if it led after the topic was
             // created again.
             if let Err(error) = self.store.empty_deleted_topic(topic, PhysicalOffset(position)) {

@@ -271,6 +271,44 @@ fn the_log_overrules_the_file_of_deleted_topics() {
 }
 
 #[test]
+fn the_backup_of_a_broken_file_keeps_deleted_messages_out_of_rebuilt_queues() {
+    scenario(|sim| {
+        let master = sim.broker("");
+        master.send_many(TOPIC, 20, 10);
+        delete(sim, &master, TOPIC);
+        master.create_topic(TOPIC, 1);
+        master.stop();
+        let file = "/store/config/deletedTopics.json";
+        master.write(format!("{file}.bak"), master.read(file));
+        master.write(file, "broken");
+        master.remove("/store/consumequeue");
+        master.start();
+        assert_eq!(master.bodies(TOPIC), [""; 0]);
+    });
+}
+
+/// The snapshot still has the deletion, but all messages in that queue came after it.
+#[test]
+fn a_deletion_that_has_expired_does_not_empty_the_queue_of_a_refilled_slave() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("ASYNC_MASTER", "fileReservedTime=0");
+        master.send_many(TOPIC, 1, 10);
+        create_again(sim, &master);
+        slave.stop();
+        slave.remove("/store");
+        master.send_many("filler", 50, 10_000);
+        master.must(request(Code::DeleteExpiredCommitLog, ""));
+        sim.until("the expiry", || master.min_offset(TOPIC) == Some(30));
+        slave.start();
+        sim.until("the end of the queue at the slave", || slave.max_offset(TOPIC) == Some(30));
+        sim.sleep(NOTICE_MS);
+        master.stop();
+        promote_by_hand(&slave);
+        assert_eq!(slave.max_offset(TOPIC), Some(30));
+    });
+}
+
+#[test]
 fn the_last_answer_of_a_dead_name_server_ends_with_the_next_announcement() {
     scenario(|sim| {
         let (_, second) = (sim.name_server(), sim.name_server());
