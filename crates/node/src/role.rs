@@ -278,7 +278,8 @@ impl RoleChanger {
         let was_idle = self.wait_until(CONFIRM, || broker.is_idle()).await;
         // Closing the log fails the answers that still wait for slaves.
         let answered = store.appended();
-        self.wait_until(left(CONFIRM), || store.confirmed() >= answered).await;
+        let is_confirmed = || store.confirmed() >= answered && !store.is_timer_busy();
+        self.wait_until(left(CONFIRM), is_confirmed).await;
         let own = self.clone();
         let closed = runtime.spawn_blocking(move |runtime| {
             let _step = lock(&own.step);

@@ -123,15 +123,19 @@ impl Process {
         }
         // A task that is dropped may need one of these locks.
         let mut returned = Vec::new();
-        while !blocked.is_empty() {
+        // A call can get one lock and then wait for the next, so not every round ends a call.
+        for round in 0.. {
             let count = blocked.len();
+            if count == 0 {
+                break;
+            }
+            assert!(round < 1000, "{count} threads wait for each other's locks");
             for call in std::mem::take(&mut blocked) {
                 match call.resume() {
                     Polled::Blocked(call) => blocked.push(call),
                     Polled::Returned(task, _) => returned.push(task),
                 }
             }
-            assert!(blocked.len() < count, "{count} threads wait for each other's locks");
         }
     }
 

@@ -83,11 +83,12 @@ impl Broker {
         });
     }
 
-    /// Refuses new requests that only a master can serve. Requests that are being served go on. The
-    /// name servers keep the old role.
+    /// Refuses new requests that only a master can serve, and new deliveries. Requests that are being
+    /// served go on. The name servers keep the old role.
     pub fn stop_accepting(&self) {
         let _changing = lock(&self.role.changing);
         self.role.set(Role::Neither(self.role.get().id()), |_| {});
+        self.store.pause_timer();
     }
 
     /// Whether all requests that were being served as master are done.

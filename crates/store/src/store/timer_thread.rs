@@ -141,6 +141,17 @@ impl Store {
         timer.set_delivers(delivers);
     }
 
+    /// Begins no further delivery until [`set_timer_delivers`](Self::set_timer_delivers), because the
+    /// next master repeats those that are not confirmed when the log closes.
+    pub fn pause_timer(&self) {
+        self.timer.iter().for_each(Timer::pause);
+    }
+
+    /// Whether the timer may have deliveries that are not confirmed yet. Does not wait.
+    pub fn is_timer_busy(&self) -> bool {
+        self.timer.as_ref().is_some_and(Timer::is_busy)
+    }
+
     /// Takes over the state of the master's timer, so that this broker does not deliver the same
     /// messages again if it becomes master.
     pub fn follow_timer(&self, master: TimerCheckpoint, now: Millis) -> DiskResult<()> {

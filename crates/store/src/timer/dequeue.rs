@@ -271,6 +271,9 @@ impl Timer {
             self.skip_empty_slots(work, &mut shared, messages, now)?;
             return Ok(None);
         };
+        if shared.is_paused {
+            return Ok(None);
+        }
         if messages.dispatched() < work.rolled_until {
             work.retry_at = Some(now.plus(ON_ITS_WAY_MS));
             return Ok(None);

@@ -51,8 +51,7 @@ impl Timer {
                 tracing::warn!(next, min, max, "the timer's queue offset is outside of its queue");
                 shared.queue_offset = min;
             }
-            let until = if shared.delivers { max } else { max.min(shared.master_queue_offset) };
-            (shared.queue_offset, until)
+            (shared.queue_offset, shared.enqueues_until(max))
         };
         if next >= until {
             return Ok(false);

@@ -43,7 +43,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::Millis;
-use skua_protocol::sync::lock;
+use skua_protocol::sync::{lock, try_lock};
 
 use crate::config_files::ConfigFiles;
 use crate::consume_queue::Entry;
@@ -182,6 +182,8 @@ struct Shared {
     saved: TimerCheckpoint,
     metrics: Metrics,
     delivers: bool,
+    /// No further delivery begins, because the master is about to close its log.
+    is_paused: bool,
     /// On a slave, the queue offset up to which the master has handled messages.
     master_queue_offset: u64,
     /// The last state of a master. It stays after a promotion, because the wheel may lag.
@@ -189,6 +191,17 @@ struct Shared {
 }
 
 impl Shared {
+    /// The end of the messages that may be moved to the wheel now. Their queue ends at `max`.
+    fn enqueues_until(&self, max: u64) -> u64 {
+        if self.is_paused {
+            self.queue_offset
+        } else if self.delivers {
+            max
+        } else {
+            max.min(self.master_queue_offset)
+        }
+    }
+
     fn checkpoint(&self, precision_ms: i64) -> TimerCheckpoint {
         let queue_offset = self.queue_offset as i64;
         let master = self.master_queue_offset as i64;
@@ -242,7 +255,8 @@ impl Timer {
             return Ok(Step::Again);
         }
         let shared = lock(&self.shared);
-        let next = shared.wheel.next_unread(shared.read).filter(|_| shared.delivers);
+        let next =
+            shared.wheel.next_unread(shared.read).filter(|_| shared.delivers && !shared.is_paused);
         let due = next.map(|tick| self.options.due(tick));
         Ok(Step::Idle(due.into_iter().chain(work.flush_at).min()))
     }
@@ -251,8 +265,7 @@ impl Timer {
     pub(crate) fn has_more(&self, messages: &dyn Messages) -> bool {
         let Ok((_, max)) = messages.queue() else { return false };
         let shared = lock(&self.shared);
-        let until = if shared.delivers { max } else { max.min(shared.master_queue_offset) };
-        shared.queue_offset < until
+        shared.queue_offset < shared.enqueues_until(max)
     }
 
     /// Returns the pause after a flush has failed. No flush is planned further ahead.
@@ -424,9 +437,19 @@ impl Timer {
                 // This is valid until the new master reports its own.
                 shared.master_queue_offset = shared.queue_offset;
             }
-            shared.delivers = delivers;
+            (shared.delivers, shared.is_paused) = (delivers, false);
         }
         self.wanted.wake();
+    }
+
+    /// Begins no further delivery until [`set_delivers`](Self::set_delivers).
+    pub(crate) fn pause(&self) {
+        lock(&self.shared).is_paused = true;
+    }
+
+    /// Whether a delivery may have begun that is not confirmed yet.
+    pub(crate) fn is_busy(&self) -> bool {
+        try_lock(&self.work).is_none_or(|work| work.slot.is_some() || work.late.is_some())
     }
 
     pub(crate) fn delivers(&self) -> bool {

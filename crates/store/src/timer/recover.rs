@@ -184,6 +184,7 @@ impl Timer {
             saved,
             metrics,
             delivers: options.delivers,
+            is_paused: false,
             master: None,
             master_queue_offset: u64::try_from(checkpoint.master_queue_offset).unwrap_or(0),
         };

@@ -90,6 +90,25 @@ fn a_timer_is_on_time_after_a_start_in_the_future() {
     assert_eq!(delivered(&test), ["soon"]);
 }
 
+/// The next master would repeat a delivery that is not confirmed when the log closes.
+#[test]
+fn no_timer_is_delivered_during_a_handover() {
+    for is_in_wheel in [true, false] {
+        let mut test = with_topic();
+        send(&test, "TIMER_DELAY_SEC\u{1}1\u{2}", "soon");
+        if is_in_wheel {
+            test.run_timer();
+        }
+        test.broker.stop_accepting();
+        test.pass(5_000);
+        assert!(test.run_timer().is_none_or(|next| next > test.now), "the thread can sleep");
+        assert_eq!(delivered(&test), [""; 0]);
+        test.broker.resume_accepting(test.now);
+        test.run_timer();
+        assert_eq!(delivered(&test), ["soon"]);
+    }
+}
+
 #[test]
 fn offsets_and_the_progress_of_levels_are_saved() {
     let mut test = with_topic();
