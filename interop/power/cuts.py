@@ -96,8 +96,10 @@ def wait_for_time(client, number):
 
 def transact(client, number):
     body, how = f"{threading.get_ident()}-{number}", random.choice([COMMIT, COMMIT, ROLLBACK])
-    half = client.half("Transaction", body)
-    decisions[half["msgId"]] = how
+    # The decision comes first, because the broker may ask for it before a late answer is here.
+    key = f"{number:032X}"
+    decisions[key] = how
+    half = client.half("Transaction", body, key=key)
     if how == ROLLBACK:
         rolled_back.add(body)
     client.end(half, how)
@@ -210,6 +212,10 @@ for _ in range(5):
 for topic in ("Timer", "Delay", "Transaction"):
     gone, found = missing(topic), Counter(client.bodies(topic))
     twice = sum(1 for count in found.values() if count > 1)
+    for body in gone[:3]:
+        when = acked[topic][body][-1]
+        print(f"{body} was acknowledged at {when}; cuts and starts: {power.moments}")
+        print(broker.output())
     verdict.say(
         acked[topic] and not gone,
         f"everything acknowledged comes: {topic}",

@@ -240,9 +240,9 @@ class Client:
                 time.sleep(0.05)
         return got
 
-    def half(self, topic, body, queue=0, group="TXP"):
+    def half(self, topic, body, queue=0, group="TXP", key=None):
         """Sends a half message and returns the arguments for `end`."""
-        key = f"{time.time_ns():032X}"
+        key = key or f"{time.time_ns():032X}"
         props = {"TRAN_MSG": "true", "PGROUP": group, "UNIQ_KEY": key}
         _, offset, sent = self.send(topic, body, queue, props, sys_flag=4, group=group)
         return dict(
