@@ -447,7 +447,7 @@ impl Timer {
         lock(&self.shared).is_paused = true;
     }
 
-    /// Whether a delivery may have begun that is not confirmed yet.
+    /// True while the timer works, or waits for the confirmation of a delivery.
     pub(crate) fn is_busy(&self) -> bool {
         try_lock(&self.work).is_none_or(|work| work.slot.is_some() || work.late.is_some())
     }
