@@ -2,8 +2,11 @@
 
 use std::path::PathBuf;
 
-use crate::work::{Link, Setup};
 use clap::Parser;
+use serde::{Deserialize, Serialize};
+use skua_load::installation::Shape;
+
+use crate::work::{Link, Setup};
 
 pub const RESULTS: &str = "results.json";
 
@@ -25,51 +28,78 @@ pub struct Args {
     /// server waits for the host of a virtual machine.
     #[arg(long, default_value_t = 2048, value_parser = clap::value_parser!(u32).range(0..=65_536))]
     pub touch: u32,
-    /// Only works whose name contains one of these.
+    /// Only works, or steps of --large, whose name contains one of these.
     #[arg(long)]
     pub only: Vec<String>,
-    /// Only works that an aim needs.
-    #[arg(long)]
-    pub aims: bool,
     /// Without the Java servers.
     #[arg(long)]
     pub without_java: bool,
     /// Run each of Skua's works once more under `perf`, and write where its time goes into the
     /// folder `profiles`. The profiled run does not count for the rates and times.
-    #[arg(long, conflicts_with_all = ["gate", "growth", "store"])]
+    #[arg(long, conflicts_with_all = ["gate", "large", "store"])]
     pub profile: bool,
     /// Check that Skua reaches the required shares of the floor's rate, and end with status 1 if
     /// not. The test command uses this; it takes about a minute.
     #[arg(long)]
     pub gate: bool,
-    /// Measure only what a send costs Skua with more and more topics, queues, groups, connections
-    /// and stored messages. Writes `growth.md`, `growth.json` and `growth.svg`.
-    #[arg(long, conflicts_with = "gate")]
-    pub growth: bool,
+    /// Measure the large installation, and compare its figures with their limits. Writes `large.md`
+    /// and `large.json`.
+    #[arg(long, conflicts_with_all = ["gate", "list"])]
+    pub large: bool,
     /// Measure only the stores of Skua and Java on the disk of this folder, and starts of both
     /// brokers on the same files. Writes `store.md` and `store.json`.
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["gate", "growth"])]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["gate", "large"])]
     pub store: Option<PathBuf>,
     /// With --store: most MiB that one measurement writes. The log for the starts has a quarter of
     /// that.
     #[arg(long, default_value_t = 2048, value_parser = clap::value_parser!(u64).range(64..))]
     pub store_mib: u64,
-    /// The folder for `results.md`, `results.json`, `results.svg` (the aims) and `works.svg`.
+    /// The folder for `results.md`, `results.json` and `works.svg`.
     #[arg(long, default_value = "target/bench")]
     pub out: PathBuf,
     /// Continue with the `results.json` of a run that was interrupted, or that had fewer rounds or
     /// works.
-    #[arg(long, conflicts_with_all = ["gate", "growth", "store"])]
+    #[arg(long, conflicts_with_all = ["gate", "store"])]
     pub resume: bool,
-    /// Measure nothing; write tables and pictures from this `results.json`.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["gate", "growth", "store", "resume"])]
+    /// Measure nothing; write the tables and the picture from this `results.json`.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["gate", "large", "store", "resume"])]
     pub from: Option<PathBuf>,
-    /// The file for the picture of the aims, in place of `results.svg`.
-    #[arg(long, value_name = "FILE")]
-    pub svg: Option<PathBuf>,
     /// Measure nothing; print the works and how long they would take.
     #[arg(long)]
     pub list: bool,
+    /// The `skua` binary that makes the load, if it is not the server's (`SKUA_BIN`).
+    #[arg(long, value_name = "FILE")]
+    pub generator: Option<PathBuf>,
+    #[command(flatten, next_help_heading = "Options of --large")]
+    pub sizes: Sizes,
+    /// Rounds of the traffic with a Raft group.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
+    pub raft_rounds: u32,
+    /// With --resume: measure Skua again in the chosen steps, and keep Java's figures.
+    #[arg(long, requires_all = ["large", "resume"])]
+    pub again: bool,
+    /// A further setting for Skua's brokers; may be given several times.
+    #[arg(long, value_name = "KEY=VALUE", requires = "large")]
+    pub set: Vec<String>,
+    /// The same for Java's brokers.
+    #[arg(long, value_name = "KEY=VALUE", requires = "large")]
+    pub java_set: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Sizes {
+    #[command(flatten)]
+    pub shape: Shape,
+    /// Messages a second of the traffic.
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub rate: u32,
+    /// Measured seconds of the traffic. The other steps take fixed parts of this time.
+    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..=3600))]
+    pub traffic_seconds: u32,
+    /// Open pops at the failover.
+    #[arg(long, default_value_t = 850_000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub pops: u32,
 }
 
 impl Args {
@@ -77,7 +107,7 @@ impl Args {
         self.only.is_empty() || self.only.iter().any(|text| name.contains(text.as_str()))
     }
 
-    /// Java does not run with slow links, because no aim needs its figures there.
+    /// Java does not run with slow links, because these works compare the modes of Skua.
     pub fn wants_java(&self, setup: Setup) -> bool {
         !self.without_java && setup.link() == Link::Fast
     }

@@ -1,10 +1,12 @@
 //! Runs `skua bench` as a process and reads its report.
 
 use std::ffi::OsStr;
+use std::path::PathBuf;
 use std::process::Command;
+use std::sync::OnceLock;
 
 use serde_json::Value;
-use skua_interop::skua;
+use skua_interop::{child_command, skua};
 
 use crate::args::Args;
 use crate::metrics::Run;
@@ -40,9 +42,23 @@ pub fn pace(args: &Args) -> [String; 4] {
     ["--duration".into(), seconds, "--warm-up".into(), warm_up]
 }
 
+static BINARY: OnceLock<PathBuf> = OnceLock::new();
+
+/// Makes the load with this binary instead of the server's.
+pub fn use_binary(path: PathBuf) {
+    BINARY.get_or_init(|| path);
+}
+
+/// `skua bench`.
+pub fn command() -> Command {
+    let mut command = BINARY.get().map_or_else(skua, child_command);
+    command.arg("bench");
+    command
+}
+
 pub fn bench(what: &str, target: &[&str], topic: &str) -> Command {
-    let mut command = skua();
-    command.args(["bench", what, "--json", "-t", topic, "--timeout", PATIENCE]).args(target);
+    let mut command = command();
+    command.args([what, "--json", "-t", topic, "--timeout", PATIENCE]).args(target);
     command
 }
 

@@ -73,14 +73,17 @@ impl Machine {
         format!("{processor}, {cores} cores, {memory_gib} GiB, {system}; {date}")
     }
 
+    pub fn programs(&self) -> String {
+        match self.java.as_str() {
+            "" => self.skua.clone(),
+            machine => format!("{}, RocketMQ {JAVA_ROCKETMQ} on {machine}", self.skua),
+        }
+    }
+
     pub fn versions(&self) -> String {
-        let Self { skua, java, rounds, seconds, .. } = self;
-        let java = match java.as_str() {
-            "" => String::new(),
-            machine => format!(", RocketMQ {JAVA_ROCKETMQ} on {machine}"),
-        };
+        let Self { rounds, seconds, .. } = self;
         let plural = if *rounds == 1 { "" } else { "s" };
-        format!("{skua}{java}; {rounds} round{plural} of {seconds} s")
+        format!("{}; {rounds} round{plural} of {seconds} s", self.programs())
     }
 }
 

@@ -2,13 +2,12 @@
 //!
 //! `cargo run -p skua-bench` starts the servers and loads them in turn for several rounds, while
 //! the others are frozen. The results are medians, ranges and ratios as Markdown, JSON and
-//! pictures. See `bench/README.md`.
+//! a picture. See `bench/README.md`.
 
-mod aims;
 mod args;
 mod floor;
 mod generator;
-mod growth;
+mod large;
 mod machine;
 mod measure;
 mod metrics;
@@ -31,18 +30,21 @@ use clap::Parser;
 
 use args::Args;
 use machine::Machine;
-use metrics::{Competitor, Metrics};
+use metrics::{Competitor, Metrics, read_json};
 use work::{WORKS, Work};
 
 fn main() -> io::Result<ExitCode> {
     let mut args = Args::parse();
     if let Some(file) = &args.from {
-        return show(&Metrics::read(file)?, &args).map(|()| ExitCode::SUCCESS);
+        return show(&read_json(file)?, &args).map(|()| ExitCode::SUCCESS);
     }
     args.without_java |= args.gate;
     if args.list {
         plan::list(&args);
         return Ok(ExitCode::SUCCESS);
+    }
+    if let Some(path) = &args.generator {
+        generator::use_binary(path.clone());
     }
     let ground = ground(&args)?;
     let code = run(&args)?;
@@ -65,10 +67,8 @@ fn ground(args: &Args) -> io::Result<PathBuf> {
 }
 
 fn run(args: &Args) -> io::Result<ExitCode> {
-    if args.growth {
-        growth::run(args)?;
-        eprintln!("written to {}", args.out.display());
-        return Ok(ExitCode::SUCCESS);
+    if args.large {
+        return large::run(args);
     }
     if let Some(dir) = &args.store {
         store::run(args, dir)?;
@@ -82,13 +82,14 @@ fn run(args: &Args) -> io::Result<ExitCode> {
     measure::all(&mut metrics, args)?;
     show(&metrics, args)?;
     let missed = WORKS.iter().filter(|work| args.gate && !passes(work, &metrics)).count();
-    Ok(ExitCode::from(u8::from(missed > 0 || !metrics.failed.is_empty())))
+    let passed = missed == 0 && metrics.failed.is_empty() && table::behind(&metrics).is_empty();
+    Ok(ExitCode::from(u8::from(!passed)))
 }
 
 /// The figures of an earlier run, if they can be combined with those of this run.
 fn resumed(now: &Machine, args: &Args) -> io::Result<Metrics> {
     let file = args.results();
-    let mut metrics = Metrics::read(&file)?;
+    let mut metrics: Metrics = read_json(&file)?;
     if let Some(what) = now.differs(&metrics.machine) {
         let text = format!("{} comes from a different kind of run: {what}", file.display());
         return Err(io::Error::other(text));
@@ -99,17 +100,14 @@ fn resumed(now: &Machine, args: &Args) -> io::Result<Metrics> {
     Ok(metrics)
 }
 
-/// Writes the tables and pictures.
+/// Writes the tables and the picture.
 fn show(metrics: &Metrics, args: &Args) -> io::Result<()> {
     fs::create_dir_all(&args.out)?;
     let text = table::markdown(metrics);
     print!("{text}");
     fs::write(args.out.join("results.md"), &text)?;
-    let picture = args.svg.clone().unwrap_or_else(|| args.out.join("results.svg"));
-    picture::draw_aims(metrics, &picture).map_err(io::Error::other)?;
-    let works = args.out.join("works.svg");
-    picture::draw_works(metrics, &works).map_err(io::Error::other)?;
-    eprintln!("written to {} and {}", args.out.display(), picture.display());
+    picture::draw(metrics, &args.out.join("works.svg")).map_err(io::Error::other)?;
+    eprintln!("written to {}", args.out.display());
     Ok(())
 }
 

@@ -6,11 +6,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use crate::args::Args;
-use crate::metrics::{Competitor, Metrics};
+use crate::metrics::{Competitor, Metrics, write_json};
 use crate::plan::{self, Job};
 use crate::servers::Servers;
+use crate::table;
 use crate::work::Setup;
-use crate::{aims, table};
 
 /// Number of jobs after which the estimate is corrected by the time that they took.
 const LEARNED: usize = 6;
@@ -69,7 +69,7 @@ fn one_setup(
                 let since = Instant::now();
                 let Ok(started) = caught(|| Servers::start(setup, args, metrics)) else {
                     metrics.fail(setup.name(), None);
-                    aims::write(metrics, &args.results())?;
+                    write_json(metrics, &args.results())?;
                     return Ok(());
                 };
                 progress.took(plan::start(setup, args), since);
@@ -83,7 +83,7 @@ fn one_setup(
                 progress.took(job.estimate(args), since);
                 progress.done += 1;
                 metrics.add((work.name, work.unit), competitor, run);
-                aims::write(metrics, &args.results())?;
+                write_json(metrics, &args.results())?;
                 eprintln!(
                     "{}/{}, {} left: {}, round {}, {competitor:?}: {}",
                     progress.done,
@@ -100,7 +100,7 @@ fn one_setup(
             Ok(None) => {}
             Err(()) => {
                 metrics.fail(work.name, Some(competitor));
-                aims::write(metrics, &args.results())?;
+                write_json(metrics, &args.results())?;
                 // Start new servers, because the state of these is unknown.
                 servers = None;
             }
@@ -111,6 +111,6 @@ fn one_setup(
 
 /// Turns a panic into an error, because a failure must end only the job under way. The panic has
 /// printed its message.
-fn caught<T>(what: impl FnOnce() -> T) -> Result<T, ()> {
+pub fn caught<T>(what: impl FnOnce() -> T) -> Result<T, ()> {
     catch_unwind(AssertUnwindSafe(what)).map_err(drop)
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::{fs, io};
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use skua_interop::Kind;
 
@@ -13,31 +14,24 @@ pub const IDLE_MEMORY: &str = "memory without files, idle";
 pub const FIRST: &str = "start to first acknowledgement, empty";
 
 /// The server that is measured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Competitor {
     /// A server that answers at once and stores nothing, or a bare loop.
     Floor,
-    /// A server that also reads the header and writes the message to a file.
-    SecondFloor,
     Java,
     Skua,
 }
 
 impl Competitor {
-    pub const ALL: [Self; 4] = [Self::Floor, Self::SecondFloor, Self::Java, Self::Skua];
+    pub const ALL: [Self; 3] = [Self::Floor, Self::Java, Self::Skua];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Floor => "floor",
-            Self::SecondFloor => "second floor",
             Self::Java => "Java",
             Self::Skua => "Skua",
         }
-    }
-
-    pub fn is_floor(self) -> bool {
-        matches!(self, Self::Floor | Self::SecondFloor)
     }
 
     pub fn of(kind: Kind) -> Self {
@@ -112,13 +106,27 @@ pub struct Failed {
     pub competitor: Option<Competitor>,
 }
 
-impl Metrics {
-    pub fn read(file: &Path) -> io::Result<Self> {
-        let named = |cause: String| io::Error::other(format!("{}: {cause}", file.display()));
-        let text = fs::read(file).map_err(|cause| named(cause.to_string()))?;
-        serde_json::from_slice(&text).map_err(|cause| named(cause.to_string()))
-    }
+pub fn read_json<T: DeserializeOwned>(file: &Path) -> io::Result<T> {
+    let named = |cause: String| io::Error::other(format!("{}: {cause}", file.display()));
+    let text = fs::read(file).map_err(|cause| named(cause.to_string()))?;
+    serde_json::from_slice(&text).map_err(|cause| named(cause.to_string()))
+}
 
+/// Replaces the file in one step, because the program may be stopped at any time.
+pub fn write_json(figures: &impl Serialize, file: &Path) -> io::Result<()> {
+    let new = file.with_extension("json.new");
+    fs::write(&new, serde_json::to_string_pretty(figures)?)?;
+    fs::rename(new, file)
+}
+
+/// Returns `None` if there are no values.
+pub fn median(mut values: Vec<f64>) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    let lower = values.len().checked_sub(1)? / 2;
+    Some(f64::midpoint(values[lower], values[values.len() / 2]))
+}
+
+impl Metrics {
     pub fn add(&mut self, (work, unit): (&str, Option<&str>), competitor: Competitor, run: Run) {
         let same = |row: &&mut Row| row.work == work && row.competitor == competitor;
         match self.rows.iter_mut().find(same) {
@@ -176,16 +184,13 @@ impl Metrics {
 
 impl Row {
     pub fn median(&self, of: impl Fn(&Run) -> f64) -> f64 {
-        let sorted = self.sorted(of);
-        let upper = sorted.len() / 2;
-        let lower = (sorted.len() - 1) / 2;
-        f64::midpoint(sorted[lower], sorted[upper])
+        median(self.runs.iter().map(of).collect()).expect("a row has a run")
     }
 
     /// The smallest and the largest value.
     pub fn range(&self, of: impl Fn(&Run) -> f64) -> (f64, f64) {
-        let sorted = self.sorted(of);
-        (sorted[0], sorted[sorted.len() - 1])
+        let values = || self.runs.iter().map(&of);
+        (values().fold(f64::MAX, f64::min), values().fold(f64::MIN, f64::max))
     }
 
     /// The median, or `None` if a run lacks the value.
@@ -197,11 +202,5 @@ impl Row {
     /// The median of the runs' `value`.
     pub fn value(&self) -> Option<f64> {
         self.median_of(|run| run.value)
-    }
-
-    fn sorted(&self, of: impl Fn(&Run) -> f64) -> Vec<f64> {
-        let mut values: Vec<f64> = self.runs.iter().map(of).collect();
-        values.sort_by(f64::total_cmp);
-        values
     }
 }

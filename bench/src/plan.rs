@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::aims;
 use crate::args::Args;
 use crate::metrics::{Competitor, Metrics};
 use crate::work::{Load, Rate, Setup, WORKS, Work};
@@ -33,19 +32,13 @@ pub fn jobs(setup: Setup, args: &Args, metrics: &Metrics) -> Vec<Job> {
 }
 
 fn is_wanted(work: &Work, args: &Args) -> bool {
-    (!args.gate || work.gate.is_some())
-        && (!args.aims || aims::needs(work.name))
-        && args.wants(work.name)
+    (!args.gate || work.gate.is_some()) && args.wants(work.name)
 }
 
 fn takes_part(competitor: Competitor, work: &Work, args: &Args) -> bool {
     match competitor {
         // The works with one broker have the same floors.
         Competitor::Floor if work.setup.replicates() => false,
-        Competitor::SecondFloor => {
-            let is_one_broker = matches!(work.setup, Setup::Plain | Setup::SyncFlush);
-            is_one_broker && matches!(work.load, Load::Send { .. }) && !args.gate
-        }
         Competitor::Floor => match work.load {
             Load::Send { .. } | Load::CatchUp { .. } => true,
             Load::EndToEnd { rate } => matches!(rate, Rate::Fixed(_)),
@@ -163,7 +156,7 @@ mod tests {
         let args = Args::parse_from(["skua-bench", "--rounds", "2", "--only", "16 in flight"]);
         let mut metrics = Metrics::default();
         let all = jobs(Setup::SyncFlush, &args, &metrics);
-        assert_eq!(all.len(), 8);
+        assert_eq!(all.len(), 6);
         let first = all[0].work.name;
         metrics.add((first, None), Competitor::Floor, Run::default());
         metrics.add((first, None), Competitor::Java, Run::default());
@@ -171,9 +164,9 @@ mod tests {
             .iter()
             .map(|job| (job.round, job.competitor))
             .collect();
-        use Competitor::{Floor, Java, SecondFloor, Skua};
-        let second_round = [Floor, SecondFloor, Java, Skua].map(|competitor| (1, competitor));
-        assert_eq!(left, [&[(0, SecondFloor), (0, Skua)], &second_round[..]].concat());
+        use Competitor::{Floor, Java, Skua};
+        let second_round = [Floor, Java, Skua].map(|competitor| (1, competitor));
+        assert_eq!(left, [&[(0, Skua)], &second_round[..]].concat());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use skua_interop::{
-    Broker, Kind, Namesrv, Process, Relay, Scene, Tuning, grpc_of, skua, wait_until, wire,
+    Broker, Kind, Namesrv, Process, Relay, Scene, Tuning, grpc_of, wait_until, wire,
 };
 use skua_load::memory;
 use skua_load::usage::status_kib;
@@ -16,7 +16,7 @@ use crate::args::Args;
 use crate::generator::{self, Sends};
 use crate::metrics::{Competitor, IDLE_MEMORY, Metrics, Run};
 use crate::profile;
-use crate::setup::{Ground, JAVA_OPTIONS, PATIENCE};
+use crate::setup::{Ground, JAVA_OPTIONS, JAVA_OPTIONS_OF_NAMESRV, PATIENCE, Preset};
 use crate::work::{Setup, Work};
 
 /// A Raft group that was frozen may elect another master, so it gets this time to settle.
@@ -48,8 +48,6 @@ pub struct Echo {
     pub addr: String,
     /// A folder on the disk of the servers' stores.
     pub scene: Scene,
-    /// True for the second floor.
-    pub stores: bool,
 }
 
 impl Drop for Echo {
@@ -83,12 +81,12 @@ impl Servers {
         let mut groups: Vec<Group> = Vec::new();
         for kind in kinds {
             eprintln!("{}: {kind:?} starts", setup.name());
-            let group = Group::start(*kind, setup, metrics);
+            let group = Group::start(*kind, setup, None, metrics);
             group.warm_up(args.java_warm_up);
             group.freeze();
             groups.push(group);
         }
-        Self { floor: Echo::start(None), groups }
+        Self { floor: Echo::start(), groups }
     }
 
     /// Runs one work, or returns `None` if this server does not take part in it.
@@ -96,12 +94,6 @@ impl Servers {
         let started = Instant::now();
         let (run, pids) = if competitor == Competitor::Floor {
             (self.floor.run(work, args)?, vec![self.floor.id()])
-        } else if competitor == Competitor::SecondFloor {
-            touch(work, args);
-            let run = Echo::start(Some(work.setup)).run(work, args);
-            // The disk must have freed its files before the next server is measured.
-            rustix::fs::sync();
-            return run;
         } else {
             let group =
                 self.groups.iter_mut().find(|group| Competitor::of(group.kind) == competitor)?;
@@ -144,14 +136,21 @@ fn touch(work: &Work, args: &Args) {
 }
 
 impl Group {
-    pub fn start(kind: Kind, setup: Setup, metrics: &mut Metrics) -> Self {
+    pub fn start(
+        kind: Kind,
+        setup: Setup,
+        preset: Option<Preset<'_>>,
+        metrics: &mut Metrics,
+    ) -> Self {
         let scene = Scene::new();
-        let tuning = match setup {
-            Setup::NameServer => Tuning { java_options: Some(JAVA_OPTIONS), ..Tuning::default() },
-            _ => Tuning::default(),
+        let java_options = match setup {
+            Setup::NameServer => Some(JAVA_OPTIONS),
+            _ => preset.as_ref().map(|_| JAVA_OPTIONS_OF_NAMESRV),
         };
+        let tuning = Tuning { java_options, ..Tuning::default() };
         let namesrv = Namesrv::start_tuned(&scene, kind, &tuning);
-        let mut ground = Ground { scene: &scene, kind, namesrv: &namesrv.addr, relays: Vec::new() };
+        let mut ground =
+            Ground { scene: &scene, kind, namesrv: &namesrv.addr, preset, relays: Vec::new() };
         let brokers = ground.start(setup, metrics);
         let _relays = ground.relays;
         let group = Self { kind, setup, namesrv, brokers, capacity: None, _relays, _scene: scene };
@@ -206,7 +205,7 @@ impl Group {
     }
 
     /// Waits until a master accepts messages and is registered.
-    fn wait_ready(&self) {
+    pub fn wait_ready(&self) {
         if !self.brokers.is_empty() {
             wait_until("a master that is known and takes messages", PATIENCE, || self.master());
         }
@@ -253,19 +252,14 @@ fn mib(pids: &[u32], key: &str) -> f64 {
 }
 
 impl Echo {
-    /// With a setup, the server writes messages to the disk, and flushes as that setup does.
-    fn start(stores: Option<Setup>) -> Self {
-        let (mut command, scene) = (skua(), Scene::new());
-        command.args(["bench", "echo"]).stdout(Stdio::piped());
-        if let Some(setup) = stores {
-            command.arg("--store").arg(scene.path());
-            command.args((setup == Setup::SyncFlush).then_some("--sync"));
-        }
+    pub fn start() -> Self {
+        let (mut command, scene) = (generator::command(), Scene::new());
+        command.arg("echo").stdout(Stdio::piped());
         let mut child = command.spawn().expect("the skua binary runs");
         let mut addr = String::new();
         let output = child.stdout.take().expect("piped");
         BufReader::new(output).read_line(&mut addr).expect("its address");
-        Self { child, addr: addr.trim().to_owned(), scene, stores: stores.is_some() }
+        Self { child, addr: addr.trim().to_owned(), scene }
     }
 
     pub fn id(&self) -> u32 {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,23 +14,36 @@ use crate::work::{Link, Setup};
 /// Longest wait for servers to be ready.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 pub const JAVA_OPTIONS: &str = "-server -Xms4g -Xmx4g -XX:+UseG1GC -XX:G1HeapRegionSize=16m";
+/// A name server that knows tens of thousands of topics.
+pub const JAVA_OPTIONS_OF_NAMESRV: &str = "-server -Xmx1g -XX:+UseG1GC";
 /// Three brokers on one machine.
 const JAVA_OPTIONS_OF_THREE: &str = "-server -Xms2g -Xmx2g -XX:+UseG1GC -XX:G1HeapRegionSize=16m";
 const RAFT_NODES: usize = 3;
 const RAFT_GROUP: &str = "raft";
 const SLOW_LINK: Duration = Duration::from_millis(2);
 
+/// Further settings of brokers, and the content of their stores before the first start.
+pub struct Preset<'a> {
+    pub settings: Vec<&'static str>,
+    pub prepare: &'a dyn Fn(&Path),
+}
+
 /// The folder, the kind and the name server of a group of brokers.
 pub struct Ground<'a> {
     pub scene: &'a Scene,
     pub kind: Kind,
     pub namesrv: &'a str,
+    pub preset: Option<Preset<'a>>,
     /// The slow links between the brokers.
     pub relays: Vec<Relay>,
 }
 
 impl Ground<'_> {
-    fn broker(&self, folder: &str, settings: Vec<&'static str>, java: &'static str) -> Broker {
+    fn broker(&self, folder: &str, mut settings: Vec<&'static str>, java: &'static str) -> Broker {
+        if let Some(preset) = &self.preset {
+            (preset.prepare)(&self.scene.folder(folder).join("store"));
+            settings.extend(&preset.settings);
+        }
         let tuning = Tuning { settings, java_options: Some(java) };
         Broker::start_tuned(self.scene, self.kind, folder, self.namesrv, tuning)
     }
@@ -68,7 +82,7 @@ impl Ground<'_> {
         let started = Instant::now();
         let mut broker = self.broker("broker-a", settings, JAVA_OPTIONS);
         if setup == Setup::Plain {
-            let ms = first_acknowledgement(&broker.addr, started).as_secs_f64() * 1e3;
+            let ms = first_acknowledgement(&broker.addr, "first", started).as_secs_f64() * 1e3;
             let competitor = Competitor::of(self.kind);
             metrics.set_once(FIRST, competitor, ms, "ms");
         }
@@ -158,14 +172,14 @@ fn common(setup: Setup) -> Vec<&'static str> {
 }
 
 /// Leaks a few dozen bytes for each group, because settings must live as long as the program.
-fn kept(text: String) -> &'static str {
+pub fn kept(text: String) -> &'static str {
     text.leak()
 }
 
 /// The time from `started` until the broker at `addr` has accepted a message. The pauses between
 /// two tries are shorter than those of `wait_until`, which would be most of the result.
-pub fn first_acknowledgement(addr: &str, started: Instant) -> Duration {
-    while !wire::send(addr, "first") {
+pub fn first_acknowledgement(addr: &str, topic: &str, started: Instant) -> Duration {
+    while !wire::send(addr, topic) {
         assert!(started.elapsed() < PATIENCE, "no first send");
         thread::sleep(Duration::from_micros(200));
     }

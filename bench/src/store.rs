@@ -79,11 +79,11 @@ fn starts_of(kind: Kind, source: &Path) -> io::Result<Value> {
     let tuning = Tuning { java_options: Some(JAVA_OPTIONS), ..Tuning::default() };
     let started = Instant::now();
     let mut broker = Broker::start_tuned(&scene, kind, "broker-a", &namesrv.addr, tuning);
-    let killed = first_acknowledgement(&broker.addr, started).as_secs_f64();
+    let killed = first_acknowledgement(&broker.addr, "first", started).as_secs_f64();
     broker.stop();
     let started = Instant::now();
     broker.launch_again();
-    let closed = first_acknowledgement(&broker.addr, started).as_secs_f64();
+    let closed = first_acknowledgement(&broker.addr, "first", started).as_secs_f64();
     Ok(json!({ "killed": killed, "closed": closed }))
 }
 

@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
-use crate::aims;
-use crate::metrics::{Competitor, Metrics, Row, Run};
+use crate::metrics::Competitor::{self, Floor, Java, Skua};
+use crate::metrics::{Metrics, Row, Run};
 use crate::numbers::{number, precise};
 
+const COLUMNS: [Competitor; 3] = [Java, Skua, Floor];
 /// From this share of a core on, the load generator limits the rate as much as the server does.
 const BUSY: f64 = 0.9;
 /// Consumers kept up if they got this share of the sent messages. It is below 1 because both are
@@ -15,8 +16,7 @@ const KEPT_UP: f64 = 0.97;
 pub fn markdown(metrics: &Metrics) -> String {
     let machine = &metrics.machine;
     let mut text = format!("{}\n\n{}\n\n", machine.line(), machine.versions());
-    aims_table(metrics, &mut text);
-    rates(metrics, &mut text);
+    comparison(metrics, &mut text);
     times(metrics, &mut text);
     costs(metrics, &mut text);
     if !metrics.failed.is_empty() {
@@ -29,106 +29,55 @@ pub fn markdown(metrics: &Metrics) -> String {
     text
 }
 
-fn aims_table(metrics: &Metrics, text: &mut String) {
-    let outcomes = aims::outcomes(metrics);
-    if outcomes.is_empty() {
-        return;
+/// The table of all works. The rule is that Skua is behind Java in no row.
+fn comparison(metrics: &Metrics, text: &mut String) {
+    head(text, &["workload", "Java 5.5.0", "Skua", "floor", "ratio"]);
+    for name in names(metrics) {
+        let cell = |competitor| match metrics.once_of(name, competitor) {
+            Some(once) => format!("{} {}", number(once.value), once.unit),
+            None => metrics.of(name, competitor).map_or_else(none, figure),
+        };
+        let [java, skua, floor] = COLUMNS.map(cell);
+        let ratio = ratio(metrics, name).map_or_else(none, precise);
+        line(text, &[name.to_owned(), java, skua, floor, ratio]);
     }
-    let met = outcomes.iter().filter(|outcome| outcome.met).count();
-    say(text, &format!("## Aims: {met} of {} met\n", outcomes.len()));
-    head(text, &["work", "floor", "second floor", "Java 5.5.0", "Skua", "aim", "outcome"]);
-    for outcome in &outcomes {
-        let cells = [
-            outcome.title(),
-            outcome.figure(outcome.floor),
-            outcome.figure(outcome.second_floor),
-            outcome.figure(outcome.java),
-            outcome.figure(Some(outcome.skua)),
-            outcome.aim.clone(),
-            outcome.verdict(),
-        ];
-        line(text, &cells);
-    }
+    let rule = match behind(metrics).as_slice() {
+        [] => "In no row is Skua behind Java.".to_owned(),
+        rows => format!("**Skua is behind Java in: {}.**", rows.join("; ")),
+    };
+    say(text, &format!("\nThe ratio says how many times better Skua is than Java. {rule}"));
+    // Only with real servers, because with the floor the generator should be busy.
+    let is_limited = |work: &&str| {
+        let rows = [Java, Skua].into_iter().filter_map(|server| metrics.of(work, server));
+        rows.filter_map(|row| row.median_of(|run| run.generator_busy)).any(|share| share > BUSY)
+    };
+    let limited: Vec<&str> = metrics.works().into_iter().filter(is_limited).collect();
+    say(text, &format!("\n{}", bottleneck(&limited)));
 }
 
-/// The rates or other figures, and the load of the generator, which shows whether it limited the
-/// rate.
-fn rates(metrics: &Metrics, text: &mut String) {
-    say(text, "\n## Figures\n");
-    head(
-        text,
-        &[
-            "work",
-            "floor",
-            "second floor",
-            "Java 5.5.0",
-            "Skua",
-            "Skua : Java",
-            "Skua : floor",
-            "generator's share of a core: floors, Java, Skua",
-        ],
-    );
-    let mut limiting: Vec<&str> = Vec::new();
-    for work in metrics.works() {
-        let row = |competitor| metrics.of(work, competitor);
-        let cell = |competitor| row(competitor).map_or_else(none, figure);
-        let ratio = |other| match (row(Competitor::Skua), row(other)) {
-            (Some(skua), Some(other)) => compare(work, skua, other),
-            _ => none(),
-        };
-        let busy = Competitor::ALL.map(|of| row(of).and_then(generator));
-        // Only with real servers, because with the floor the generator should be busy.
-        if busy[2..].iter().flatten().any(|share| *share > BUSY) {
-            limiting.push(work);
-        }
-        let cells = [
-            work.to_owned(),
-            cell(Competitor::Floor),
-            cell(Competitor::SecondFloor),
-            cell(Competitor::Java),
-            cell(Competitor::Skua),
-            ratio(Competitor::Java),
-            ratio(Competitor::Floor),
-            busy.map(|share| share.map_or_else(none, percent)).join(", "),
-        ];
-        line(text, &cells);
-    }
-    let mut names: Vec<&str> = Vec::new();
-    for once in &metrics.once {
-        if !names.contains(&once.name.as_str()) {
-            names.push(&once.name);
-        }
-    }
-    for name in names {
-        let value = |competitor| metrics.once_of(name, competitor);
-        let cell = |competitor| {
-            value(competitor)
-                .map_or_else(none, |once| format!("{} {}", number(once.value), once.unit))
-        };
-        let ratio = match (value(Competitor::Skua), value(Competitor::Java)) {
-            (Some(skua), Some(java)) => format!("{:.3}", skua.value / java.value),
-            _ => none(),
-        };
-        let cells = [
-            name.to_owned(),
-            none(),
-            none(),
-            cell(Competitor::Java),
-            cell(Competitor::Skua),
-            ratio,
-            none(),
-            none(),
-        ];
-        line(text, &cells);
-    }
-    say(text, &format!("\n{}", bottleneck(&limiting)));
+/// The works, and the figures that are measured once.
+fn names(metrics: &Metrics) -> Vec<&str> {
+    let once = metrics.once.iter().filter(|once| once.competitor == Skua);
+    metrics.works().into_iter().chain(once.map(|once| once.name.as_str())).collect()
 }
 
-/// The highest CPU load of the generator in a run with Java or Skua, and the work.
-pub fn most_busy(metrics: &Metrics) -> Option<(f64, &str)> {
-    let rows = metrics.rows.iter().filter(|row| !row.competitor.is_floor());
-    rows.filter_map(|row| Some((generator(row)?, row.work.as_str())))
-        .max_by(|(one, _), (other, _)| one.total_cmp(other))
+/// How many times better Skua is than Java, or `None` without figures of both.
+pub fn ratio(metrics: &Metrics, name: &str) -> Option<f64> {
+    if let (Some(java), Some(skua)) = (metrics.once_of(name, Java), metrics.once_of(name, Skua)) {
+        return Some(java.value / skua.value);
+    }
+    let (java, skua) = (metrics.of(name, Java)?, metrics.of(name, Skua)?);
+    if by_time(name) {
+        return Some(java.median(|run| run.p50_ms) / skua.median(|run| run.p50_ms));
+    }
+    let rate = skua.median(|run| run.per_second) / java.median(|run| run.per_second);
+    if rate.is_nan() { Some(java.value()? / skua.value()?) } else { Some(rate) }
+}
+
+/// The rows in which Java is better.
+pub fn behind(metrics: &Metrics) -> Vec<&str> {
+    let is_behind = |name: &&str| ratio(metrics, name).is_some_and(|ratio| ratio < 1.0);
+    names(metrics).into_iter().filter(is_behind).collect()
 }
 
 fn bottleneck(limiting: &[&str]) -> String {
@@ -186,9 +135,9 @@ fn of_each(
     tell: impl Fn(&Row) -> Option<String>,
 ) {
     say(text, title);
-    head(text, &["work", "floor", "second floor", "Java 5.5.0", "Skua"]);
+    head(text, &["workload", "Java 5.5.0", "Skua", "floor"]);
     for work in metrics.works() {
-        let cells = Competitor::ALL.map(|competitor| metrics.of(work, competitor).and_then(&tell));
+        let cells = COLUMNS.map(|competitor| metrics.of(work, competitor).and_then(&tell));
         if cells.iter().any(Option::is_some) {
             let mut all = vec![work.to_owned()];
             all.extend(cells.map(|cell| cell.unwrap_or_else(none)));
@@ -197,50 +146,30 @@ fn of_each(
     }
 }
 
-/// The median load of the generator.
-fn generator(row: &Row) -> Option<f64> {
-    row.median_of(|run| run.generator_busy)
-}
-
 fn percent(share: f64) -> String {
     format!("{:.0} %", share * 100.0)
 }
 
-fn none() -> String {
+pub fn none() -> String {
     "–".to_owned()
 }
 
-fn say(text: &mut String, what: &str) {
+pub fn say(text: &mut String, what: &str) {
     writeln!(text, "{what}").expect("into a string");
 }
 
-fn head(text: &mut String, names: &[&str]) {
+pub fn head(text: &mut String, names: &[&str]) {
     say(text, &format!("| {} |", names.join(" | ")));
     say(text, &format!("|{}", "---|".repeat(names.len())));
 }
 
-fn line(text: &mut String, cells: &[String]) {
+pub fn line(text: &mut String, cells: &[String]) {
     say(text, &format!("| {} |", cells.join(" | ")));
 }
 
 /// True for works with a fixed rate, whose result is a time.
 pub fn by_time(work: &str) -> bool {
     work.starts_with("end to end") || work.ends_with("at 10,000/s")
-}
-
-/// The ratio of rates, or of times if the rate is fixed.
-fn compare(work: &str, skua: &Row, other: &Row) -> String {
-    let rate = skua.median(|run| run.per_second) / other.median(|run| run.per_second);
-    if let (Some(value), Some(of_other), Some(unit)) = (skua.value(), other.value(), &skua.unit) {
-        let ratio = format!("{unit} {:.2}", value / of_other);
-        return if rate.is_nan() { ratio } else { format!("{rate:.2}, {ratio}") };
-    }
-    if by_time(work) {
-        let p50 = skua.median(|run| run.p50_ms) / other.median(|run| run.p50_ms);
-        let p999 = skua.median(|run| run.p999_ms) / other.median(|run| run.p999_ms);
-        return format!("p50 {p50:.2}, p99.9 {p999:.2}");
-    }
-    format!("{rate:.2}")
 }
 
 fn figure(row: &Row) -> String {
@@ -253,6 +182,9 @@ fn figure(row: &Row) -> String {
             write!(text, " ({}–{})", number(least), number(most)).expect("into a string");
         }
         parts.push(text);
+    }
+    if by_time(&row.work) {
+        parts.push(format!("p50 {} ms", precise(row.median(|run| run.p50_ms))));
     }
     if let Some(value) = row.value() {
         let unit = row.unit.as_deref().unwrap_or_default();
@@ -310,21 +242,23 @@ mod tests {
             ..Run::default()
         };
         for rate in [300.0, 100.0, 200.0] {
-            metrics.add(("send", None), Competitor::Skua, run(rate));
+            metrics.add(("send", None), Skua, run(rate));
         }
-        metrics.add(("send", None), Competitor::Java, run(50.0));
+        metrics.add(("send", None), Java, run(50.0));
         let text = markdown(&metrics);
-        assert!(text.contains("| 200/s (100–300) | 4.00 | – | –, –, 25 %, 25 % |"), "{text}");
-        assert!(text.contains("| send | – | – | 1 / 0 / 0 / 0 |"), "{text}");
+        assert!(text.contains("| 50.0/s | 200/s (100–300) | – | 4 |"), "{text}");
+        assert!(text.contains("| send | 1 / 0 / 0 / 0 |"), "{text}");
         assert!(text.contains("| 4 s a million, 54.0 MiB (11.0) |"), "{text}");
+        assert!(text.contains("In no row is Skua behind Java."), "{text}");
         assert!(text.contains("less than 90 % of a core beside every server"), "{text}");
-        metrics.add(("send", None), Competitor::Floor, Run { generator_busy: None, ..run(400.0) });
-        for (competitor, ms) in [(Competitor::Java, 50.0), (Competitor::Skua, 5.0)] {
+        metrics.add(("send", None), Floor, Run { generator_busy: None, ..run(400.0) });
+        for (competitor, ms) in [(Java, 5.0), (Skua, 50.0)] {
             let started = Run { value: Some(ms), generator_busy: Some(0.99), ..Run::default() };
             metrics.add(("start", Some("ms")), competitor, started);
         }
         let text = markdown(&metrics);
-        assert!(text.contains("| 50.0 ms | 5.0 ms | ms 0.10 | – |"), "{text}");
+        assert!(text.contains("| 5.0 ms | 50.0 ms | – | 0.1 |"), "{text}");
+        assert_eq!(behind(&metrics), ["start"]);
         assert!(text.contains("as the server's: start."), "{text}");
     }
 }

@@ -45,7 +45,7 @@ pub use event::Event;
 pub use files::{cargo, grpc_drivers, quickstart_classpath, skua_binary, use_binary};
 pub use net::{Host, Net, Node};
 pub use ports::free as free_port;
-pub use process::Process;
+pub use process::{Process, command as child_command};
 pub use relay::Relay;
 pub use scene::Scene;
 pub use server::{

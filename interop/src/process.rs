@@ -14,7 +14,7 @@ const JAVA_START: Duration = Duration::from_secs(120);
 
 /// A command whose process the kernel kills when this process dies. `Drop` alone would leave
 /// servers running if a test run is killed.
-pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
+pub fn command(program: impl AsRef<OsStr>) -> Command {
     let setpriv = "/usr/bin/setpriv";
     if !Path::new(setpriv).exists() {
         return Command::new(program);

@@ -163,8 +163,13 @@ pub fn send_body(broker: &str, body: &[u8]) -> i64 {
 pub fn http(addr: &str, path: &str) -> Option<(u16, String)> {
     let mut at: SocketAddr = addr.parse().ok()?;
     at.set_port(at.port() + 3);
-    let mut stream = TcpStream::connect_timeout(&at, LIMIT).ok()?;
-    stream.set_read_timeout(Some(LIMIT)).ok()?;
+    http_within(LIMIT, &at.to_string(), path)
+}
+
+/// Status and body of a page of the HTTP server at `at`. `limit` holds for the connection and for
+/// each part of the answer.
+pub fn http_within(limit: Duration, at: &str, path: &str) -> Option<(u16, String)> {
+    let Connection(mut stream) = Connection::open(at, limit)?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {at}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).ok()?;
     let mut answer = String::new();

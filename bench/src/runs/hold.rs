@@ -7,11 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use skua_interop::{grpc_of, skua, wait_until, wire};
+use skua_interop::{grpc_of, wait_until, wire};
 use skua_load::usage::{cpu_seconds, status_kib};
 
 use crate::args::Args;
-use crate::generator::{Sends, number, pace, run_of, with_cpu};
+use crate::generator::{self, Sends, number, pace, run_of, with_cpu};
 use crate::metrics::Run;
 use crate::servers::Group;
 use crate::setup::{PATIENCE, first_acknowledgement};
@@ -88,16 +88,6 @@ impl Held {
         self.report =
             serde_json::from_str(&line).unwrap_or_else(|e| panic!("`{line}` of skua bench: {e}"));
     }
-
-    /// Opens idle connections to a broker, with consumer groups.
-    pub fn connections(broker: &str, count: u32, groups: u32, topic: &str) -> Self {
-        let mut command = skua();
-        command.args(["bench", "connect", "--broker", broker, "--topic", topic]);
-        command.args(["--count", &count.to_string(), "--groups", &groups.to_string()]);
-        // A broker writes each new group to a file before it answers.
-        command.args(["--timeout", "120"]);
-        Self::start(command)
-    }
 }
 
 impl Drop for Held {
@@ -116,14 +106,14 @@ impl Group {
         let before = resident();
         let pids = self.pids();
         let spent_before = cpu_seconds(&pids);
-        let held = if self.setup == Setup::Grpc {
-            let mut command = skua();
-            command.args(["bench", "connect", "--grpc", "--broker", &grpc_of(&broker.addr)]);
-            command.args(["--topic", "first", "--count", &count.to_string()]);
-            Held::start(command)
+        let mut command = generator::command();
+        command.args(["connect", "--count", &count.to_string(), "--timeout", "120"]);
+        if self.setup == Setup::Grpc {
+            command.args(["--grpc", "--broker", &grpc_of(&broker.addr), "--topic", "first"]);
         } else {
-            Held::connections(&broker.addr, count, 0, "idle")
-        };
+            command.args(["--broker", &broker.addr]);
+        }
+        let held = Held::start(command);
         thread::sleep(REST);
         let spent = cpu_seconds(&pids) - spent_before;
         let kib = (resident() - before).max(0.0) / f64::from(count);
@@ -141,7 +131,7 @@ impl Group {
         broker.process.kill();
         let started = Instant::now();
         broker.launch_again();
-        let took = first_acknowledgement(&broker.addr, started);
+        let took = first_acknowledgement(&broker.addr, "first", started);
         let cpu_seconds = Some(cpu_seconds(&[broker.process.id()]));
         broker.wait_registered();
         Run { value: Some(took.as_secs_f64() * 1e3), cpu_seconds, ..Run::default() }
@@ -167,8 +157,8 @@ impl Group {
     }
 
     fn simulate(&self, brokers: u32, topics: u32, pace: &[String]) -> Held {
-        let mut command = skua();
-        command.args(["bench", "namesrv", "-n", &self.namesrv.addr, "--timeout", "60"]);
+        let mut command = generator::command();
+        command.args(["namesrv", "-n", &self.namesrv.addr, "--timeout", "60"]);
         command.args(pace);
         command.args(["--brokers", &brokers.to_string(), "--topics", &topics.to_string()]);
         Held::start(command)

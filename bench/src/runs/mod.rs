@@ -27,9 +27,7 @@ impl Echo {
     pub fn run(&self, work: &Work, args: &Args) -> Option<Run> {
         match work.load {
             // No server that waits for the disk before it answers can be faster.
-            Load::Send { size, in_flight, .. }
-                if work.setup == Setup::SyncFlush && !self.stores =>
-            {
+            Load::Send { size, in_flight, .. } if work.setup == Setup::SyncFlush => {
                 let bytes = (size + AROUND_A_BODY) as usize * in_flight as usize;
                 let measured = Duration::from_secs(args.seconds.into());
                 let syncs = floor::write_and_sync(self.scene.path(), bytes, measured);

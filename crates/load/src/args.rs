@@ -1,6 +1,5 @@
 //! The arguments of `skua bench`.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
@@ -8,7 +7,7 @@ use skua_admin::client::{Cluster, split_addresses};
 use skua_protocol::command::HeaderCodec;
 
 use crate::numbers::parse_seconds;
-use crate::{Pace, store};
+use crate::{Pace, installation, store};
 
 /// Measure a server, or the store on a disk.
 #[derive(Debug, Parser)]
@@ -29,11 +28,13 @@ pub enum What {
     Connect(Connect),
     /// Register simulated brokers with a name server, then ask it for routes.
     Namesrv(Namesrv),
+    /// Act as the clients of the benchmark's large installation.
+    Installation(installation::Args),
     /// Measure the store on a disk, without a server, beside bare write and fdatasync loops.
     Store(store::Args),
 }
 
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Debug, clap::Args)]
 pub struct Echo {
     /// The address to listen at, which is printed; port 0 takes a free port.
     #[arg(short, long, default_value = "127.0.0.1:0")]
@@ -44,13 +45,6 @@ pub struct Echo {
     /// Use the connections of Skua's own servers, to measure what these cost.
     #[arg(long)]
     pub remoting: bool,
-    /// Also read the header of each send and write the message to a file in this folder: the least
-    /// work of a server that stores messages. The files disappear with their connections.
-    #[arg(long, value_name = "DIR", conflicts_with = "remoting")]
-    pub store: Option<PathBuf>,
-    /// With --store: sync the file before the answers, instead of twice a second.
-    #[arg(long, requires = "store")]
-    pub sync: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -199,6 +193,9 @@ pub struct Consume {
     /// Pop and acknowledge each message, with a new consumer group.
     #[arg(long, conflicts_with_all = ["follow", "tag", "sql", "rate"])]
     pub pop: bool,
+    /// With --pop: acknowledge nothing, and keep the messages invisible for an hour.
+    #[arg(long, requires = "pop")]
+    pub no_ack: bool,
     /// Receive and acknowledge by gRPC at this endpoint, `host:port`, with a new consumer group.
     #[arg(long, value_name = "ENDPOINT", conflicts_with_all = ["follow", "sql", "rate", "pop"])]
     pub grpc: Option<String>,

@@ -1,22 +1,15 @@
 //! `skua bench echo`: a server that answers every frame as a broker answers a send, and does
-//! nothing else. Its rate is the upper limit for every server on this machine. With `--store`
-//! it also writes the messages to a file, which is the limit for every server that stores them.
+//! nothing else. Its rate is the upper limit for every server on this machine.
 
 use std::convert::Infallible;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::path::Path;
+use std::io;
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
 
-use bytes::BytesMut;
-use rustix::fs::{FallocateFlags, fallocate};
 use skua_protocol::command::{FLAG_RESPONSE, HeaderCodec};
 use skua_protocol::header::Fields;
-use skua_protocol::request::SendHeader;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
-use skua_protocol::{Command, Millis, RequestCode, frame};
+use skua_protocol::{Command, Millis, RequestCode};
 use skua_remoting::{BindOptions, Listener, Server, ServerOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -25,11 +18,6 @@ use crate::args::Echo;
 use crate::frames::{Input, Template, TemplateError};
 
 const READ_LEN: usize = 256 * 1024;
-/// The defaults of `mappedFileSizeCommitLog` and `flushIntervalCommitLog`.
-const RESERVED_LEN: u64 = 1 << 30;
-const SYNC_EVERY: Duration = Duration::from_millis(500);
-/// As many bytes as the fixed part of a record has.
-const RECORD_HEAD: [u8; 91] = [1; 91];
 
 /// Runs until the process ends.
 pub fn run(args: &Echo) -> io::Result<Infallible> {
@@ -48,8 +36,7 @@ pub fn run(args: &Echo) -> io::Result<Infallible> {
     let workers: Vec<_> = (0..threads)
         .map(|_| {
             let (listener, json, binary) = (listener.try_clone(), json.clone(), binary.clone());
-            let args = args.clone();
-            thread::spawn(move || serve(listener?, &args, &json, &binary))
+            thread::spawn(move || serve(listener?, &json, &binary))
         })
         .collect();
     for worker in workers {
@@ -75,29 +62,17 @@ fn template(codec: HeaderCodec) -> Result<Template, TemplateError> {
     Template::new(answer, &[])
 }
 
-fn serve(
-    listener: std::net::TcpListener,
-    args: &Echo,
-    json: &Template,
-    binary: &Template,
-) -> io::Result<()> {
+fn serve(listener: std::net::TcpListener, json: &Template, binary: &Template) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let tasks = tokio::task::LocalSet::new();
     tasks.block_on(&runtime, async {
         let listener = TcpListener::from_std(listener)?;
         loop {
-            let (stream, from) = listener.accept().await?;
+            let (stream, _) = listener.accept().await?;
             stream.set_nodelay(true)?;
-            let (json, binary, sync) = (json.clone(), binary.clone(), args.sync);
-            let file = args.store.as_ref().map(|dir| log_file(&dir.join(from.port().to_string())));
-            let file = file.transpose()?;
+            let (json, binary) = (json.clone(), binary.clone());
             // An error ends only this connection.
-            tokio::task::spawn_local(async move {
-                match file {
-                    Some(file) => store(stream, &file, sync, &json, &binary).await.ok(),
-                    None => echo(stream, &json, &binary).await.ok(),
-                }
-            });
+            tokio::task::spawn_local(async move { echo(stream, &json, &binary).await.ok() });
         }
     })
 }
@@ -116,55 +91,6 @@ async fn echo(mut stream: TcpStream, json: &Template, binary: &Template) -> io::
         };
         input.frames(answer).map_err(io::Error::other)?;
         stream.write_all(&output).await?;
-        output.clear();
-    }
-}
-
-/// Creates a file without a name. A thread syncs it until it is dropped.
-fn log_file(path: &Path) -> io::Result<Arc<File>> {
-    let file = Arc::new(File::create_new(path)?);
-    fs::remove_file(path)?;
-    fallocate(&file, FallocateFlags::empty(), 0, RESERVED_LEN)?;
-    let weak = Arc::downgrade(&file);
-    thread::spawn(move || {
-        while weak.upgrade().is_some_and(|file| file.sync_data().is_ok()) {
-            thread::sleep(SYNC_EVERY);
-        }
-    });
-    Ok(file)
-}
-
-/// Writes the messages of each read with one call, then answers them.
-async fn store(
-    mut stream: TcpStream,
-    mut file: &File,
-    sync: bool,
-    json: &Template,
-    binary: &Template,
-) -> io::Result<()> {
-    let (mut input, mut records, mut output) = (BytesMut::new(), Vec::new(), Vec::new());
-    loop {
-        input.reserve(READ_LEN);
-        if stream.read_buf(&mut input).await? == 0 {
-            return Ok(());
-        }
-        while let Some(request) = frame::decode(&mut input).map_err(io::Error::other)? {
-            // The load also creates its topic, and that request has no such header.
-            if let Ok(header) = SendHeader::read(RequestCode::SendMessageV2, &request.fields) {
-                let properties = header.properties.unwrap_or_default().as_bytes();
-                for part in [&RECORD_HEAD, &*request.body, header.topic.as_bytes(), properties] {
-                    records.extend_from_slice(part);
-                }
-            }
-            let template = if request.codec == HeaderCodec::Json { json } else { binary };
-            template.write_opaque(request.opaque, &[], &mut output);
-        }
-        file.write_all(&records)?;
-        if sync && !records.is_empty() {
-            file.sync_data()?;
-        }
-        stream.write_all(&output).await?;
-        records.clear();
         output.clear();
     }
 }

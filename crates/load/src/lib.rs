@@ -11,6 +11,7 @@ mod drive;
 mod echo;
 mod frames;
 mod grpc;
+pub mod installation;
 pub mod memory;
 pub mod meter;
 mod moment;
@@ -58,6 +59,8 @@ enum BenchError {
     Connection(#[from] ConnectionError),
     #[error(transparent)]
     Template(#[from] frames::TemplateError),
+    #[error("a client failed: {0}")]
+    Client(#[from] std::io::Error),
     #[error("gRPC: {0}")]
     Grpc(String),
     #[error("cannot encode a batch: {0}")]
@@ -83,6 +86,7 @@ pub fn run(args: &Args) -> ExitCode {
         }
         What::Connect(connect) => on_this_thread(hold_connections(connect)),
         What::Namesrv(namesrv) => on_this_thread(measure_namesrv(namesrv)),
+        What::Installation(args) => on_this_thread(installation::run(args)),
         What::Store(store) => return store::run(store),
     };
     match result {

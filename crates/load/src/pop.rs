@@ -22,6 +22,8 @@ use crate::{BenchError, moment};
 const BORN_MARK: &str = "1699999999999";
 /// The time for which a popped message is invisible to other consumers.
 const INVISIBLE: Duration = Duration::from_secs(60);
+/// The same with `--no-ack`.
+const INVISIBLE_WITHOUT_ACK: Duration = Duration::from_secs(3600);
 /// A connection stops after this many empty answers in a row for each of its slots. One is not
 /// enough, because other pops may have locked the queues.
 const EMPTY_MAX: usize = 20;
@@ -41,6 +43,7 @@ pub async fn run(args: &Consume, target: &Target) -> Result<Report, BenchError> 
             codec: common.header.into(),
             popped: vec![Popped::default(); slots],
             empty: 0,
+            no_ack: args.no_ack,
         };
         let connection = Connection::open(addr, common.timeout()).await?;
         shares.push(Share { connection, jobs, slots });
@@ -49,12 +52,13 @@ pub async fn run(args: &Consume, target: &Target) -> Result<Report, BenchError> 
 }
 
 fn template(args: &Consume, topic: &str, group: &str) -> Result<Template, BenchError> {
+    let invisible = if args.no_ack { INVISIBLE_WITHOUT_ACK } else { INVISIBLE };
     let header = PopMessage {
         consumer_group: group.into(),
         topic: topic.into(),
         queue_id: -1,
         max_msg_nums: args.batch,
-        invisible_time: INVISIBLE.as_millis() as i64,
+        invisible_time: invisible.as_millis() as i64,
         poll_time: 0,
         init_mode: 0,
         exp_type: Some("TAG".into()),
@@ -86,6 +90,7 @@ struct Pops {
     popped: Vec<Popped>,
     /// Empty answers in a row.
     empty: usize,
+    no_ack: bool,
 }
 
 impl Pops {
@@ -100,6 +105,9 @@ impl Pops {
             let Ok(record) = Record::parse(message) else { continue };
             popped.messages += 1;
             popped.bytes += size as u64;
+            if self.no_ack {
+                continue;
+            }
             let header = AckMessage {
                 consumer_group: self.group.as_str().into(),
                 topic: record.topic().into(),
@@ -161,6 +169,7 @@ impl Jobs for Pops {
             _ => return Step::Refused { messages: 1 },
         }
         match self.acknowledge(slot, answer, out) {
+            Some(Popped { messages, bytes, .. }) if self.no_ack => Step::Done { messages, bytes },
             Some(popped) => {
                 self.popped[slot as usize] = popped;
                 Step::Continue

@@ -20,7 +20,7 @@ use crate::{BenchError, moment};
 
 const GROUP: &str = "skua_bench";
 /// Placeholder of the time of sending, in milliseconds.
-const BORN_MARK: &str = "1699999999999";
+pub const BORN_MARK: &str = "1699999999999";
 /// Placeholder of the end of a unique id: time and counter.
 const UNIQUE_MARK: &str = "FEDCBA987654";
 /// The same within a batch, where four hex digits with the message's number follow.
@@ -158,7 +158,7 @@ fn commit(args: &Produce) -> Result<Template, BenchError> {
 }
 
 /// Printable bytes without early repetition. If there is room, they begin with [`moment::MARK`].
-fn payload(size: usize) -> Vec<u8> {
+pub fn payload(size: usize) -> Vec<u8> {
     let mut state = 1;
     let letter = |_| b' ' + ((crate::numbers::random(&mut state) >> 33) % 95) as u8;
     let mut body: Vec<u8> = (0..size).map(letter).collect();
@@ -263,7 +263,7 @@ impl Jobs for Sends {
 }
 
 /// True for the codes of a stored message, whether it is flushed and replicated in time or not.
-fn is_stored(code: i32) -> bool {
+pub fn is_stored(code: i32) -> bool {
     use ResponseCode::{FlushDiskTimeout, FlushSlaveTimeout, SlaveNotAvailable, Success};
     [Success, FlushDiskTimeout, SlaveNotAvailable, FlushSlaveTimeout]
         .iter()

@@ -1,20 +1,33 @@
 //! CPU time and memory of processes, from Linux's `/proc`.
 
+use std::collections::HashMap;
 use std::fs;
+use std::path::Path;
 
 /// User and system time of these processes together, in seconds. Processes that have ended count
 /// nothing.
 pub fn cpu_seconds(pids: &[u32]) -> f64 {
+    pids.iter().filter_map(|pid| stat(Path::new(&format!("/proc/{pid}")))).map(|it| it.1).sum()
+}
+
+/// The name and the CPU seconds of each thread of a process, by the thread's id.
+pub fn cpu_seconds_of_threads(pid: u32) -> HashMap<u32, (String, f64)> {
+    let tasks = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let read =
+        |task: fs::DirEntry| Some((task.file_name().to_str()?.parse().ok()?, stat(&task.path())?));
+    tasks.filter_map(read).collect()
+}
+
+/// The name and the CPU seconds of the process or thread with this folder in `/proc`.
+fn stat(folder: &Path) -> Option<(String, f64)> {
     /// Linux's USER_HZ, which is the same on all platforms that Skua supports.
     const TICKS_PER_SECOND: f64 = 100.0;
-    let ticks = |pid: &u32| {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        // The name in parentheses may contain blanks; utime and stime are fields 14 and 15.
-        let fields: Vec<&str> = stat.rsplit(')').next()?.split_whitespace().collect();
-        let field = |at: usize| fields.get(at - 3)?.parse::<f64>().ok();
-        Some(field(14)? + field(15)?)
-    };
-    pids.iter().filter_map(ticks).sum::<f64>() / TICKS_PER_SECOND
+    let stat = fs::read_to_string(folder.join("stat")).ok()?;
+    // The name in parentheses may contain blanks; utime and stime are fields 14 and 15.
+    let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
+    let fields: Vec<&str> = fields.split_whitespace().collect();
+    let field = |at: usize| fields.get(at - 3)?.parse::<f64>().ok();
+    Some((name.to_owned(), (field(14)? + field(15)?) / TICKS_PER_SECOND))
 }
 
 /// A field of a process's status in KiB, such as `VmRSS:`; 0 if there is no such process.

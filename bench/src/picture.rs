@@ -1,13 +1,15 @@
 //! Draws all works: how many times better Skua is than Java.
 
+use std::error::Error;
+use std::fs;
 use std::path::Path;
 
 use plotters::prelude::*;
+use plotters::style::TextStyle;
+use plotters::style::text_anchor::{HPos, Pos, VPos};
 
-use super::{FAINT, GOOD, INK, MUTED, Outcome, PAPER, PLAIN, SHORT, centred, right, text};
-use crate::metrics::Competitor;
-use crate::metrics::Metrics;
-use crate::table::by_time;
+use crate::metrics::{Competitor, Metrics};
+use crate::table::{by_time, ratio};
 
 const WIDTH: i32 = 900;
 const BAR: i32 = 22;
@@ -18,6 +20,27 @@ const HEAD: i32 = 94;
 const FOOT: i32 = 34;
 /// Multiples with a grid line.
 const LINES: [f64; 10] = [0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0];
+
+type Outcome = Result<(), Box<dyn Error + Send + Sync>>;
+
+const PAPER: RGBColor = WHITE;
+const INK: RGBColor = RGBColor(0x1f, 0x23, 0x28);
+const MUTED: RGBColor = RGBColor(0x59, 0x63, 0x6e);
+const FAINT: RGBColor = RGBColor(0xd8, 0xde, 0xe4);
+const GOOD: RGBColor = RGBColor(0x1a, 0x7f, 0x37);
+const SHORT: RGBColor = RGBColor(0xbc, 0x4c, 0x00);
+const PLAIN: RGBColor = RGBColor(0x26, 0x67, 0xa0);
+
+/// The colours for readers with a dark page.
+const DARK: [(RGBColor, &str); 7] = [
+    (PAPER, "#0d1117"),
+    (INK, "#e6edf3"),
+    (MUTED, "#9198a1"),
+    (FAINT, "#30363d"),
+    (GOOD, "#3fb950"),
+    (SHORT, "#f0883e"),
+    (PLAIN, "#58a6ff"),
+];
 
 pub fn draw(metrics: &Metrics, file: &Path) -> Outcome {
     let bars: Vec<(String, f64)> = metrics
@@ -67,7 +90,7 @@ pub fn draw(metrics: &Metrics, file: &Path) -> Outcome {
         }
         area.present()?;
     }
-    super::for_dark_pages(file)
+    for_dark_pages(file)
 }
 
 /// The floor as a multiple of Java.
@@ -79,23 +102,40 @@ fn floor(metrics: &Metrics, work: &str) -> Option<f64> {
 
 /// The name of a work and how many times better Skua is, or `None` without figures of both.
 fn better(metrics: &Metrics, work: &str) -> Option<(String, f64)> {
-    let row = |competitor| metrics.of(work, competitor);
-    let (java, skua) = (row(Competitor::Java)?, row(Competitor::Skua)?);
-    if by_time(work) {
-        let p50 = java.median(|run| run.p50_ms) / skua.median(|run| run.p50_ms);
-        return Some((format!("{work}, p50"), p50));
-    }
-    let rate = skua.median(|run| run.per_second) / java.median(|run| run.per_second);
-    match (java.value(), skua.value()) {
-        (Some(java), Some(skua)) if rate.is_nan() => Some((work.to_owned(), java / skua)),
-        _ => Some((work.to_owned(), rate)),
-    }
+    let name = if by_time(work) { format!("{work}, p50") } else { work.to_owned() };
+    Some((name, ratio(metrics, work)?))
+}
+
+fn text(size: i32, color: RGBColor) -> TextStyle<'static> {
+    ("sans-serif", size).into_font().color(&color)
+}
+
+fn right(size: i32, color: RGBColor) -> TextStyle<'static> {
+    text(size, color).pos(Pos::new(HPos::Right, VPos::Top))
+}
+
+fn centred(size: i32, color: RGBColor) -> TextStyle<'static> {
+    text(size, color).pos(Pos::new(HPos::Center, VPos::Top))
+}
+
+/// Adds a style sheet with the dark colours to a file. A program that ignores it shows the light
+/// colours.
+fn for_dark_pages(file: &Path) -> Outcome {
+    let drawn = fs::read_to_string(file)?;
+    let of = |(RGBColor(red, green, blue), dark): (RGBColor, &str)| {
+        let light = format!("#{red:02X}{green:02X}{blue:02X}");
+        format!("[fill=\"{light}\"]{{fill:{dark}}}[stroke=\"{light}\"]{{stroke:{dark}}}")
+    };
+    let rules = DARK.map(of).concat();
+    let style = format!("<style>@media (prefers-color-scheme:dark){{{rules}}}</style>");
+    let head = drawn.find("<svg").and_then(|at| Some(at + drawn[at..].find('>')? + 1));
+    let head = head.ok_or("no picture was drawn")?;
+    fs::write(file, format!("{}\n{style}{}", &drawn[..head], &drawn[head..]))?;
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
     use crate::metrics::Run;
 

@@ -1,0 +1,102 @@
+//! `--large`: measures Skua and Java in a large installation, and compares the figures with their
+//! limits. The figures are saved after each round, so that an interruption loses only that round.
+
+mod results;
+mod rows;
+mod site;
+mod steps;
+
+use std::process::ExitCode;
+use std::time::Instant;
+use std::{fs, io};
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use skua_interop::Kind;
+
+use crate::args::Args;
+use crate::machine::Machine;
+use crate::measure::caught;
+use crate::metrics::Competitor;
+use crate::plan;
+use results::Results;
+use site::{Site, Stage};
+use steps::{STEPS, Step};
+
+/// Open files that a broker needs besides its connections.
+const OTHER_FILES: u64 = 4096;
+
+pub fn run(args: &Args) -> io::Result<ExitCode> {
+    if !STEPS.iter().any(|step| args.wants(step.name)) {
+        let names: Vec<&str> = STEPS.iter().map(|step| step.name).collect();
+        return Err(io::Error::other(format!("--only takes a part of: {}", names.join(", "))));
+    }
+    allow_open_files(u64::from(args.sizes.shape.connections) + OTHER_FILES)?;
+    let file = args.out.join("large.json");
+    let mut results = Results::new(Machine::here(args), args.sizes.clone());
+    if args.resume {
+        results.take_over(&file)?;
+    }
+    if args.again {
+        STEPS
+            .iter()
+            .filter(|step| args.wants(step.name))
+            .for_each(|it| results.forget_skua(it.name));
+    }
+    let kinds = if args.without_java { &[Kind::Skua][..] } else { &[Kind::Skua, Kind::Java] };
+    let started = Instant::now();
+    for stage in Stage::ALL {
+        for kind in kinds.iter().copied() {
+            let mut site = None;
+            for step in STEPS.iter().filter(|step| step.stage == stage && step.is_for(kind, args)) {
+                while results.rounds(step.name, Competitor::of(kind)) < step.rounds(args) {
+                    let done = round(step, kind, &mut site, args, &mut results);
+                    results.write(&file)?;
+                    eprintln!("  after {}", plan::minutes(started.elapsed()));
+                    if !done {
+                        break;
+                    }
+                }
+            }
+        }
+    }
+    let (text, passed) = rows::markdown(&results, args);
+    print!("{text}");
+    fs::write(args.out.join("large.md"), text)?;
+    Ok(ExitCode::from(u8::from(!passed)))
+}
+
+/// Runs one round of a step, and starts the servers if there are none. Returns false if it failed.
+fn round(
+    step: &Step,
+    kind: Kind,
+    site: &mut Option<Site>,
+    args: &Args,
+    results: &mut Results,
+) -> bool {
+    let competitor = Competitor::of(kind);
+    eprintln!("{}, {kind:?}, round {}", step.name, results.rounds(step.name, competitor) + 1);
+    let figures = caught(|| {
+        // A panic drops the servers, because their state is unknown. That also prints their logs.
+        let mut servers = site.take().unwrap_or_else(|| Site::start(step.stage, kind, args));
+        let figures = (step.run)(&mut servers, args);
+        *site = Some(servers);
+        figures
+    });
+    match &figures {
+        Ok(figures) => results.add(step.name, competitor, figures),
+        Err(()) => results.fail(step.name, competitor),
+    }
+    figures.is_ok()
+}
+
+/// Raises the limit of this process, which the servers and the generator inherit.
+fn allow_open_files(needed: u64) -> io::Result<()> {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if let Some(allowed) = maximum.filter(|allowed| *allowed < needed) {
+        return Err(io::Error::other(format!(
+            "a process may open {allowed} files, but needs {needed}: raise `ulimit -Hn`, or lower \
+             --connections"
+        )));
+    }
+    Ok(setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?)
+}

@@ -1,0 +1,158 @@
+//! The servers of the steps, with their topics, groups, messages and offsets.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use std::{fs, io, thread};
+
+use serde_json::{Map, Value, json};
+use skua_interop::Kind;
+use skua_load::installation::Shape;
+use skua_load::usage::cpu_seconds;
+
+use crate::args::Args;
+use crate::generator::{self, Sends, number};
+use crate::metrics::Metrics;
+use crate::servers::{Echo, Group};
+use crate::setup::{Preset, kept};
+use crate::work::{Link, Setup};
+
+pub const SMALL: Shape = Shape { topics: 1, groups: 1, connections: 2 };
+/// Topics of [`Stage::Queues`].
+const BUSY_TOPICS: u32 = 4000;
+/// Messages of other load before the small installation is measured, for each second of traffic.
+const OTHER_LOAD: u32 = 7000;
+/// An election can interrupt the filling.
+const FILL_TRIES: usize = 3;
+/// Servers are quiet when they use less than this share of a core for half a second.
+const QUIET: f64 = 0.1;
+const QUIET_LOOKS_MAX: usize = 40;
+
+/// The servers that several steps share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// One broker with the large installation.
+    Large,
+    /// One broker with one topic, after some GB of other load.
+    Small,
+    /// One broker with 16,000 queues.
+    Queues,
+    /// A Raft group with the large installation.
+    Raft,
+}
+
+impl Stage {
+    pub const ALL: [Self; 4] = [Self::Large, Self::Small, Self::Queues, Self::Raft];
+}
+
+pub struct Site {
+    pub group: Group,
+    pub shape: Shape,
+    pub floor: Echo,
+    /// True when the open pops exist.
+    pub has_pops: bool,
+}
+
+impl Site {
+    pub fn start(stage: Stage, kind: Kind, args: &Args) -> Self {
+        let large = args.sizes.shape;
+        match stage {
+            Stage::Large => Self::of(large, Setup::Plain, kind, args),
+            Stage::Raft => Self::of(large, Setup::Raft(Link::Fast), kind, args),
+            Stage::Queues => {
+                let shape = Shape { topics: large.topics.min(BUSY_TOPICS), ..SMALL };
+                Self::of(shape, Setup::Plain, kind, args)
+            }
+            Stage::Small => {
+                let site = Self::of(SMALL, Setup::Plain, kind, args);
+                let count = (OTHER_LOAD * args.sizes.traffic_seconds).to_string();
+                site.group.fill("other", Sends { batch: 8, ..Sends::plain(64) }, &count, &[]);
+                site.group.warm_up(args.java_warm_up);
+                site
+            }
+        }
+    }
+
+    pub fn of(shape: Shape, setup: Setup, kind: Kind, args: &Args) -> Self {
+        // With files for its queues, Java needs a mapping and an open file for each queue. RocksDB
+        // is what RocketMQ offers for this size, and it needs no higher limits of the machine.
+        let rocks = (kind == Kind::Java && shape != SMALL).then_some("storeType=defaultRocksDB");
+        let given = if kind == Kind::Java { &args.java_set } else { &args.set };
+        let settings = rocks.into_iter().chain(given.iter().cloned().map(kept)).collect();
+        let prepare = &|store: &Path| write_tables(store, shape).expect("space on the disk");
+        let preset = Preset { settings, prepare };
+        let group = Group::start(kind, setup, Some(preset), &mut Metrics::default());
+        let site = Self { group, shape, floor: Echo::start(), has_pops: false };
+        let fill = |_: &usize| {
+            site.group.wait_ready();
+            let reports = site.report(&["fill"]);
+            let done = [0, 1].map(|at| number(&reports[at]["messages"]) as u32);
+            let is_whole = done == [shape.topics * Shape::QUEUES, shape.offsets()];
+            if !is_whole {
+                eprintln!("  not all queues were filled: {reports}");
+            }
+            is_whole
+        };
+        (0..FILL_TRIES).find(fill).expect("a message in each queue");
+        site
+    }
+
+    /// `skua bench installation` with these words.
+    pub fn load(&self, words: &[&str]) -> Command {
+        let Shape { topics, groups, connections } = self.shape;
+        let mut command = generator::command();
+        command.args(["installation", "-n", &self.group.namesrv.addr]);
+        command.args(["--topics", &topics.to_string(), "--groups", &groups.to_string()]);
+        command.args(["--connections", &connections.to_string()]).args(words);
+        command
+    }
+
+    pub fn report(&self, words: &[&str]) -> Value {
+        generator::report(self.load(words))
+    }
+
+    /// The process ids of the brokers.
+    pub fn pids(&self) -> Vec<u32> {
+        self.group.brokers.iter().map(|broker| broker.process.id()).collect()
+    }
+
+    pub fn cpu_seconds(&self) -> f64 {
+        cpu_seconds(&self.pids())
+    }
+
+    /// Waits until the brokers have done the work that earlier load has left, at most 20 seconds.
+    pub fn settle(&self) {
+        let look = Duration::from_millis(500);
+        for _ in 0..QUIET_LOOKS_MAX {
+            let before = self.cpu_seconds();
+            thread::sleep(look);
+            if self.cpu_seconds() - before < QUIET * look.as_secs_f64() {
+                return;
+            }
+        }
+    }
+}
+
+/// Writes topics and groups into an empty store, because requests for them would take minutes.
+fn write_tables(store: &Path, shape: Shape) -> io::Result<()> {
+    let topic = |name: String, queues: u32| {
+        let config = json!({
+            "topicName": name, "readQueueNums": queues, "writeQueueNums": queues, "perm": 6,
+            "topicFilterType": "SINGLE_TAG", "topicSysFlag": 0, "order": false, "attributes": {},
+        });
+        (name, config)
+    };
+    let topics = (0..shape.topics).map(|number| topic(Shape::topic(number), Shape::QUEUES));
+    let retries = (0..shape.groups).map(|number| topic(Shape::retry_topic(number), 1));
+    let group = |name: String| (name.clone(), json!({ "groupName": name }));
+    let groups = (0..shape.groups).map(Shape::group).map(group);
+    let folder = store.join("config");
+    fs::create_dir_all(&folder)?;
+    let write = |file: &str, key: &str, table: Map<String, Value>| {
+        let mut all = json!({ "dataVersion": { "counter": 1, "stateVersion": 0, "timestamp": 1 } });
+        all[key] = table.into();
+        fs::write(folder.join(file), all.to_string())
+    };
+    write("topics.json", "topicConfigTable", topics.chain(retries).collect())?;
+    write("subscriptionGroup.json", "subscriptionGroupTable", groups.collect())
+}

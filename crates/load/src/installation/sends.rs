@@ -1,0 +1,184 @@
+//! Sends to the topics of an installation. One template serves all topics.
+
+use std::time::Duration;
+
+use skua_protocol::names::AUTO_CREATE_TOPIC;
+use skua_protocol::{RequestCode, ResponseCode};
+
+use super::TIMEOUT;
+use super::client::{PRODUCER_GROUP, request};
+use super::shape::Shape;
+use crate::connection::Connection;
+use crate::drive::{self, Jobs, Share, Step};
+use crate::frames::{Answer, Template, TemplateError, digits, hex};
+use crate::numbers::{parse_seconds, seconds};
+use crate::report::{Report, Tally};
+use crate::{BenchError, Pace, moment, produce};
+
+const BODY_LEN: usize = 1024;
+const CONNECTIONS: u32 = 4;
+const IN_FLIGHT_ON_EACH: usize = 64;
+/// Placeholders of the numbers of a topic and of a group.
+const TOPIC_MARK: u32 = 999_998;
+const GROUP_MARK: u32 = 999_997;
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Seconds of load.
+    #[arg(short, long, value_parser = parse_seconds)]
+    duration: f64,
+    /// Messages a second. Without this option, 256 sends are in flight.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    rate: Option<u32>,
+    /// Send to all queues in turn, instead of most messages to a few topics.
+    #[arg(long)]
+    evenly: bool,
+}
+
+/// An encoded send for each queue id.
+#[derive(Clone)]
+pub struct Messages(Vec<Template>);
+
+impl Messages {
+    pub fn new() -> Result<Self, TemplateError> {
+        let (born, unique) = (produce::BORN_MARK, "FEDCBA9876543210");
+        let properties = format!("UNIQ_KEY\u{1}7F00000100005B0A{unique}\u{2}WAIT\u{1}true\u{2}");
+        let template = |queue| {
+            let send = request(
+                RequestCode::SendMessageV2,
+                &[
+                    ("a", &PRODUCER_GROUP),
+                    ("b", &Shape::topic(TOPIC_MARK)),
+                    ("c", &AUTO_CREATE_TOPIC),
+                    ("d", &Shape::QUEUES),
+                    ("e", &queue),
+                    ("f", &0),
+                    ("g", &born),
+                    ("h", &0),
+                    ("i", &properties),
+                    ("j", &0),
+                    ("k", &false),
+                    ("m", &false),
+                ],
+            );
+            let marks = [&TOPIC_MARK.to_string(), born, unique, moment::MARK];
+            Template::new(send.with_body(produce::payload(BODY_LEN)), &marks)
+        };
+        (0..Shape::QUEUES).map(template).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Appends a send to the queue with the id `turn` modulo the number of queues.
+    pub fn write(&self, slot: u32, topic: u32, turn: u32, due: i128, out: &mut Vec<u8>) {
+        let (mut born, mut unique) = ([0; produce::BORN_MARK.len()], [0; 16]);
+        let mut time = [0; moment::MARK.len()];
+        digits((due / 1_000_000) as u64, &mut born);
+        hex((due as u64) << 8 | u64::from(turn % 256), &mut unique);
+        moment::write(due, &mut time);
+        let template = &self.0[(turn % Shape::QUEUES) as usize];
+        template.write(slot, &[&number(topic), &born, &unique, &time], out);
+    }
+}
+
+fn number(value: u32) -> [u8; 6] {
+    let mut text = [0; 6];
+    digits(value.into(), &mut text);
+    text
+}
+
+pub async fn send(addr: &str, shape: Shape, args: &Args) -> Result<Report, BenchError> {
+    let (messages, evenly) = (Messages::new()?, args.evenly);
+    let write = move |slot, turn: u32, due, out: &mut Vec<u8>| {
+        let mut state = u64::from(turn).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let topic = if evenly {
+            turn / Shape::QUEUES % shape.topics
+        } else {
+            shape.popular_topic(&mut state)
+        };
+        // Each connection has every fourth turn, and should still send to all queues.
+        messages.write(slot, topic, turn + turn / CONNECTIONS % Shape::QUEUES, due, out);
+    };
+    run(addr, u32::MAX - CONNECTIONS, Some(seconds(args.duration)), args.rate, write).await
+}
+
+/// Returns the reports of the sends and of the commits.
+pub async fn fill(addr: &str, shape: Shape) -> Result<[Report; 2], BenchError> {
+    let messages = Messages::new()?;
+    let send = move |slot, turn, due, out: &mut Vec<u8>| {
+        messages.write(slot, turn / Shape::QUEUES, turn, due, out);
+    };
+    let sent = run(addr, shape.topics * Shape::QUEUES, None, None, send).await?;
+
+    let template = |queue| {
+        let (group, topic) = (Shape::group(GROUP_MARK), Shape::topic(TOPIC_MARK));
+        let commit = request(
+            RequestCode::UpdateConsumerOffset,
+            &[
+                ("consumerGroup", &group),
+                ("topic", &topic),
+                ("queueId", &queue),
+                ("commitOffset", &1),
+            ],
+        );
+        Template::new(commit, &[&GROUP_MARK.to_string(), &TOPIC_MARK.to_string()])
+    };
+    let templates = (0..Shape::QUEUES).map(template).collect::<Result<Vec<_>, _>>()?;
+    let commit = move |slot, turn: u32, _, out: &mut Vec<u8>| {
+        let topic = turn / Shape::QUEUES;
+        let template = &templates[(turn % Shape::QUEUES) as usize];
+        template.write(slot, &[&number(Shape::group_of(topic)), &number(topic)], out);
+    };
+    Ok([sent, run(addr, shape.offsets(), None, None, commit).await?])
+}
+
+/// Sends the requests that `write` makes for the turns below `end`.
+async fn run(
+    addr: &str,
+    end: u32,
+    duration: Option<Duration>,
+    rate: Option<u32>,
+    write: impl Fn(u32, u32, i128, &mut Vec<u8>) + Clone + 'static,
+) -> Result<Report, BenchError> {
+    let mut shares = Vec::new();
+    for turn in 0..CONNECTIONS {
+        let connection = Connection::open(addr, TIMEOUT).await?;
+        let jobs = Turns { turn, end, write: write.clone() };
+        shares.push(Share { connection, jobs, slots: IN_FLIGHT_ON_EACH });
+    }
+    let pace = Pace { warm_up: Duration::ZERO, duration, count: None, cpu_of: Vec::new() };
+    Ok(drive::run(shares, &pace, rate, "produce", "installation".to_owned()).await?.0)
+}
+
+struct Turns<F> {
+    turn: u32,
+    end: u32,
+    write: F,
+}
+
+impl<F: Fn(u32, u32, i128, &mut Vec<u8>)> Jobs for Turns<F> {
+    fn messages(&self) -> u64 {
+        1
+    }
+
+    fn has_next(&self) -> bool {
+        self.turn < self.end
+    }
+
+    fn begin(&mut self, slot: u32, due: i128, out: &mut Vec<u8>) {
+        (self.write)(slot, self.turn, due, out);
+        self.turn += CONNECTIONS;
+    }
+
+    fn answered(
+        &mut self,
+        _: u32,
+        answer: &Answer<'_>,
+        _: Option<&mut Tally>,
+        _: &mut Vec<u8>,
+    ) -> Step {
+        if answer.code == ResponseCode::Success as i32 {
+            Step::Done { messages: 1, bytes: BODY_LEN as u64 }
+        } else {
+            Step::Refused { messages: 1 }
+        }
+    }
+}
