@@ -18,6 +18,15 @@ use crate::setup::{Preset, kept};
 use crate::work::{Link, Setup};
 
 pub const SMALL: Shape = Shape { topics: 1, groups: 1, connections: 2 };
+/// Java's settings for a large installation.
+const JAVA_LARGE: &[&str] = &[
+    // With files, Java needs a mapping and an open file for each queue. RocksDB is what RocketMQ
+    // offers for this size, and it needs no higher limits of the machine.
+    "storeType=defaultRocksDB",
+    // A request that has waited 200 ms is served instead of refused, so no retry delays it further.
+    "brokerFastFailureEnable=false",
+    "enableBatchPush=true",
+];
 /// Topics of [`Stage::Queues`].
 const BUSY_TOPICS: u32 = 4000;
 /// Messages of other load before the small installation is measured, for each second of traffic.
@@ -74,11 +83,12 @@ impl Site {
     }
 
     pub fn of(shape: Shape, setup: Setup, kind: Kind, args: &Args) -> Self {
-        // With files for its queues, Java needs a mapping and an open file for each queue. RocksDB
-        // is what RocketMQ offers for this size, and it needs no higher limits of the machine.
-        let rocks = (kind == Kind::Java && shape != SMALL).then_some("storeType=defaultRocksDB");
-        let given = if kind == Kind::Java { &args.java_set } else { &args.set };
-        let settings = rocks.into_iter().chain(given.iter().cloned().map(kept)).collect();
+        let (own, given) = match kind {
+            Kind::Java if shape != SMALL => (JAVA_LARGE, &args.java_set),
+            Kind::Java => (&[][..], &args.java_set),
+            Kind::Skua => (&[][..], &args.set),
+        };
+        let settings = own.iter().copied().chain(given.iter().cloned().map(kept)).collect();
         let prepare = &|store: &Path| write_tables(store, shape).expect("space on the disk");
         let preset = Preset { settings, prepare };
         let group = Group::start(kind, setup, Some(preset), &mut Metrics::default());

@@ -10,7 +10,7 @@ use serde_json::Value;
 use skua_interop::{Kind, Process, free_port, skua, wait_until, wire};
 use skua_load::installation::Shape;
 use skua_load::memory;
-use skua_load::usage::{cpu_seconds_of_threads, status_kib};
+use skua_load::usage::{cpu_seconds_of_threads, prefer_thread, status_kib};
 
 use super::results::{Figures, NEVER};
 use super::site::{SMALL, Site, Stage};
@@ -72,6 +72,9 @@ fn traffic(site: &mut Site, args: &Args) -> Figures {
     let (rate, seconds) = (args.sizes.rate.to_string(), part_of_traffic(args, 1));
     let mut load = site.load(&["traffic", "--rate", &rate, "--floor", &site.floor.addr]);
     load.args(["--duration", &seconds, "--warm-up", &part_of_traffic(args, 15)]);
+    for id in cpu_seconds_of_threads(site.floor.id()).into_keys() {
+        prefer_thread(id);
+    }
     let (started, before, mut memory) = (Instant::now(), site.cpu_seconds(), 0.0);
     let running = thread::spawn(move || generator::report(load));
     while !running.is_finished() {
@@ -80,6 +83,11 @@ fn traffic(site: &mut Site, args: &Args) -> Figures {
         thread::sleep(Duration::from_millis(250));
     }
     let report = running.join().expect("the report of the traffic");
+    if report["hasPriority"] != true {
+        eprintln!(
+            "  busy servers can delay the generator, because only root may raise its priority"
+        );
+    }
     let cores = (site.cpu_seconds() - before) / started.elapsed().as_secs_f64();
     let of = |key: &str| report[key].as_f64().expect("a figure of the report");
     let time = |of: &str, at: &str| report[of][at].as_f64().expect("a measured message");

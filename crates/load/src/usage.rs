@@ -1,8 +1,16 @@
-//! CPU time and memory of processes, from Linux's `/proc`.
+//! CPU time, memory and priority of processes.
 
 use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
+
+use rustix::process::{Pid, setpriority_process};
+
+/// Lets a thread run before those of busy servers, as if it had a machine of its own. The id 0 means
+/// the calling thread. Returns false without the right to do that.
+pub fn prefer_thread(id: u32) -> bool {
+    setpriority_process(Pid::from_raw(id as i32), -10).is_ok()
+}
 
 /// User and system time of these processes together, in seconds. Processes that have ended count
 /// nothing.

@@ -18,6 +18,8 @@ use crate::{BenchError, Pace, moment, produce};
 const BODY_LEN: usize = 1024;
 const CONNECTIONS: u32 = 4;
 const IN_FLIGHT_ON_EACH: usize = 64;
+/// Refused requests that one connection sends again. The limit ends a run with a former master.
+const RETRIES: u32 = 10_000;
 /// Placeholders of the numbers of a topic and of a group.
 const TOPIC_MARK: u32 = 999_998;
 const GROUP_MARK: u32 = 999_997;
@@ -141,7 +143,14 @@ async fn run(
     let mut shares = Vec::new();
     for turn in 0..CONNECTIONS {
         let connection = Connection::open(addr, TIMEOUT).await?;
-        let jobs = Turns { turn, end, write: write.clone() };
+        let jobs = Turns {
+            turn,
+            end,
+            write: write.clone(),
+            sent: [0; _],
+            refused: Vec::new(),
+            retries: RETRIES,
+        };
         shares.push(Share { connection, jobs, slots: IN_FLIGHT_ON_EACH });
     }
     let pace = Pace { warm_up: Duration::ZERO, duration, count: None, cpu_of: Vec::new() };
@@ -152,6 +161,11 @@ struct Turns<F> {
     turn: u32,
     end: u32,
     write: F,
+    /// The turn of each slot.
+    sent: [u32; IN_FLIGHT_ON_EACH],
+    /// Turns that are sent again, and how many more may be.
+    refused: Vec<u32>,
+    retries: u32,
 }
 
 impl<F: Fn(u32, u32, i128, &mut Vec<u8>)> Jobs for Turns<F> {
@@ -160,25 +174,32 @@ impl<F: Fn(u32, u32, i128, &mut Vec<u8>)> Jobs for Turns<F> {
     }
 
     fn has_next(&self) -> bool {
-        self.turn < self.end
+        self.turn < self.end || !self.refused.is_empty()
     }
 
     fn begin(&mut self, slot: u32, due: i128, out: &mut Vec<u8>) {
-        (self.write)(slot, self.turn, due, out);
-        self.turn += CONNECTIONS;
+        let turn = self.refused.pop().unwrap_or_else(|| {
+            self.turn += CONNECTIONS;
+            self.turn - CONNECTIONS
+        });
+        self.sent[slot as usize] = turn;
+        (self.write)(slot, turn, due, out);
     }
 
     fn answered(
         &mut self,
-        _: u32,
+        slot: u32,
         answer: &Answer<'_>,
         _: Option<&mut Tally>,
         _: &mut Vec<u8>,
     ) -> Step {
         if answer.code == ResponseCode::Success as i32 {
-            Step::Done { messages: 1, bytes: BODY_LEN as u64 }
-        } else {
-            Step::Refused { messages: 1 }
+            return Step::Done { messages: 1, bytes: BODY_LEN as u64 };
         }
+        if let Some(left) = self.retries.checked_sub(1) {
+            self.retries = left;
+            self.refused.push(self.sent[slot as usize]);
+        }
+        Step::Refused { messages: 1 }
     }
 }

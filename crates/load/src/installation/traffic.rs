@@ -29,6 +29,7 @@ use crate::meter::Latency;
 use crate::numbers::{parse_seconds, seconds};
 use crate::report::Watch;
 use crate::schedule::Schedule;
+use crate::usage::prefer_thread;
 use crate::{BenchError, moment, produce};
 
 /// Clients that connect at the same time.
@@ -75,6 +76,8 @@ pub struct Report {
     exporter_done: f64,
     /// The share of one core that the generator used, with the exporter.
     generator_busy: f64,
+    /// False if busy servers could keep the clients from running.
+    has_priority: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -282,7 +285,7 @@ impl Clients {
         outbox
     }
 
-    /// Starts the client of the floor. It fails to report arrivals if the floor ends.
+    /// Starts the client of the floor. If the floor ends, its messages count as missing.
     async fn start_floor(self: &Rc<Self>, addr: &str) -> io::Result<Outbox> {
         let (outbox, mut due) = mpsc::unbounded_channel();
         let (clients, mut client) = (Rc::clone(self), Client::open(addr).await?);
@@ -364,6 +367,8 @@ async fn measure(clients: &Rc<Clients>, args: &Args) -> Result<Report, BenchErro
     clients.all_connected().await?;
     spawn_local(Rc::clone(clients).send_visitors());
     let exporter = start_exporter(shape, clients.master.subscribe());
+    // This comes after the start of the exporter, because a new thread inherits the priority.
+    let has_priority = prefer_thread(0);
 
     let (watch, start) = (Watch::start(&[]), Instant::now());
     let measure_from = start + seconds(args.warm_up);
@@ -399,6 +404,7 @@ async fn measure(clients: &Rc<Clients>, args: &Args) -> Result<Report, BenchErro
         visits: clients.visits.get(),
         exporter_done,
         generator_busy,
+        has_priority,
     })
 }
 
