@@ -18,6 +18,10 @@ pub(crate) fn store_types(text: &str) -> Result<(), String> {
     require(addresses::split(text).all(is_known), "default or defaultRocksDB")
 }
 
+pub(crate) fn memory_limit(text: &str) -> Result<(), String> {
+    require(text.parse().is_ok_and(|mib: u32| mib == 0 || mib >= 64), "0, or at least 64")
+}
+
 pub(crate) fn table_format(text: &str) -> Result<(), String> {
     require(["v1", "v2"].contains(&text), "v1 or v2")
 }

@@ -44,4 +44,4 @@ pub use entry::{Admitted, Ends};
 pub use message::MessageLimits;
 pub use refusal::Refusal;
 pub use runtime::GrpcRuntime;
-pub use services::{Kept, Services, is_long_lived, request_max};
+pub use services::{Kept, Services, delivers_messages, is_long_lived, request_max};

@@ -212,6 +212,7 @@ impl Endpoint {
         if !is_elsewhere && !matches!(outcome, Outcome::Blocking(_)) {
             return self.finish(outcome).await;
         }
+        let place = if is_elsewhere { None } else { Some(self.runtime.place_for_messages().await) };
         // Dropping the call ends neither the work of a thread nor the request at another server, so it goes
         // on apart.
         let (send, receive) = oneshot::channel();
@@ -234,7 +235,9 @@ impl Endpoint {
                 endpoint.give_back_unseen(&client, &pop, messages).await;
             }
         }));
-        match receive.await {
+        let received = receive.await;
+        drop(place);
+        match received {
             Ok(outcome) => self.finish(outcome).await,
             Err(_) => Command::error(ResponseCode::SystemError, "this server is stopping"),
         }

@@ -9,6 +9,11 @@ pub trait GrpcRuntime: Send + Sync + 'static {
     fn spawn(&self, task: BoxFuture<()>);
     /// Runs work that may wait for the disk. `None` if too much of it waits already.
     fn blocking(&self, work: Box<dyn FnOnce() -> Outcome + Send>) -> BoxFuture<Option<Outcome>>;
+    /// Waits for one of the few places for messages that are read before their call can count them.
+    /// The place is free again when the result is dropped.
+    fn place_for_messages(&self) -> BoxFuture<Box<dyn Send>> {
+        Box::pin(std::future::ready(Box::new(()) as _))
+    }
 }
 
 /// Waits for the answer to a request.

@@ -34,6 +34,11 @@ pub fn is_long_lived(path: &str) -> bool {
     path.ends_with("/Telemetry")
 }
 
+/// Whether the answer to a request of this path may contain messages.
+pub fn delivers_messages(path: &str) -> bool {
+    path.ends_with("/ReceiveMessage") || path.ends_with("/PullMessage")
+}
+
 /// Bytes that an answer keeps until the client reads it, besides its next part. Answers with more than one
 /// part have it as an extension.
 #[derive(Clone, Copy, Debug)]

@@ -12,6 +12,7 @@ use futures_util::future::{AbortHandle, Either, abortable, select};
 use skua_broker::Machine;
 use skua_config::Settings;
 use skua_protocol::request::Request;
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::service::{BoxFuture, Service};
 use skua_protocol::{Command, Millis};
 use skua_raft::GroupOptions;
@@ -132,6 +133,9 @@ pub trait Network: Send + Sync {
 pub trait System: Send + Sync {
     fn machine(&self) -> Machine;
     fn cores(&self) -> usize;
+    fn memory(&self) -> MemoryBudget {
+        MemoryBudget::AMPLE
+    }
     /// Changes at each start of the machine.
     fn boot_id(&self) -> [u8; 16];
     fn process_id(&self) -> u32;

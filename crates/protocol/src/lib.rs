@@ -13,6 +13,7 @@ pub mod command;
 pub mod frame;
 pub mod header;
 pub mod json;
+pub mod memory;
 pub mod message_id;
 mod message_queue;
 pub mod names;

@@ -8,13 +8,12 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
+use crate::memory::MemoryBudget;
 use crate::service::{ConnectionId, PeerError};
 use crate::share::{Holder, Part, give_way, room};
 use crate::sync::lock;
 use crate::units::Millis;
 
-/// Most bytes that wait for all clients of a server.
-const WAITING_MAX: u64 = 128 << 20;
 /// Clients give way first if they have read nothing for so long.
 const STILL_MS: i64 = 1_000;
 /// How soon clients are looked through again after none gave way.
@@ -52,7 +51,7 @@ struct Waiting {
 
 impl Default for Pushes {
     fn default() -> Self {
-        Self::new(WAITING_MAX)
+        Self::new(MemoryBudget::AMPLE.pushes() as u64)
     }
 }
 

@@ -34,7 +34,7 @@ impl Port {
     ) -> anyhow::Result<Option<Self>> {
         let Ok(port) = u16::try_from(settings.broker.grpc_server_port) else { return Ok(None) };
         let host = &settings.server.bind_address;
-        let listener = match Listener::bind(host, port, &BindOptions::default()) {
+        let listener = match Listener::bind(host, port, &BindOptions::new(transport.budget)) {
             Ok(listener) => listener.into_socket(),
             Err(cause) if settings.is_given("grpcServerPort") => {
                 return Err(cause).context("grpcServerPort, the port of the gRPC protocol");

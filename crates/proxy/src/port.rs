@@ -13,8 +13,12 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use skua_grpc::proto::{Address, AddressScheme, Endpoints};
-use skua_grpc::{Calls, Endpoint, Ends, Kept, Services, is_long_lived, request_max};
+use skua_grpc::{
+    Calls, Endpoint, Ends, Kept, Services, delivers_messages, is_long_lived, request_max,
+};
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::share::Holder;
+use skua_remoting::pool::Pools;
 use skua_remoting::proxy_protocol::{self, PREAMBLE_LEN_MAX, Preamble};
 use skua_remoting::tls::{HANDSHAKE, Mode, ServerTls, Stream};
 use skua_remoting::{OtherClient, OtherProtocol, Proxies, canonical, descriptors};
@@ -40,9 +44,6 @@ const LOOK: Duration = Duration::from_millis(10);
 /// Balancers cut connections that are silent for a minute or so.
 const PING: Duration = Duration::from_secs(30);
 const PING_ANSWER: Duration = Duration::from_secs(20);
-/// Bytes that a client may send ahead on a stream and on a connection: long bodies take one round.
-const STREAM_WINDOW: u32 = 1 << 20;
-const CONNECTION_WINDOW: u32 = 2 << 20;
 /// Time for calls under way when the broker stops.
 const DRAIN: Duration = Duration::from_secs(3);
 /// The last calls of an idle connection may take this many times [`DRAIN`].
@@ -55,6 +56,9 @@ pub struct Transport {
     pub server_tls: Arc<ServerTls>,
     /// Proxies whose PROXY preamble counts.
     pub proxies: Proxies,
+    pub budget: MemoryBudget,
+    /// The pools that all ports of the process share.
+    pub pools: Pools,
 }
 
 /// An open port for gRPC clients.
@@ -74,6 +78,7 @@ struct Shared {
     tls: Arc<ServerTls>,
     /// Proxies whose PROXY preamble counts.
     proxies: Proxies,
+    budget: MemoryBudget,
     stopping: watch::Receiver<bool>,
     connections: Arc<Connections>,
 }
@@ -107,15 +112,26 @@ impl Shared {
         };
         let path = request.uri().path();
         let (message_max, is_long_lived) = (request_max(path), is_long_lived(path));
+        let delivers_messages = delivers_messages(path);
         let request =
             request.map(|body| Request::new(body, call.clone(), message_max, is_long_lived));
-        let answer = until(deadline, pin!(self.services.call(request, admitted))).await.flatten();
-        let answer = answer.unwrap_or_else(tonic::Status::into_http);
+        let mut served = self.services.call(request, admitted);
+        let answer = pin!(async {
+            let answer = served.as_mut().await.unwrap_or_else(tonic::Status::into_http);
+            let kept = answer.extensions().get().map_or(0, |Kept(bytes)| *bytes);
+            answer
+                .map(|body| Answer::new(body, call.clone(), kept).with_messages(delivers_messages))
+        });
+        let answer = if delivers_messages {
+            until(deadline, pin!(connection.in_turns(answer))).await
+        } else {
+            until(deadline, answer).await
+        };
         if !is_long_lived {
             call.is_done();
         }
-        let kept = answer.extensions().get().map_or(0, |Kept(bytes)| *bytes);
-        answer.map(|body| Answer::new(body, call, kept))
+        answer
+            .unwrap_or_else(|late| late.into_http().map(|body| Answer::new(body, call.clone(), 0)))
     }
 }
 
@@ -139,12 +155,13 @@ impl Port {
     ) -> anyhow::Result<Self> {
         let addr = listener.local_addr()?;
         let (stopping, stops) = watch::channel(false);
-        let connections = Connections::new();
+        let connections = Connections::new(transport.budget, transport.pools.clone());
         let shared = Arc::new(Shared {
             endpoint: endpoint.clone(),
             services: Services::new(endpoint.clone()).await,
             tls: transport.server_tls.clone(),
             proxies: transport.proxies.clone(),
+            budget: transport.budget,
             stopping: stops,
             connections: connections.clone(),
         });
@@ -338,8 +355,8 @@ where
             .timer(TokioTimer::new())
             .auto_date_header(false)
             .max_concurrent_streams(STREAMS_MAX)
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(CONNECTION_WINDOW)
+            .initial_stream_window_size(shared.budget.grpc_call_window() as u32)
+            .initial_connection_window_size(shared.budget.grpc_connection_window() as u32)
             .keep_alive_interval(PING)
             .keep_alive_timeout(PING_ANSWER)
             .serve_connection(TokioIo::new(stream), service),

@@ -8,6 +8,8 @@ use skua_config::{ProxyConfig, Settings};
 use skua_grpc::{Endpoint, Gate, MessageLimits, Options};
 use skua_node::runtime::Task;
 use skua_node::{NameServers, Runtime};
+use skua_protocol::memory::MemoryBudget;
+use skua_protocol::pushes::Pushes;
 use skua_remoting::{BindOptions, Listener};
 
 use crate::cluster::Cluster;
@@ -39,8 +41,12 @@ impl ProxyNode {
         let cluster = Cluster::new(runtime, Some(name_servers), name, account, demanded, None);
         let gate = is_guarded.then(|| Arc::new(AtBrokers::new(cluster.clone())) as Arc<dyn Gate>);
         let brokers = Arc::new(cluster.clone());
-        let endpoint =
-            Endpoint::new(brokers, EndpointRuntime::new(runtime), gate, options(config)?);
+        let endpoint = Endpoint::new(
+            brokers,
+            EndpointRuntime::new(runtime),
+            gate,
+            options(config, runtime.system().memory())?,
+        );
         let _following = runtime.spawn(cluster.clone().follow());
         Ok(Self { endpoint, cluster, _following })
     }
@@ -96,7 +102,7 @@ impl Readiness {
     }
 }
 
-fn options(config: &ProxyConfig) -> anyhow::Result<Options> {
+fn options(config: &ProxyConfig, memory: MemoryBudget) -> anyhow::Result<Options> {
     let given = config.grpc_endpoints.trim();
     // Java: 0 and less mean no limit.
     let limit = |given: i32| usize::try_from(given).ok().filter(|given| *given > 0);
@@ -114,6 +120,6 @@ fn options(config: &ProxyConfig) -> anyhow::Result<Options> {
             allows_any_type: !config.check_message_types,
             delay_ms_max: config.max_delay_ms,
         },
-        pushes: Arc::default(),
+        pushes: Arc::new(Pushes::new(memory.pushes() as u64)),
     })
 }

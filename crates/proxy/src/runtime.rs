@@ -9,21 +9,27 @@ use skua_protocol::Millis;
 use skua_protocol::service::{BoxFuture, Outcome};
 use tokio::sync::Semaphore;
 
-/// Threads for work that may wait for the disk, and calls that wait for one of them.
-const THREADS_MAX: usize = 16;
+/// Calls that wait for a thread that may wait for the disk.
 const WAITING_MAX: usize = 4_096;
 
 /// The clock, tasks and threads of this process.
 pub struct EndpointRuntime {
     runtime: Runtime,
     threads: Arc<Semaphore>,
+    places_for_messages: Arc<Semaphore>,
     waiting: Arc<AtomicUsize>,
 }
 
 impl EndpointRuntime {
     pub fn new(runtime: &Runtime) -> Arc<Self> {
-        let threads = Arc::new(Semaphore::new(THREADS_MAX));
-        Arc::new(Self { runtime: runtime.clone(), threads, waiting: Arc::default() })
+        let count = runtime.system().memory().disk_threads();
+        let [threads, places_for_messages] = [count; 2].map(Semaphore::new).map(Arc::new);
+        Arc::new(Self {
+            runtime: runtime.clone(),
+            threads,
+            places_for_messages,
+            waiting: Arc::default(),
+        })
     }
 }
 
@@ -34,6 +40,11 @@ impl GrpcRuntime for EndpointRuntime {
 
     fn spawn(&self, task: BoxFuture<()>) {
         self.runtime.detach(task);
+    }
+
+    fn place_for_messages(&self) -> BoxFuture<Box<dyn Send>> {
+        let places = self.places_for_messages.clone();
+        Box::pin(async move { Box::new(places.acquire_owned().await) as _ })
     }
 
     fn blocking(&self, work: Box<dyn FnOnce() -> Outcome + Send>) -> BoxFuture<Option<Outcome>> {

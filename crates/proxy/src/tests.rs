@@ -54,7 +54,9 @@ async fn a_call_ends_when_its_time_is_over() {
     let endpoint = Endpoint::new(Arc::new(broker), silent, None, options);
     let plain = ServerTlsOptions { mode: Mode::Disabled, ..ServerTlsOptions::default() };
     let server_tls = ServerTls::new(plain).expect("it needs no keys");
-    let transport = Transport { server_tls, proxies: Proxies::Anyone };
+    let budget = skua_protocol::memory::MemoryBudget::AMPLE;
+    let pools = skua_remoting::pool::Pools::new(budget);
+    let transport = Transport { server_tls, proxies: Proxies::Anyone, budget, pools };
     let listener = Listener::bind("127.0.0.1", 0, &BindOptions::default()).expect("a free port");
     let port = Port::serve(listener.into_socket(), endpoint, &transport, 60_000).await;
     let port = port.expect("it starts");

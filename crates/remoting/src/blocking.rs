@@ -1,7 +1,8 @@
 //! The bounded pool for handlers that may wait for the disk.
 //!
 //! Jobs run to their end even if their connection no longer needs the result, so a connection that
-//! is not polled cannot block a thread. Connections take turns, and no client gets all threads.
+//! is not polled cannot block a thread. Clients take turns, and so do the connections of a client.
+//! No client gets all threads.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -38,34 +39,89 @@ pub(crate) struct BlockingPool {
 
 #[derive(Default)]
 struct State {
-    /// Connections with waiting jobs. The first connection is served next.
-    lanes: VecDeque<Lane>,
+    /// Clients with waiting jobs. The first client is served next.
+    turns: VecDeque<Holder>,
+    clients: HashMap<Holder, Lanes>,
     waiting: usize,
     running: HashMap<Holder, u64>,
     threads: u64,
+    /// Counts the clients and jobs that were looked at.
+    #[cfg(test)]
+    visits: usize,
 }
 
-struct Lane {
-    connection: ConnectionId,
-    holder: Holder,
-    jobs: VecDeque<Job>,
+/// The waiting jobs of one client.
+#[derive(Default)]
+struct Lanes {
+    /// Its connections with waiting jobs. The first connection is served next.
+    turns: VecDeque<ConnectionId>,
+    jobs: HashMap<ConnectionId, VecDeque<Job>>,
+    waiting: usize,
+}
+
+impl Lanes {
+    fn push(&mut self, connection: ConnectionId, job: Job) {
+        let jobs = self.jobs.entry(connection).or_default();
+        if jobs.is_empty() {
+            self.turns.push_back(connection);
+        }
+        jobs.push_back(job);
+        self.waiting += 1;
+    }
+
+    fn pop(&mut self) -> Option<Job> {
+        let connection = self.turns.pop_front()?;
+        let mut jobs = self.jobs.remove(&connection)?;
+        let job = jobs.pop_front()?;
+        if !jobs.is_empty() {
+            self.turns.push_back(connection);
+            self.jobs.insert(connection, jobs);
+        }
+        self.waiting -= 1;
+        Some(job)
+    }
 }
 
 impl State {
-    /// Removes and returns the next job that may start.
-    fn next(&mut self, threads_max: usize) -> Option<(Holder, Job)> {
-        let may_run = |lane: &Lane| {
-            let own = self.running.get(&lane.holder).copied().unwrap_or(0);
-            may_take(threads_max as u64, self.threads, own)
-        };
-        let at = self.lanes.iter().position(may_run)?;
-        let mut lane = self.lanes.remove(at)?;
-        let job = lane.jobs.pop_front()?;
-        let holder = lane.holder.clone();
-        if !lane.jobs.is_empty() {
-            self.lanes.push_back(lane);
+    fn push(&mut self, connection: ConnectionId, holder: Holder, job: Job) {
+        let lanes = self.clients.entry(holder.clone()).or_default();
+        if lanes.waiting == 0 {
+            self.turns.push_back(holder);
+        }
+        lanes.push(connection, job);
+        self.waiting += 1;
+    }
+
+    /// Removes a job of this client, and the client with its last job.
+    fn pop(&mut self, holder: &Holder) -> Option<Job> {
+        let lanes = self.clients.get_mut(holder)?;
+        let job = lanes.pop()?;
+        if lanes.waiting == 0 {
+            self.clients.remove(holder);
         }
         self.waiting -= 1;
+        Some(job)
+    }
+
+    /// Removes and returns the next job that may start.
+    fn next(&mut self, threads_max: usize) -> Option<(Holder, Job)> {
+        if self.threads >= threads_max as u64 {
+            return None;
+        }
+        // Only clients with running jobs are skipped, so the search is short.
+        let at = self.turns.iter().position(|holder| {
+            #[cfg(test)]
+            {
+                self.visits += 1;
+            }
+            let own = self.running.get(holder).copied().unwrap_or(0);
+            may_take(threads_max as u64, self.threads, own)
+        })?;
+        let holder = self.turns.remove(at)?;
+        let job = self.pop(&holder)?;
+        if self.clients.contains_key(&holder) {
+            self.turns.push_back(holder.clone());
+        }
         self.threads += 1;
         *self.running.entry(holder.clone()).or_default() += 1;
         Some((holder, job))
@@ -81,24 +137,24 @@ impl State {
         }
     }
 
-    /// Removes waiting jobs of the client that has most. Returns none if that client is `holder`.
+    /// Removes waiting jobs of the clients that have most. Returns none if `holder` has at least the
+    /// average, so that each search frees many places.
     fn make_room(&mut self, holder: &Holder, waiting_max: usize) -> Vec<Job> {
-        let parts = self.lanes.iter().enumerate().map(|(at, lane)| Part {
-            holder: lane.holder.clone(),
-            amount: lane.jobs.len() as u64,
-            since: at as u64,
-            id: lane.connection,
-        });
-        let gone = give_way(parts, room(waiting_max as u64));
-        if gone.first().is_none_or(|largest| largest.holder == *holder) {
+        let own = self.clients.get(holder).map_or(0, |lanes| lanes.waiting);
+        if own * self.clients.len() >= self.waiting {
             return Vec::new();
         }
-        let mut jobs = Vec::new();
-        for part in gone {
-            let lane = self.lanes.iter().position(|lane| lane.connection == part.id);
-            jobs.extend(lane.and_then(|at| self.lanes.remove(at)).into_iter().flat_map(|l| l.jobs));
+        #[cfg(test)]
+        {
+            self.visits += self.waiting;
         }
-        self.waiting -= jobs.len();
+        let parts = self.turns.iter().flat_map(|holder| {
+            let part = Part { holder: holder.clone(), amount: 1, since: 0, id: () };
+            std::iter::repeat_n(part, self.clients[holder].waiting)
+        });
+        let gone = give_way(parts, room(waiting_max as u64));
+        let jobs = gone.iter().filter_map(|part| self.pop(&part.holder)).collect();
+        self.turns.retain(|holder| self.clients.contains_key(holder));
         jobs
     }
 }
@@ -121,11 +177,7 @@ impl BlockingPool {
         if is_full && refused.is_empty() {
             refused.push(job);
         } else {
-            match state.lanes.iter_mut().find(|lane| lane.connection == connection) {
-                Some(lane) => lane.jobs.push_back(job),
-                None => state.lanes.push_back(Lane { connection, holder, jobs: [job].into() }),
-            }
-            state.waiting += 1;
+            state.push(connection, holder, job);
         }
         let next = state.next(self.threads_max);
         drop(state);
@@ -209,5 +261,28 @@ mod tests {
         let refused: Vec<_> = told.try_iter().collect();
         assert_eq!(refused, [(1, false); 2], "another's job takes their place");
         drop(ends);
+    }
+
+    #[tokio::test]
+    async fn a_job_does_not_visit_the_other_connections() {
+        for clients in [1, 200] {
+            let visits = |connections: u64| {
+                let pool = BlockingPool::new(16, connections as usize / 2);
+                let (tell, _told) = channel();
+                let submit = |connection| {
+                    let (job, end) = job(0, &tell);
+                    pool.submit(
+                        ConnectionId(connection),
+                        holder((connection % clients) as u8),
+                        job,
+                    );
+                    end
+                };
+                let _ends: Vec<_> = (0..connections).map(submit).collect();
+                pool.lock().visits as u64 / connections
+            };
+            let (few, many) = (visits(1_000), visits(10_000));
+            assert!(few <= 16 && many <= 16, "{clients} clients: {few} and {many} for each job");
+        }
     }
 }

@@ -5,7 +5,7 @@
 //! task queues outgoing requests, serves the frames that have arrived, polls the requests in
 //! progress, writes the answers (large ones early), and reads. When a limit is reached, the task
 //! skips the steps that would add to it. So the server stops reading from a client that does not
-//! read its answers.
+//! read its answers. It also stops while the connection waits for [memory](crate::pool).
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -41,9 +41,11 @@ use crate::write_queue::WriteQueue;
 use crate::{AnswerCodec, Limits, Metrics};
 use accounting::Tally;
 use end::End;
+use memory::Memory;
 
 mod accounting;
 mod end;
+mod memory;
 
 /// Rounds, and so reads, of one wake-up before other connections get their turn.
 const ROUNDS_PER_POLL: usize = 2;
@@ -60,11 +62,16 @@ struct Connection {
     socket: Stream,
     read: ReadBuffer,
     write: WriteQueue,
+    /// Blocking jobs, and requests with short answers. Their results need no further memory.
     under_way: FuturesUnordered<UnderWay>,
+    /// Requests that may make a long answer when they are polled.
+    long_answers: FuturesUnordered<UnderWay>,
+    /// The next request, if it waits for a turn.
+    deferred: Option<Box<(Ticket, Command)>>,
     /// Jobs above `Limits::blocking_per_connection_max`.
     blocking_waiting: VecDeque<(Ticket, BlockingJob)>,
     blocking_started: usize,
-    bytes_in_flight: usize,
+    memory: Memory,
     /// True until the first bytes are recognized: a PROXY preamble, a TLS handshake or a frame.
     opening: bool,
     preamble_expected: bool,
@@ -79,7 +86,8 @@ struct Connection {
     dripped: usize,
     calls_due: Option<Instant>,
     paused: bool,
-    over_total: bool,
+    /// True if the pool for the answers of all connections is full.
+    lacks_answer_room: bool,
     /// Requests of this side wait, because there was no room for them.
     has_outgoing: bool,
     served_in_round: bool,
@@ -113,9 +121,11 @@ pub(crate) fn spawn(
         read: ReadBuffer::default(),
         write: WriteQueue::default(),
         under_way: FuturesUnordered::new(),
+        long_answers: FuturesUnordered::new(),
+        deferred: None,
         blocking_waiting: VecDeque::new(),
         blocking_started: 0,
-        bytes_in_flight: 0,
+        memory: Memory::new(&shared.limits.pools),
         opening: shared.is_server,
         preamble_expected: shared.is_server,
         other_expected: shared.other_protocol.is_some(),
@@ -125,7 +135,7 @@ pub(crate) fn spawn(
         dripped: 0,
         calls_due: None,
         paused: false,
-        over_total: false,
+        lacks_answer_room: false,
         has_outgoing: false,
         served_in_round: false,
         tally: Tally::default(),
@@ -183,9 +193,9 @@ impl Connection {
             Ok(false) => Poll::Pending,
             Err(end) => Poll::Ready(end),
         };
-        self.account();
+        self.account(now);
         if end.is_pending() {
-            end = self.poll_timer(cx, timer);
+            end = self.poll_timer(cx, timer, now);
         }
         end
     }
@@ -193,7 +203,10 @@ impl Connection {
     /// Returns true if there is more work to do at once.
     fn go_rounds(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<bool, End> {
         let wall_now = wall_clock();
-        self.over_total = self.shared().is_crowded();
+        let pools = &self.registration.shared.limits.pools;
+        let share = pools.short_requests.share(|| self.metrics().connections_now.load(Relaxed));
+        self.lacks_answer_room = pools.answers.is_full();
+        self.memory.begin(cx, &self.registration.link, share);
         for _ in 0..ROUNDS_PER_POLL {
             let close_asked = self.send_outgoing();
             let stage = self.shared().stage();
@@ -223,11 +236,18 @@ impl Connection {
             if has_more && !self.answers_full() {
                 continue;
             }
-            self.set_paused(self.answers_full() || self.requests_full());
-            if self.paused {
+            let reserved = if self.answers_full() || self.requests_full() {
+                Poll::Pending
+            } else {
+                let (len, read) = (self.frame_len(), self.read.bytes.len());
+                self.memory.poll_frame(cx, &self.registration.link, len, read)
+            };
+            self.set_paused(reserved.is_pending());
+            let Poll::Ready(reserved) = reserved else {
+                self.read.release();
                 return Ok(false);
-            }
-            match self.poll_read(cx)? {
+            };
+            match self.poll_read(cx, reserved)? {
                 Poll::Ready(()) => {}
                 Poll::Pending => {
                     let idle = self.requests_in_flight() == 0
@@ -275,14 +295,29 @@ impl Connection {
     }
 
     fn drive_under_way(&mut self, cx: &mut Context<'_>) {
-        while !self.answers_full() {
-            self.start_blocking();
-            let Poll::Ready(Some(finished)) = self.under_way.poll_next_unpin(cx) else { return };
-            let Finished { ticket, was_blocking, outcome } = finished;
+        loop {
+            self.start_blocking(cx);
+            let mut next = self.under_way.poll_next_unpin(cx);
+            if !matches!(next, Poll::Ready(Some(_)))
+                && !self.long_answers.is_empty()
+                && self.has_turn(cx)
+            {
+                next = self.long_answers.poll_next_unpin(cx);
+            }
+            let Poll::Ready(Some(finished)) = next else { return };
+            let Finished { ticket, was_blocking, outcome, lease } = finished;
             self.blocking_started -= usize::from(was_blocking);
-            self.bytes_in_flight -= ticket.bytes;
+            self.memory.release(&ticket);
             self.settle(ticket, outcome);
+            if lease.is_some() {
+                self.memory.count_answers(self.write.held());
+            }
         }
+    }
+
+    /// Returns true if the connection may make a long answer now.
+    fn has_turn(&mut self, cx: &Context<'_>) -> bool {
+        !self.answers_full() && self.memory.has_turn(cx, &self.registration.link)
     }
 
     fn serve_buffered(
@@ -310,6 +345,14 @@ impl Connection {
             }
             self.other_expected = false;
         }
+        if self.deferred.is_some()
+            && self.has_turn(cx)
+            && let Some(deferred) = self.deferred.take()
+        {
+            let (ticket, request) = *deferred;
+            self.memory.release(&ticket);
+            self.serve(ticket, request, wall_now, stage);
+        }
         let frame_len_max = self.limits().frame_len_max;
         let half = self.read.half_of_few();
         let mut served = 0;
@@ -329,12 +372,21 @@ impl Connection {
             if command.is_response() {
                 let late = !self.link().answer(command);
                 Metrics::add(&self.metrics().late_answers, late.into());
+                self.memory.frame_served();
+                continue;
+            }
+            let ticket = Ticket::new(&command, bytes, now);
+            if ticket.needs_turn() && !self.has_turn(cx) {
+                self.memory.hold(&ticket);
+                self.deferred = Some(Box::new((ticket, command)));
             } else {
-                self.serve(command, bytes, wall_now, stage);
-                served += 1;
-                if served == half || self.write.is_worth_writing() {
-                    self.write_ahead(cx)?;
-                }
+                self.serve(ticket, command, wall_now, stage);
+                self.start_blocking(cx);
+            }
+            self.memory.frame_served();
+            served += 1;
+            if served == half || self.write.is_worth_writing() {
+                self.write_ahead(cx)?;
             }
         }
         Ok(Buffered::Left)
@@ -412,16 +464,7 @@ impl Connection {
         }
     }
 
-    fn serve(&mut self, request: Command, bytes: usize, wall_now: Millis, stage: Stage) {
-        let ticket = Ticket {
-            code: request.code,
-            opaque: request.opaque,
-            codec: request.codec,
-            one_way: request.is_one_way(),
-            bytes,
-            read_at: self.last_progress,
-            has_waited: false,
-        };
+    fn serve(&mut self, ticket: Ticket, request: Command, wall_now: Millis, stage: Stage) {
         self.served_in_round = true;
         self.tally.requests += 1;
         self.tally.one_way += u64::from(ticket.one_way);
@@ -441,9 +484,8 @@ impl Connection {
             Ok(Outcome::Reply(answer)) => self.answer(&ticket, answer),
             Ok(Outcome::Later(future)) => self.put_under_way(ticket, Work::Later(future)),
             Ok(Outcome::Blocking(job)) => {
-                self.bytes_in_flight += ticket.bytes;
+                self.memory.hold(&ticket);
                 self.blocking_waiting.push_back((ticket, job));
-                self.start_blocking();
             }
             Err(panic) => {
                 Metrics::add(&self.metrics().panics, 1);
@@ -457,23 +499,29 @@ impl Connection {
     }
 
     fn put_under_way(&mut self, mut ticket: Ticket, work: Work) {
-        ticket.has_waited |= matches!(work, Work::Later(_));
-        self.bytes_in_flight += ticket.bytes;
-        self.under_way.push(UnderWay { ticket: Some(ticket), work });
+        ticket.has_waited = true;
+        self.memory.hold(&ticket);
+        let requests = if ticket.needs_turn() { &self.long_answers } else { &self.under_way };
+        requests.push(UnderWay { ticket: Some(ticket), work });
     }
 
-    fn start_blocking(&mut self) {
+    fn start_blocking(&mut self, cx: &Context<'_>) {
         while self.blocking_started < self.limits().blocking_per_connection_max
-            && !self.answers_full()
+            && let Some(needs_turn) = self.blocking_waiting.front().map(|next| next.0.needs_turn())
+            && (!needs_turn || self.has_turn(cx))
             && let Some((ticket, job)) = self.blocking_waiting.pop_front()
         {
-            self.bytes_in_flight -= ticket.bytes;
+            let answers = needs_turn.then(|| Arc::clone(&self.limits().pools.answers));
             let (done, result) = oneshot::channel();
             let metrics = Arc::clone(&self.shared().metrics);
             metrics.requests_queued_now.fetch_add(1, Relaxed);
             let job = Box::new(move |turn: Turn| {
                 metrics.requests_queued_now.fetch_sub(1, Relaxed);
                 let outcome = match turn {
+                    // The pool has filled while the job waited. The job goes back for another turn.
+                    Turn::Runs if answers.as_ref().is_some_and(|all| all.held() > all.limit()) => {
+                        Ok(Outcome::Blocking(job))
+                    }
                     Turn::Runs => catch_unwind(AssertUnwindSafe(job)),
                     Turn::Refused(overloaded) => {
                         Metrics::add(&metrics.overloads, 1);
@@ -481,13 +529,17 @@ impl Connection {
                         Ok(Outcome::Reply(Command::error(busy, overloaded.to_string())))
                     }
                 };
+                let mut lease = answers.map(|all| all.lease());
+                if let (Some(lease), Ok(Outcome::Reply(answer))) = (&mut lease, &outcome) {
+                    lease.set(answer.body.len() as u64);
+                }
                 // The receiver is gone if the connection has ended meanwhile.
-                let _ = done.send(outcome.map_err(|panic| panic_text(&*panic)));
+                let _ = done.send((outcome.map_err(|panic| panic_text(&*panic)), lease));
             });
             let link = self.link();
             self.shared().blocking.submit(link.id(), link.holder(), job);
             self.blocking_started += 1;
-            self.put_under_way(ticket, Work::Blocking(result));
+            self.under_way.push(UnderWay { ticket: Some(ticket), work: Work::Blocking(result) });
         }
     }
 
@@ -507,16 +559,10 @@ impl Connection {
         self.write.push(&answer);
     }
 
-    fn poll_read(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, End> {
-        let frame_len = self.frame_len();
-        let growth = self.read.growth(frame_len);
-        let grows = growth > 0 || self.over_total && self.read.held() > 0;
-        if grows && !self.shared().has_room(growth as u64) {
-            let limit = self.limits().buffered_bytes_total_max;
-            let held = self.metrics().buffered_bytes_now.load(Relaxed);
-            return Err(End::BufferLimit { frame_len, limit, held });
-        }
-        let read = self.read.poll_fill(cx, &mut self.socket, frame_len);
+    /// `reserved` is the length of the unfinished frame if it has a reservation, or else 0.
+    fn poll_read(&mut self, cx: &mut Context<'_>, reserved: usize) -> Result<Poll<()>, End> {
+        let is_short = self.limits().pools.all().iter().any(|pool| pool.is_full());
+        let read = self.read.poll_fill(cx, &mut self.socket, reserved, is_short);
         if self.handshake_due.is_some() {
             if let Poll::Ready(Err(error)) = read {
                 return Err(End::Handshake(error));
@@ -539,6 +585,7 @@ impl Connection {
         }
         self.tally.bytes_in += n as u64;
         self.dripped += n;
+        self.memory.count_read(n);
         Ok(Poll::Ready(()))
     }
 
@@ -553,9 +600,15 @@ impl Connection {
         }
     }
 
-    /// Ready if the connection was idle, or its TLS handshake took, for too long.
-    fn poll_timer(&mut self, cx: &mut Context<'_>, mut timer: Pin<&mut Sleep>) -> Poll<End> {
-        let due = [self.calls_due, self.handshake_due].into_iter().flatten().min();
+    /// Ready if the connection was idle, its TLS handshake took, or it held memory for too long.
+    fn poll_timer(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut timer: Pin<&mut Sleep>,
+        now: Instant,
+    ) -> Poll<End> {
+        let memory_due = self.memory.due(&self.limits().pools, now);
+        let due = [self.calls_due, self.handshake_due, memory_due].into_iter().flatten().min();
         if let Some(due) = due.filter(|due| *due < timer.deadline()) {
             timer.as_mut().reset(due);
         }
@@ -571,6 +624,11 @@ impl Connection {
                 }
                 idle_at = idle_at.min(due);
             }
+            let pools = &self.registration.shared.limits.pools;
+            if let Err(stalled) = self.memory.check(pools, now) {
+                return Poll::Ready(stalled.into());
+            }
+            idle_at = self.memory.due(pools, now).map_or(idle_at, |due| due.min(idle_at));
             let calls_due =
                 self.link().expire_calls(now).map(|due| due.max(now + CALL_EXPIRY_GRAIN));
             timer.as_mut().reset(calls_due.map_or(idle_at, |due| due.min(idle_at)));

@@ -2,7 +2,7 @@
 //!
 //! Servers and clients use the same code, `connection`: one task per connection reads, decodes,
 //! calls a [`Service`](skua_protocol::service::Service), and writes each answer when it is ready.
-//! This crate knows frames and limits, but it uses request codes only to refuse requests.
+//! This crate knows frames and limits, but it uses request codes only to refuse or delay requests.
 //!
 //! Start reading at [`Server::start`] for incoming connections and at [`Client`] for outgoing ones.
 //! [`Limits`] lists every limit and what happens when it is reached.
@@ -17,6 +17,7 @@ mod link;
 mod listener;
 mod metrics;
 mod other_protocol;
+pub mod pool;
 pub mod proxy_protocol;
 mod read_buffer;
 mod shared;

@@ -1,6 +1,9 @@
 //! All limits of connections, and what happens when one is reached.
 
 use skua_protocol::frame::FRAME_LEN_MAX;
+use skua_protocol::memory::MemoryBudget;
+
+use crate::pool::Pools;
 
 /// Limits of one [`Server`](crate::Server) or [`Client`](crate::Client).
 ///
@@ -18,7 +21,7 @@ pub struct Limits {
     /// long poll per queue on a single connection, and its heartbeats must still arrive. A waiting
     /// request costs about 1 KiB.
     pub requests_in_flight_max: usize,
-    /// Bytes of the frames of unanswered requests. A few frames of the largest size fit.
+    /// Bytes of the long frames of unanswered requests, so that one connection leaves room for others.
     pub request_bytes_in_flight_max: usize,
     /// Bytes of answers queued on one connection because its client does not read them. The default
     /// is four answers of the usual 256 KiB to a pull; more would not be faster. The last answer
@@ -31,11 +34,8 @@ pub struct Limits {
     /// Calls on one connection that wait for an answer from the other side. At the limit, `call`
     /// fails.
     pub calls_max: usize,
-    /// Bytes of queued answers and of unfinished long frames on all connections. Above three quarters
-    /// of the limit, the server does not read from connections that have queued answers. The client that
-    /// holds most bytes loses connections whose bytes do not move, and above the limit also others. If
-    /// there are none, a connection that needs more room for its frame is closed.
-    pub buffered_bytes_total_max: usize,
+    /// The memory for requests and answers of all connections. The ports of a process share it.
+    pub pools: Pools,
     /// Milliseconds without progress after which a connection is closed, as Netty's
     /// `IdleStateHandler(ALL_IDLE)` does (Java: `serverChannelMaxIdleTimeSeconds`). Progress is a
     /// whole frame, [`PROGRESS_BYTES`](crate::PROGRESS_BYTES) of a long one, or any bytes written.
@@ -60,19 +60,26 @@ pub const PROGRESS_BYTES: usize = 4096;
 
 impl Default for Limits {
     fn default() -> Self {
+        Self::new(MemoryBudget::AMPLE)
+    }
+}
+
+impl Limits {
+    /// The limits for a process with this memory, with new pools.
+    pub fn new(budget: MemoryBudget) -> Self {
         Self {
-            connections_max: 65_536,
+            connections_max: budget.connections(),
             frame_len_max: FRAME_LEN_MAX,
             requests_in_flight_max: 16_384,
-            request_bytes_in_flight_max: 64 << 20,
+            request_bytes_in_flight_max: budget.long_requests() / 4,
             answer_bytes_queued_max: 1 << 20,
-            outgoing_bytes_queued_max: 32 << 20,
+            outgoing_bytes_queued_max: budget.pushes() / 4,
             calls_max: 65_536,
-            buffered_bytes_total_max: 512 << 20,
+            pools: Pools::new(budget),
             idle_ms_max: 120_000,
             tls_handshake_ms_max: 10_000,
-            tls_handshakes_max: 4_096,
-            blocking_threads_max: 16,
+            tls_handshakes_max: budget.tls_handshakes(),
+            blocking_threads_max: budget.disk_threads(),
             blocking_per_connection_max: 8,
             blocking_waiting_max: 4_096,
         }

@@ -32,7 +32,8 @@ pub(crate) struct Link {
     /// The client's address according to a PROXY preamble.
     proxied_addr: OnceLock<SocketAddr>,
     user: OnceLock<Arc<str>>,
-    pub usage: Usage,
+    /// The [time](crate::shared::Shared::clock) when the TLS handshake began; 0 if there is none.
+    pub handshake: AtomicU64,
     outgoing_bytes_max: usize,
     calls_max: usize,
     /// Counts the bytes that wait here for a client. A connection to another server has none, because
@@ -41,18 +42,6 @@ pub(crate) struct Link {
     /// Wakes the connection's task.
     waker: AtomicWaker,
     state: Mutex<State>,
-}
-
-/// Resources that this connection uses and that all connections share. Times come from
-/// [`Shared::clock`](crate::shared::Shared::clock).
-#[derive(Default)]
-pub(crate) struct Usage {
-    /// Bytes of unread answers and of an unfinished frame.
-    pub buffered: AtomicU64,
-    /// The time when some of these bytes last moved.
-    pub moved: AtomicU64,
-    /// The time when the TLS handshake began; 0 if there is none.
-    pub handshake: AtomicU64,
 }
 
 #[derive(Default)]
@@ -112,7 +101,7 @@ impl Link {
             local_addr: canonical(local_addr),
             proxied_addr: OnceLock::new(),
             user: OnceLock::new(),
-            usage: Usage::default(),
+            handshake: AtomicU64::new(0),
             outgoing_bytes_max: limits.outgoing_bytes_queued_max,
             calls_max: limits.calls_max,
             outbox,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::pushes::Pushes;
 use skua_protocol::service::Service;
 use skua_protocol::share::Holder;
@@ -36,7 +37,15 @@ pub struct BindOptions {
 
 impl Default for BindOptions {
     fn default() -> Self {
-        Self { backlog: 1024, send_buffer_size: 0, receive_buffer_size: 0 }
+        Self::new(MemoryBudget::AMPLE)
+    }
+}
+
+impl BindOptions {
+    /// The options for a process with this memory.
+    pub fn new(budget: MemoryBudget) -> Self {
+        let buffer_size = budget.socket_buffer().unwrap_or(0);
+        Self { backlog: 1024, send_buffer_size: buffer_size, receive_buffer_size: buffer_size }
     }
 }
 

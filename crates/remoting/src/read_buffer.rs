@@ -2,7 +2,7 @@
 //!
 //! Connections read into a buffer of the worker thread and copy out exactly the bytes that came. So
 //! an idle connection holds no memory, and a waiting request only its own bytes. Frames longer than
-//! that buffer are read in place, into memory that grows with the bytes that arrive.
+//! that buffer are read in place, into memory of their length.
 
 use std::cell::RefCell;
 use std::io;
@@ -14,12 +14,11 @@ use bytes::BytesMut;
 use skua_protocol::frame;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
+use crate::pool::SHORT_LEN_MAX;
 use crate::proxy_protocol;
 
 /// Frames up to this length are read through the buffer of the thread.
 const SCRATCH_LEN: usize = 128 * 1024;
-/// Every connection may hold an unfinished frame of this size. Larger ones count toward the limit.
-const FREE_LEN: usize = 4 * 1024;
 /// The most bytes of one read, unless a longer frame has begun. Then other connections get their
 /// turn, even if this client never stops sending.
 const READ_LEN: usize = 64 * 1024;
@@ -45,36 +44,32 @@ impl ReadBuffer {
     /// Heap bytes of the unfinished frame, or 0 if every connection may hold that much.
     pub fn held(&self) -> usize {
         match self.bytes.capacity() {
-            capacity if capacity > FREE_LEN => capacity,
+            capacity if capacity > SHORT_LEN_MAX => capacity,
             _ => 0,
         }
     }
 
-    /// Returns by how many bytes the buffer must grow before the next read of a frame of
-    /// `frame_len`.
-    pub fn growth(&self, frame_len: usize) -> usize {
-        if frame_len <= SCRATCH_LEN || self.bytes.capacity() > self.bytes.len() {
-            return 0;
-        }
-        let missing = frame_len.saturating_sub(self.bytes.len());
-        missing.min(self.bytes.len().max(SCRATCH_LEN))
-    }
-
-    /// Reads once. `frame_len` is the announced length of the first frame, or 0 if unknown.
-    /// `Ready(0)` means the end of the stream.
+    /// Reads once. `reserved` is the length of the first frame if it has a reservation, or else 0. If
+    /// memory `is_short`, reads little besides that frame. `Ready(0)` means the end of the stream.
     pub fn poll_fill(
         &mut self,
         cx: &mut Context<'_>,
         socket: &mut (impl AsyncRead + Unpin),
-        frame_len: usize,
+        reserved: usize,
+        is_short: bool,
     ) -> Poll<io::Result<usize>> {
-        if frame_len > SCRATCH_LEN {
-            self.bytes.reserve(self.growth(frame_len));
+        if reserved > SCRATCH_LEN {
+            if self.bytes.capacity() < reserved {
+                let start = std::mem::replace(&mut self.bytes, BytesMut::with_capacity(reserved));
+                self.bytes.extend_from_slice(&start);
+                self.shared = false;
+            }
             return pin!(socket.read_buf(&mut self.bytes)).poll(cx);
         }
         SCRATCH.with_borrow_mut(|scratch| {
             let start = self.bytes.len();
-            let end = frame_len.max(start + READ_LEN).min(SCRATCH_LEN);
+            let more = if is_short { SHORT_LEN_MAX } else { READ_LEN };
+            let end = reserved.max(start + more).min(SCRATCH_LEN);
             let mut target = ReadBuf::new(&mut scratch[..end - start]);
             ready!(Pin::new(socket).poll_read(cx, &mut target))?;
             let n = target.filled().len();

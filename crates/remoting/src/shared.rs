@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -42,16 +42,11 @@ pub(crate) struct Shared {
     links: Mutex<HashMap<ConnectionId, Arc<Link>>>,
     all_gone: Notify,
     started: Instant,
-    /// The last search found no connection to close for its bytes. The next search is not before
-    /// this time.
-    no_room_until: AtomicU64,
     /// The client that had most connections when the port was full, and the time until which it is
     /// refused without a new search.
     refused: Mutex<Option<(u64, Holder)>>,
 }
 
-/// Connections whose buffered bytes have not moved for this time may be closed to free memory.
-const STALLED_MS: u64 = 1_000;
 /// Time between two searches for connections to close, if the first found none.
 const SEARCH_PAUSE_MS: u64 = 100;
 
@@ -100,7 +95,6 @@ impl Shared {
             links: Mutex::default(),
             all_gone: Notify::new(),
             started: Instant::now(),
-            no_room_until: AtomicU64::new(0),
             refused: Mutex::default(),
         })
     }
@@ -121,63 +115,13 @@ impl Shared {
         give_way(parts, wanted).into_iter().map(|part| part.id).collect()
     }
 
-    /// Returns true if connections with queued answers must not be read. Each connection may still get
-    /// one answer, and there may be many connections.
-    pub fn is_crowded(&self) -> bool {
-        !self.has_room(self.limits.buffered_bytes_total_max as u64 / 4)
-    }
-
-    /// Returns true if `wanted` more bytes may be buffered. If memory is short, first closes
-    /// connections whose bytes do not move. Above the limit, also closes others.
-    pub fn has_room(&self, wanted: u64) -> bool {
-        let limit = self.limits.buffered_bytes_total_max as u64;
-        let held = || self.metrics.buffered_bytes_now.load(Relaxed);
-        if held() + wanted <= limit {
-            return true;
-        }
-        let (now, is_over) = (self.clock(), held() > limit);
-        if !is_over && now < self.no_room_until.load(Relaxed) {
-            return false;
-        }
-        let missing = (held() + wanted).saturating_sub(limit).max(room(limit));
-        let still_for = |still_ms: u64| {
-            self.give_way(missing, |link| {
-                let (buffered, moved) =
-                    (link.usage.buffered.load(Relaxed), link.usage.moved.load(Relaxed));
-                (buffered > 0 && moved + still_ms <= now).then_some((buffered, moved))
-            })
-        };
-        let mut gone = still_for(STALLED_MS);
-        if gone.is_empty() && is_over {
-            gone = still_for(0);
-        }
-        match gone.first() {
-            Some(first) => {
-                let (closed, holder) = (gone.len(), first.holder());
-                tracing::warn!(
-                    closed,
-                    %holder,
-                    limit,
-                    "connections closed for the bytes they hold"
-                );
-            }
-            None => self.no_room_until.store(now + SEARCH_PAUSE_MS, Relaxed),
-        }
-        for link in gone {
-            let freed = link.usage.buffered.swap(0, Relaxed);
-            Metrics::shift(&self.metrics.buffered_bytes_now, freed, 0);
-            link.close();
-        }
-        held() + wanted <= limit
-    }
-
     /// Counts a TLS handshake that begins on `link`. At the limit, ends the oldest handshakes of
     /// the client that has most.
     pub fn begin_handshake(&self, link: &Link) {
         let limit = self.limits.tls_handshakes_max as u64;
         if self.handshakes.fetch_add(1, Relaxed) as u64 >= limit {
             let gone = self.give_way(room(limit), |link| {
-                let begun = link.usage.handshake.load(Relaxed);
+                let begun = link.handshake.load(Relaxed);
                 (begun > 0).then_some((1, begun))
             });
             if let Some(first) = gone.first() {
@@ -194,12 +138,12 @@ impl Shared {
                 link.close();
             }
         }
-        link.usage.handshake.store(self.clock(), Relaxed);
+        link.handshake.store(self.clock(), Relaxed);
     }
 
     /// Counts the end of a handshake. Does nothing if `link` has none.
     pub fn end_handshake(&self, link: &Link) {
-        if link.usage.handshake.swap(0, Relaxed) != 0 {
+        if link.handshake.swap(0, Relaxed) != 0 {
             self.handshakes.fetch_sub(1, Relaxed);
         }
     }

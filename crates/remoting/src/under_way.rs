@@ -5,10 +5,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use skua_protocol::RequestCode;
 use skua_protocol::command::{Command, HeaderCodec};
 use skua_protocol::service::{BoxFuture, Outcome};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+
+use crate::pool::Lease;
 
 /// The data of a request that its answer needs.
 pub(crate) struct Ticket {
@@ -21,9 +24,46 @@ pub(crate) struct Ticket {
     pub has_waited: bool,
 }
 
+impl Ticket {
+    pub fn new(request: &Command, bytes: usize, read_at: Instant) -> Self {
+        let Command { code, opaque, codec, .. } = *request;
+        let one_way = request.is_one_way();
+        Self { code, opaque, codec, one_way, bytes, read_at, has_waited: false }
+    }
+
+    /// False for the frequent requests whose answers are always short. They pass while others wait
+    /// for memory, so consumers that read slowly do not delay producers, commits and elections.
+    pub fn needs_turn(&self) -> bool {
+        use RequestCode as Code;
+        let is_short = matches!(
+            RequestCode::from_i32(self.code),
+            Some(
+                Code::SendMessage
+                    | Code::SendMessageV2
+                    | Code::SendBatchMessage
+                    | Code::SendReplyMessage
+                    | Code::SendReplyMessageV2
+                    | Code::EndTransaction
+                    | Code::ConsumerSendMsgBack
+                    | Code::UpdateConsumerOffset
+                    | Code::AckMessage
+                    | Code::BatchAckMessage
+                    | Code::ChangeMessageInvisibleTime
+                    | Code::HeartBeat
+                    | Code::BrokerHeartbeat
+                    | Code::ControllerGetReplicaInfo
+            )
+        );
+        !is_short && !self.one_way
+    }
+}
+
+/// The result of a blocking job. The lease counts its answer until the connection has queued it.
+pub(crate) type Done = (Result<Outcome, String>, Option<Lease>);
+
 pub(crate) enum Work {
     Later(BoxFuture<Command>),
-    Blocking(oneshot::Receiver<Result<Outcome, String>>),
+    Blocking(oneshot::Receiver<Done>),
 }
 
 /// A request that is not answered yet.
@@ -36,12 +76,14 @@ pub(crate) struct Finished {
     pub ticket: Ticket,
     pub was_blocking: bool,
     pub outcome: Result<Outcome, String>,
+    pub lease: Option<Lease>,
 }
 
 impl Future for UnderWay {
     type Output = Finished;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Finished> {
+        let mut lease = None;
         let (was_blocking, outcome) = match &mut self.work {
             Work::Later(future) => {
                 match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
@@ -50,12 +92,15 @@ impl Future for UnderWay {
                 }
             }
             Work::Blocking(result) => match ready!(Pin::new(result).poll(cx)) {
-                Ok(outcome) => (true, outcome),
+                Ok((outcome, of_answer)) => {
+                    lease = of_answer;
+                    (true, outcome)
+                }
                 Err(_) => (true, Err("the runtime is shutting down".to_owned())),
             },
         };
         let ticket = self.ticket.take().expect("a finished future is not polled again");
-        Poll::Ready(Finished { ticket, was_blocking, outcome })
+        Poll::Ready(Finished { ticket, was_blocking, outcome, lease })
     }
 }
 

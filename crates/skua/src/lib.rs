@@ -17,6 +17,7 @@ mod files;
 pub mod http;
 pub mod java_options;
 mod logging;
+mod memory;
 mod playground;
 mod role;
 mod runtime;

@@ -13,8 +13,10 @@ use skua_node::runtime::{
     Accepted, Borrowing, Caller, CallerOptions, Connected, Executor, Instant, Listener, Network,
     Proxied, Runtime, System,
 };
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis};
+use skua_raft::GroupOptions;
 use skua_remoting::tls::{ClientTls, ServerTls};
 use skua_remoting::{
     BindOptions, CallError, Client, ClientOptions, DialError, Limits, descriptors, dial,
@@ -23,6 +25,7 @@ use skua_store::{RealDisk, Step, StoreOptions, run_steps};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
+use crate::memory::Memory;
 use crate::security::{Tls, nonce};
 use crate::{clock, files};
 
@@ -214,9 +217,11 @@ struct Linux {
 
 impl System for Linux {
     fn machine(&self) -> Machine {
-        let info = rustix::system::sysinfo();
-        let physical_memory = info.totalram as u64 * u64::from(info.mem_unit.max(1));
-        Machine { physical_memory, local_hour: clock::local_hour }
+        Machine { physical_memory: Memory::get().available, local_hour: clock::local_hour }
+    }
+
+    fn memory(&self) -> MemoryBudget {
+        Memory::get().budget
     }
 
     fn cores(&self) -> usize {
@@ -269,5 +274,10 @@ impl System for Linux {
         // The rest is for connections and other files.
         let open_files_max = usize::try_from(descriptors::max() / 4);
         options.open_files = options.open_files.min(open_files_max.unwrap_or(usize::MAX)).max(16);
+        options.block_cache_bytes = self.memory().block_cache();
+    }
+
+    fn size_group(&self, options: &mut GroupOptions) {
+        options.window = options.window.min(self.memory().raft_in_flight() / options.message_bytes);
     }
 }

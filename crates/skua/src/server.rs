@@ -18,6 +18,7 @@ use crate::cli::{Broker, Common, Console, NameServer, Proxy, RaftRestore, Standa
 use crate::environment::{self, Advertised};
 use crate::http::{self, Health, Http};
 use crate::logging::LogArgs;
+use crate::memory::Memory;
 use crate::playground::{self, Playground};
 use crate::role::access;
 use crate::role::address::wait_for_own_name;
@@ -43,6 +44,7 @@ pub fn namesrv(args: NameServer) -> anyhow::Result<()> {
         skua_admin::say(&settings.listing(false).to_string());
         return Ok(());
     }
+    Memory::start(&settings.server);
     run(async {
         let signals = Signals::listen()?;
         signals::on_hangup(config.clone())?;
@@ -77,6 +79,7 @@ pub fn controller(args: Common) -> anyhow::Result<()> {
         skua_admin::say(&settings.listing(false));
         return Ok(());
     }
+    Memory::start(&settings.server);
     run(async {
         let signals = Signals::listen()?;
         signals::on_hangup(args.config.clone())?;
@@ -144,6 +147,7 @@ fn serve_broker(
     advertised: &Advertised,
 ) -> anyhow::Result<()> {
     access::check(&settings).with_context(|| settings.source.clone())?;
+    Memory::start(&settings.server);
     run(async {
         let mut signals = Signals::listen()?;
         signals::on_hangup(config.clone())?;
@@ -228,6 +232,7 @@ pub fn proxy(args: Proxy) -> anyhow::Result<()> {
     tracing::info!(
         "remotingListenPort (8080) is not built yet: clients of the remoting protocol must use the name servers"
     );
+    Memory::start(&settings.server);
     run(async {
         let signals = Signals::listen()?;
         signals::on_hangup(None)?;
@@ -302,6 +307,7 @@ pub fn standalone(args: Standalone) -> anyhow::Result<()> {
     name_server.extend(shared.filter_map(|key| Some((key, settings.given(key)?))));
     let name_server = load(Role::NameServer, None, &name_server, &env)?;
     access::check(&settings).with_context(|| settings.source.clone())?;
+    Memory::start(&settings.server);
     run(async {
         let mut signals = Signals::listen()?;
         signals::on_hangup(args.config.clone())?;
@@ -531,7 +537,13 @@ async fn until_signal_or(mut signals: Signals, wants_restart: impl Future<Output
 
 fn run<T>(role: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     files::raise_open_file_limit();
-    tokio::runtime::Builder::new_multi_thread()
+    skua_protocol::blocking::set_block_in_place(|work| tokio::task::block_in_place(work));
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let workers_max = Memory::get().budget.workers();
+    if workers_max < environment::cores() {
+        runtime.worker_threads(workers_max);
+    }
+    runtime
         .enable_all()
         .event_interval(TASKS_PER_LOOK)
         .build()

@@ -159,7 +159,7 @@ impl CommitLog {
             files: RwLock::default(),
             making: Mutex::default(),
             hot: ArcSwap::default(),
-            blocks: blocks::Blocks::default(),
+            blocks: blocks::Blocks::new(options.block_cache_bytes),
             tail: Mutex::new(Tail {
                 end: 0,
                 windows: VecDeque::new(),

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use skua_protocol::Millis;
+use skua_protocol::memory::MemoryBudget;
 
 use crate::disk::{WINDOW_ALIGNMENT, WriteBy};
 use crate::error::OpenError;
@@ -267,6 +268,9 @@ pub struct StoreOptions {
     pub write_by: WriteBy,
     /// Number of windows that stay mapped before the active one, for consumers that keep up.
     pub hot_windows: usize,
+    /// Bytes of the cache for the log before these windows. 256 queues that are read in parallel, 32
+    /// messages of 1 KiB at a time, use about 10 MiB of log.
+    pub block_cache_bytes: usize,
     /// Maximum number of open files, without those of the mapped windows.
     pub open_files: usize,
     /// Newest entries of each active queue that stay in memory.
@@ -319,6 +323,7 @@ impl StoreOptions {
             window_bytes: 8 << 20,
             write_by: WriteBy::Mapping,
             hot_windows: 2,
+            block_cache_bytes: MemoryBudget::AMPLE.block_cache(),
             open_files: 1024,
             queue_tail_entries: 256,
             sync_at_once_from: 256,

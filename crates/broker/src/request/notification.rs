@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use bytestring::ByteString;
 use skua_protocol::body::PERM_READ;
 use skua_protocol::header::DecodeFieldsError;
+use skua_protocol::memory::ANSWER_LEN_ENOUGH;
 use skua_protocol::record::Record;
 use skua_protocol::request::{
     Notification, NotificationResponse, PeekMessage, PollingInfo, PollingInfoResponse,
@@ -237,7 +238,7 @@ impl Peeked<'_> {
             broker.tables.offsets.committed(GroupQueue { topic: name, group: self.group, queue });
         let offset = committed.unwrap_or_else(|| min_of(broker, name, queue));
         self.rest += max_of(broker, name, queue).saturating_sub(offset);
-        if self.messages >= self.most {
+        if self.messages >= self.most || self.body.len() >= ANSWER_LEN_ENOUGH {
             return;
         }
         let limits = ReadLimits { max_messages: (self.most - self.messages) as u32 };

@@ -1,7 +1,7 @@
 //! Keys of listening sockets.
 
 use super::config_table;
-use crate::check::{log_levels, networks};
+use crate::check::{log_levels, memory_limit, networks};
 use crate::value::INT_MAX;
 
 config_table! {
@@ -21,6 +21,8 @@ config_table! {
     restart guarded @important listen_port "listenPort": u16 = 0;
     /// Not a key of RocketMQ: which log lines are written. The value is a level, for example info, or has levels for parts of the program, for example skua_store=debug,info.
     live open log_level "logLevel": String = "info".into(), checked log_levels;
+    /// Not a key of RocketMQ: MiB of memory for the process. The limits of buffers, caches and connections follow from it. 0 means the limit of its cgroup, or else the memory of the machine. A larger value than that has no effect.
+    restart open memory_limit_mib "memoryLimitMiB": u32 = 0, checked memory_limit;
     /// Not a key of RocketMQ: addresses of proxies, separated by commas. Client addresses in the PROXY protocol are accepted only from them. By default they are accepted from everybody, or from nobody if access control is on.
     restart file @protects proxy_protocol_from "proxyProtocolFrom": Option<String> = None, checked networks;
     /// The most requests to clients that wait for an answer.
@@ -39,9 +41,9 @@ config_table! {
     needless open "serverSelectorThreads": i32 = 3;
     /// Connections that may wait to be accepted.
     restart open server_socket_backlog "serverSocketBacklog": u32 = 1024, in 1..=INT_MAX;
-    /// Bytes of a socket's receive buffer; 0 leaves it to the kernel.
+    /// Bytes of a socket's receive buffer. 0 leaves it to the kernel, if the process has at least 1 GiB of memory.
     restart open server_socket_rcv_buf_size "serverSocketRcvBufSize": u32 = 0;
-    /// Bytes of a socket's send buffer; 0 leaves it to the kernel.
+    /// Bytes of a socket's send buffer. 0 leaves it to the kernel, if the process has at least 1 GiB of memory.
     restart open server_socket_snd_buf_size "serverSocketSndBufSize": u32 = 0;
     /// Netty threads that decode and encode.
     needless open "serverWorkerThreads": i32 = 8;

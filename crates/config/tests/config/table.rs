@@ -7,7 +7,7 @@ use skua_config::{Effect, Environment, Key, Properties, Role, Settings, docs};
 
 /// Keys of the table that are in no class of RocketMQ: two that its start script reads, five from
 /// its examples, and Skua's own keys.
-const IN_NO_CLASS: [&str; 28] = [
+const IN_NO_CLASS: [&str; 29] = [
     "abortFile",
     "advertisedPort",
     "boundSignaturesOnly",
@@ -24,6 +24,7 @@ const IN_NO_CLASS: [&str; 28] = [
     "maxRequestsPerSecondOfConnection",
     "maxWaitForReplicasMillis",
     "maxWaitingPullsOfGroup",
+    "memoryLimitMiB",
     "ownAddresses",
     "pauseAfterLossMillis",
     "protectUnconsumedData",
@@ -146,6 +147,7 @@ fn listings_have_the_keys_that_javas_have() {
             "maxRequestsPerSecondOfConnection",
             "maxWaitForReplicasMillis",
             "maxWaitingPullsOfGroup",
+            "memoryLimitMiB",
             "pauseAfterLossMillis",
             "protectUnconsumedData",
             "scanAvailableNameSrv",
@@ -156,7 +158,7 @@ fn listings_have_the_keys_that_javas_have() {
     let listing = include_str!("../fixtures/namesrv-listing-keys.txt");
     assert_eq!(
         extra(Role::NameServer, &[], listing),
-        ["guardedKeysByRequest", "httpPort", "logLevel"]
+        ["guardedKeysByRequest", "httpPort", "logLevel", "memoryLimitMiB"]
     );
 }
 

@@ -1,30 +1,29 @@
-//! The memory that the gRPC port uses for its clients: unfinished requests, and answers that they have not
-//! read. If there is no room for more, connections of the client that holds the most are closed.
+//! The part of the [`Pools`] that the gRPC port holds: calls, long requests, and answers that clients
+//! have not read.
 
 use std::collections::HashMap;
 use std::error::Error;
+use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use http_body::{Body, Frame, SizeHint};
 use skua_acl::Trials;
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::service::ConnectionId;
 use skua_protocol::share::{Holder, Part, give_way, room};
 use skua_protocol::sync::lock;
 use skua_remoting::descriptors;
+use skua_remoting::pool::{Lease, Pace, Pool, Pools, SHORT_LEN_MAX, Stalled, WaitsFor};
 use tokio::sync::Notify;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 use tonic::Status;
 
-/// Connections at a time.
-const CONNECTIONS_MAX: usize = 65_536;
-/// Bytes that are held over all connections.
-const BYTES_MAX: u64 = 512 << 20;
 /// Answers that a client has not read. Above it, further calls on its connection wait.
 const UNREAD_MAX: u64 = 1 << 20;
 /// A connection is closed if its client has read nothing of them for so long.
@@ -38,9 +37,6 @@ const BUFFER: usize = 8 << 10;
 /// A request ends if less than [`PROGRESS`] bytes of it come in this time.
 const REQUEST_PAUSE: Duration = Duration::from_secs(30);
 const PROGRESS: usize = 4096;
-/// Connections give way first if they hold so much, and if it has not moved for so long.
-const MUCH: u64 = 64 << 10;
-const STILL_MS: u64 = 1_000;
 /// How soon connections are looked through again after none gave way.
 const LOOK_AGAIN_MS: u64 = 100;
 
@@ -50,9 +46,9 @@ pub struct Connections {
     next: AtomicU64,
     /// Calls that have not ended.
     calls: AtomicU64,
-    bytes: AtomicU64,
+    budget: MemoryBudget,
+    pools: Pools,
     started: Instant,
-    no_room_until: AtomicU64,
     /// The holder of the most connections when there was no place, and until when this counts.
     refused: Mutex<Option<(u64, Holder)>>,
     trials: Trials,
@@ -61,9 +57,23 @@ pub struct Connections {
 pub struct Connection {
     id: u64,
     holder: Mutex<Holder>,
-    bytes: AtomicU64,
-    /// The part of `bytes` that the client has to read.
+    /// Bytes of its calls and their buffers.
+    calls: Mutex<Lease>,
+    /// Bytes that are reserved for long requests.
+    reserved: AtomicU64,
+    /// Bytes that the client has to read.
     unread: AtomicU64,
+    /// Bytes of long requests that came or were answered, and of answers that went, since the last
+    /// check of the paces.
+    received: AtomicU64,
+    sent: AtomicU64,
+    paces: Mutex<[Pace; 2]>,
+    /// Each request that waits for its reservation has a clone.
+    waiting: Arc<()>,
+    /// Each reserved request that has not come in full has a clone.
+    unfinished: Arc<()>,
+    /// Each part of an answer that the socket has not taken has a clone.
+    unwritten: Arc<()>,
     /// When bytes last came or went.
     moved: AtomicU64,
     was_read: Notify,
@@ -73,14 +83,14 @@ pub struct Connection {
 }
 
 impl Connections {
-    pub fn new() -> Arc<Self> {
+    pub fn new(budget: MemoryBudget, pools: Pools) -> Arc<Self> {
         Arc::new(Self {
             open: Mutex::default(),
             next: AtomicU64::new(1),
             calls: AtomicU64::new(0),
-            bytes: AtomicU64::new(0),
+            budget,
+            pools,
             started: Instant::now(),
-            no_room_until: AtomicU64::new(0),
             refused: Mutex::default(),
             trials: Trials::default(),
         })
@@ -97,7 +107,7 @@ impl Connections {
 
     /// The number of calls that have not ended, and the bytes that are held for clients.
     pub fn in_use(&self) -> (u64, u64) {
-        (self.calls.load(Relaxed), self.bytes.load(Relaxed))
+        (self.calls.load(Relaxed), lock(&self.open).values().map(|one| one.bytes()).sum())
     }
 
     /// A new connection. `None` if there is no place and nobody has more connections than this client.
@@ -106,8 +116,10 @@ impl Connections {
         let now = self.clock();
         let mut open = lock(&self.open);
         // Half the descriptors are for the other ports and for files.
-        let most =
-            CONNECTIONS_MAX.min(usize::try_from(descriptors::max() / 2).unwrap_or(usize::MAX));
+        let most = self
+            .budget
+            .connections()
+            .min(usize::try_from(descriptors::max() / 2).unwrap_or(usize::MAX));
         if is_short || open.len() >= most {
             let mut refused = lock(&self.refused);
             if refused.as_ref().is_some_and(|(until, most)| now < *until && *most == holder) {
@@ -128,8 +140,15 @@ impl Connections {
         let connection = Arc::new(Connection {
             id: self.next.fetch_add(1, Relaxed),
             holder: Mutex::new(holder),
-            bytes: AtomicU64::new(0),
+            calls: Mutex::new(self.pools.short_requests.lease()),
+            reserved: AtomicU64::new(0),
             unread: AtomicU64::new(0),
+            received: AtomicU64::new(0),
+            sent: AtomicU64::new(0),
+            paces: Mutex::default(),
+            waiting: Arc::default(),
+            unfinished: Arc::default(),
+            unwritten: Arc::default(),
             moved: AtomicU64::new(now),
             was_read: Notify::new(),
             closing: Notify::new(),
@@ -140,56 +159,37 @@ impl Connections {
         Some(OpenConnection(connection))
     }
 
-    /// Whether `wanted` more bytes may be held for `of`. If not, connections have to go.
-    fn has_room(&self, of: &Connection, wanted: u64) -> bool {
-        let held = || self.bytes.load(Relaxed);
-        if held() + wanted <= BYTES_MAX {
-            return true;
+    /// If the calls of this port fill their pool, closes connections of the client that has most. A
+    /// stream may stay open for ever, so waiting would not free its memory.
+    fn make_room_for_calls(&self, open: &HashMap<u64, Arc<Connection>>) {
+        let pool = &self.pools.short_requests;
+        let (limit, step) = (pool.limit(), room(pool.limit()));
+        let missing = (pool.held() + step).saturating_sub(limit);
+        if missing == 0 {
+            return;
         }
-        let now = self.clock();
-        if now < self.no_room_until.load(Relaxed) {
-            return false;
+        let parts: Vec<_> = open.values().map(|one| one.part(one.call_bytes(), one.id)).collect();
+        if parts.iter().map(|part| part.amount).sum::<u64>() < limit / 2 {
+            return;
         }
-        let missing = (held() + wanted).saturating_sub(BYTES_MAX).max(room(BYTES_MAX));
-        let gone = self.largest(missing, now, &of.holder());
-        match gone.first() {
-            Some(first) => {
-                tracing::warn!(closed = gone.len(), holder = %first.holder, limit = BYTES_MAX, "gRPC connections closed for the bytes they hold");
-            }
-            None => self.no_room_until.store(now + LOOK_AGAIN_MS, Relaxed),
+        let gone = give_way(parts.into_iter().filter(|part| part.amount > 0), missing.max(step));
+        if let Some(first) = gone.first() {
+            tracing::warn!(closed = gone.len(), holder = %first.holder, limit, "gRPC connections closed, because their open calls fill the memory for short_requests");
         }
         gone.iter().for_each(|part| part.id.close());
-        held() + wanted <= BYTES_MAX
     }
 
-    /// Connections that give way: first those whose bytes do not move, then those of another client.
-    fn largest(&self, missing: u64, now: u64, by: &Holder) -> Vec<Part<Holder, Arc<Connection>>> {
-        let open = lock(&self.open);
-        let select = |much: u64, still_ms: u64| {
-            let parts = open.values().filter_map(|one| {
-                let (bytes, moved) = (one.bytes.load(Relaxed), one.moved.load(Relaxed));
-                (bytes >= much && moved + still_ms <= now).then(|| one.part(bytes, moved))
-            });
-            give_way(parts, missing)
-        };
-        let mut gone = select(MUCH, STILL_MS);
-        if gone.is_empty() {
-            gone = select(1, STILL_MS);
-        }
-        if gone.is_empty() {
-            gone = select(MUCH, 0);
-            if gone.first().is_some_and(|first| first.holder == *by) {
-                gone.clear();
-            }
-        }
-        gone
-    }
-
-    /// Closes connections whose clients do not read, or have had no call for `idle_ms_max`.
-    /// To be called each second.
+    /// Closes connections whose clients do not read, keep memory from others, or have had no call for
+    /// `idle_ms_max`. To be called each second.
     pub fn close_unused(&self, idle_ms_max: u64) {
-        let now = self.clock();
-        for one in lock(&self.open).values() {
+        let (now, instant) = (self.clock(), Instant::now());
+        let open = lock(&self.open);
+        self.make_room_for_calls(&open);
+        for one in open.values() {
+            if let Err(cause) = one.check_paces(instant) {
+                tracing::warn!(holder = %one.holder(), %cause, "gRPC connection closed");
+                one.close();
+            }
             let still_ms = now.saturating_sub(one.moved.load(Relaxed));
             if !one.has_calls() && still_ms >= idle_ms_max {
                 one.idle.notify_one();
@@ -237,16 +237,48 @@ impl Connection {
         Part { holder: self.holder(), amount, since, id: self.clone() }
     }
 
+    fn call_bytes(&self) -> u64 {
+        lock(&self.calls).bytes()
+    }
+
+    fn bytes(&self) -> u64 {
+        self.call_bytes() + self.reserved.load(Relaxed) + self.unread.load(Relaxed)
+    }
+
     fn hold(&self, len: u64) {
-        self.bytes.fetch_add(len, Relaxed);
-        self.all.bytes.fetch_add(len, Relaxed);
+        let mut calls = lock(&self.calls);
+        let bytes = calls.bytes() + len;
+        calls.set(bytes);
     }
 
     fn free(&self, len: u64) {
-        // The bytes of a closed connection are free already.
-        let free = |held: u64| Some(held.saturating_sub(len));
-        let before = self.bytes.fetch_update(Relaxed, Relaxed, free).unwrap_or_default();
-        self.all.bytes.fetch_sub(before.min(len), Relaxed);
+        let mut calls = lock(&self.calls);
+        let bytes = calls.bytes() - len;
+        calls.set(bytes);
+    }
+
+    /// Fails if the connection is too slow while others wait for its memory.
+    fn check_paces(&self, now: Instant) -> Result<(), Stalled> {
+        let [requests, answers] = &mut *lock(&self.paces);
+        let [sends, reads] = [&self.unfinished, &self.unwritten].map(|parts| {
+            if Arc::strong_count(parts) > 1 { WaitsFor::Client } else { WaitsFor::Server }
+        });
+        requests.note(self.reserved.load(Relaxed), self.received.swap(0, Relaxed), sends, now);
+        answers.note(self.unread.load(Relaxed), self.sent.swap(0, Relaxed), reads, now);
+        requests.check(&self.all.pools.long_requests, now)?;
+        answers.check(&self.all.pools.answers, now)
+    }
+
+    /// Polls `work` only while there is memory for its answer. `work` must count that answer.
+    pub async fn in_turns<T>(&self, mut work: Pin<&mut impl Future<Output = T>>) -> T {
+        let mut turn = self.all.pools.answers.lease();
+        poll_fn(|context| {
+            ready!(turn.poll_turn(context, || self.holder()));
+            let polled = work.as_mut().poll(context);
+            turn.set(0);
+            polled
+        })
+        .await
     }
 
     fn move_on(&self) {
@@ -254,12 +286,11 @@ impl Connection {
     }
 
     fn close(&self) {
-        self.all.bytes.fetch_sub(self.bytes.swap(0, Relaxed), Relaxed);
         self.closing.notify_one();
     }
 
     pub fn has_calls(&self) -> bool {
-        self.bytes.load(Relaxed) > 0
+        self.bytes() > 0
     }
 
     /// Returns when the connection has to be closed.
@@ -288,7 +319,8 @@ impl Connection {
         let len = CALL + HEADER * headers as u64;
         self.hold(len);
         self.all.calls.fetch_add(1, Relaxed);
-        Arc::new(Call { of: self.clone(), len: AtomicU64::new(len), buffers: AtomicU64::new(0) })
+        let (len, buffers) = (AtomicU64::new(len), AtomicU64::new(0));
+        Arc::new(Call { of: self.clone(), len, buffers, request: Mutex::default() })
     }
 }
 
@@ -297,31 +329,37 @@ pub struct Call {
     of: Arc<Connection>,
     len: AtomicU64,
     buffers: AtomicU64,
+    /// The reservation for a long message of the request.
+    request: Mutex<Option<Lease>>,
 }
 
 impl Call {
-    /// Refuses the call if the server holds too much for its clients.
+    /// Refuses the call if the pool for calls is full, and its connection has more than its share.
     pub fn check_room(&self) -> Result<(), Status> {
-        if self.of.all.has_room(&self.of, 0) { Ok(()) } else { Err(no_room()) }
+        let (all, pool) = (&self.of.all, &self.of.all.pools.short_requests);
+        let others = self.of.call_bytes().saturating_sub(CALL);
+        if others > pool.share(|| all.count() as u64) { Err(refuse(pool)) } else { Ok(()) }
     }
 
-    fn take(&self, len: u64) -> bool {
-        if !self.of.all.has_room(&self.of, len) {
-            return false;
+    fn set_request(&self, lease: Option<Lease>) {
+        self.of.reserved.fetch_add(lease.as_ref().map_or(0, Lease::bytes), Relaxed);
+        let before = std::mem::replace(&mut *lock(&self.request), lease);
+        if let Some(before) = before {
+            self.of.reserved.fetch_sub(before.bytes(), Relaxed);
+            self.of.received.fetch_add(before.bytes(), Relaxed);
         }
-        self.of.hold(len);
-        self.len.fetch_add(len, Relaxed);
-        true
     }
 
     /// Its messages were worked on.
     pub fn is_done(&self) {
+        self.set_request(None);
         self.of.free(self.len.swap(CALL, Relaxed).saturating_sub(CALL));
     }
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
+        self.set_request(None);
         self.of.all.calls.fetch_sub(1, Relaxed);
         self.of.free(*self.len.get_mut() + *self.buffers.get_mut());
     }
@@ -346,9 +384,11 @@ impl Buffer {
     }
 }
 
-fn no_room() -> Status {
+fn refuse(pool: &Pool) -> Status {
+    pool.count_wait();
+    let (limit, name) = (pool.limit(), pool.name());
     Status::resource_exhausted(format!(
-        "the server holds {BYTES_MAX} bytes for its clients, no more may come"
+        "the server's {limit} bytes of memory for {name} are in use; try again later"
     ))
 }
 
@@ -389,7 +429,16 @@ impl Messages {
     }
 }
 
-/// The body of a request. Its messages count with their whole length as soon as they begin.
+/// The first data of a long message, which waits for the reservation of the whole message.
+struct Reserving {
+    frame: Frame<Bytes>,
+    len: u64,
+    lease: Lease,
+    /// A clone of [`Connection::waiting`].
+    place: Option<Arc<()>>,
+}
+
+/// The body of a request. A long message is reserved with its whole length as soon as it begins.
 pub struct Request<B> {
     inner: B,
     call: Arc<Call>,
@@ -400,15 +449,56 @@ pub struct Request<B> {
     /// Bytes since the pause was last measured from the beginning.
     came: usize,
     pause: Option<Pin<Box<Sleep>>>,
+    reserving: Option<Box<Reserving>>,
+    /// A clone of [`Connection::unfinished`].
+    unfinished: Option<Arc<()>>,
 }
 
 impl<B> Request<B> {
     pub fn new(inner: B, call: Arc<Call>, message_max: usize, is_long_lived: bool) -> Self {
         let (messages, buffer) = <_>::default();
-        Self { inner, call, messages, buffer, message_max, is_long_lived, came: 0, pause: None }
+        let (pause, reserving, unfinished) = (None, None, None);
+        let message_max = message_max.min(call.of.all.budget.long_requests());
+        Self {
+            inner,
+            call,
+            messages,
+            buffer,
+            message_max,
+            is_long_lived,
+            came: 0,
+            pause,
+            reserving,
+            unfinished,
+        }
     }
 
-    fn read(&mut self, data: &[u8]) -> Result<(), Status> {
+    /// Returns the data that has waited for its reservation.
+    fn poll_reserved(
+        &mut self,
+        context: &Context<'_>,
+    ) -> Poll<Result<Option<Frame<Bytes>>, Status>> {
+        let Some(mut reserving) = self.reserving.take() else { return Poll::Ready(Ok(None)) };
+        let of = &self.call.of;
+        if reserving.lease.poll_reserve(context, reserving.len, || of.holder()).is_pending() {
+            // The unread data of waiting calls must not fill the window of the connection, because
+            // calls with a reservation could then never end.
+            let budget = of.all.budget;
+            let places = budget.grpc_connection_window() / budget.grpc_call_window() - 1;
+            if reserving.place.is_none() && Arc::strong_count(&of.waiting) > places {
+                return Poll::Ready(Err(refuse(&of.all.pools.long_requests)));
+            }
+            reserving.place = Some(of.waiting.clone());
+            self.reserving = Some(reserving);
+            return Poll::Pending;
+        }
+        self.unfinished = (!self.messages.is_between()).then(|| of.unfinished.clone());
+        self.call.set_request(Some(reserving.lease));
+        Poll::Ready(Ok(Some(reserving.frame)))
+    }
+
+    /// Returns the length of the messages that begin in `data`.
+    fn read(&mut self, data: &[u8]) -> Result<usize, Status> {
         self.came += data.len();
         let (all, longest) = self.messages.read(data);
         if self.came >= PROGRESS || self.messages.is_between() {
@@ -422,11 +512,17 @@ impl<B> Request<B> {
                 self.message_max
             )));
         }
-        if all > 0 && !self.call.take(all as u64) {
-            return Err(no_room());
+        if self.unfinished.is_some() {
+            self.call.of.received.fetch_add(data.len() as u64, Relaxed);
+            self.unfinished.take_if(|_| self.messages.is_between());
+        }
+        // The buffer of a stream stays as long as its longest message.
+        let buffers = &self.call.of.all.pools.short_requests;
+        if self.is_long_lived && longest > self.buffer.longest.max(BUFFER) && buffers.is_full() {
+            return Err(refuse(buffers));
         }
         self.buffer.longest = self.buffer.longest.max(longest);
-        Ok(())
+        Ok(all)
     }
 }
 
@@ -442,6 +538,9 @@ where
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        if let Some(frame) = ready!(self.poll_reserved(context))? {
+            return Poll::Ready(Some(Ok(frame)));
+        }
         let rests = self.is_long_lived && self.messages.is_between();
         if rests {
             let Self { call, buffer, .. } = &mut *self;
@@ -458,15 +557,24 @@ where
                 Poll::Ready(Some(Err(Status::deadline_exceeded(text).into())))
             }
             Poll::Ready(Some(Ok(frame))) => {
-                let read = frame.data_ref().map_or(Ok(()), |data| self.read(data));
-                Poll::Ready(Some(read.map(|()| frame).map_err(Into::into)))
+                let len = frame.data_ref().map_or(Ok(0), |data| self.read(data))?;
+                if len <= SHORT_LEN_MAX {
+                    return Poll::Ready(Some(Ok(frame)));
+                }
+                // A call that waits must hold nothing, or calls could block each other.
+                self.call.set_request(None);
+                (self.pause, self.unfinished) = (None, None);
+                let lease = self.call.of.all.pools.long_requests.lease();
+                let reserving = Reserving { frame, len: len as u64, lease, place: None };
+                self.reserving = Some(Box::new(reserving));
+                Poll::Ready(ready!(self.poll_reserved(context))?.map(Ok))
             }
             Poll::Ready(end) => Poll::Ready(end.map(|end| end.map_err(Into::into))),
         }
     }
 
     fn is_end_stream(&self) -> bool {
-        self.inner.is_end_stream()
+        self.reserving.is_none() && self.inner.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -477,25 +585,25 @@ where
 /// Bytes that the client has to read.
 struct Unread {
     of: Arc<Connection>,
-    len: u64,
+    lease: Lease,
 }
 
 impl Unread {
     fn new(of: &Arc<Connection>, len: usize) -> Self {
-        let len = len as u64;
-        of.hold(len);
+        let (len, mut lease) = (len as u64, of.all.pools.answers.lease());
+        lease.set(len);
         if of.unread.fetch_add(len, Relaxed) == 0 {
             of.move_on();
         }
-        Self { of: of.clone(), len }
+        Self { of: of.clone(), lease }
     }
 }
 
 impl Drop for Unread {
     fn drop(&mut self) {
-        self.of.free(self.len);
-        let before = self.of.unread.fetch_sub(self.len, Relaxed);
-        if before > UNREAD_MAX && before - self.len <= UNREAD_MAX {
+        let len = self.lease.bytes();
+        let before = self.of.unread.fetch_sub(len, Relaxed);
+        if before > UNREAD_MAX && before - len <= UNREAD_MAX {
             self.of.was_read.notify_waiters();
         }
     }
@@ -504,7 +612,8 @@ impl Drop for Unread {
 /// A part of an answer, until it is written to the socket.
 pub struct Chunk {
     data: Bytes,
-    unread: Option<Unread>,
+    /// With a clone of [`Connection::unwritten`].
+    unread: Option<(Unread, Arc<()>)>,
 }
 
 impl Buf for Chunk {
@@ -518,7 +627,8 @@ impl Buf for Chunk {
 
     fn advance(&mut self, len: usize) {
         self.data.advance(len);
-        if let Some(unread) = &self.unread {
+        if let Some((unread, _)) = &self.unread {
+            unread.of.sent.fetch_add(len as u64, Relaxed);
             unread.of.move_on();
         }
     }
@@ -532,13 +642,19 @@ pub struct Answer<B> {
     kept: Option<Unread>,
     buffer: Buffer,
     has_begun: bool,
+    has_messages: bool,
 }
 
 impl<B> Answer<B> {
     pub fn new(inner: B, call: Arc<Call>, kept: usize) -> Self {
         let kept = (kept > 0).then(|| Unread::new(&call.of, kept));
         let buffer = Buffer { longest: if kept.is_some() { BUFFER } else { 0 }, counted: 0 };
-        Self { inner, call, kept, buffer, has_begun: false }
+        Self { inner, call, kept, buffer, has_begun: false, has_messages: false }
+    }
+
+    /// An answer with messages keeps them until its end, also while it waits for the next one.
+    pub fn with_messages(self, has_messages: bool) -> Self {
+        Self { has_messages, ..self }
     }
 }
 
@@ -556,7 +672,7 @@ where
     ) -> Poll<Option<Result<Frame<Chunk>, Self::Error>>> {
         let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) else {
             // The client has read all that there is.
-            if self.has_begun {
+            if self.has_begun && !self.has_messages {
                 let Self { call, buffer, kept, .. } = &mut *self;
                 *kept = None;
                 buffer.count(call);
@@ -569,11 +685,12 @@ where
         let mut unread = None;
         if let Some(data) = frame.data_ref() {
             let of = &self.call.of;
-            if !of.all.has_room(of, data.len() as u64) {
-                let text = format!("the server holds {BYTES_MAX} bytes for its clients");
-                return Poll::Ready(Some(Err(Status::resource_exhausted(text).into())));
+            // Calls that deliver messages have waited for their turn, and have counted them.
+            let pool = &of.all.pools.answers;
+            if !self.has_messages && data.len() > SHORT_LEN_MAX && pool.held() > 2 * pool.limit() {
+                return Poll::Ready(Some(Err(refuse(pool).into())));
             }
-            unread = Some(Unread::new(of, data.len()));
+            unread = Some((Unread::new(of, data.len()), of.unwritten.clone()));
             self.has_begun = true;
             self.buffer.longest = self.buffer.longest.max(data.len());
         }

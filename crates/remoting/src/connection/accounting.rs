@@ -1,12 +1,11 @@
 //! Compares the load of a connection with its limits, and reports it to the metrics.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use skua_protocol::RequestCode;
 use skua_protocol::sync::lock;
 use tokio::time::Instant;
 
 use super::Connection;
+use super::memory::Held;
 use crate::under_way::Ticket;
 use crate::{Exchange, Metrics, PROGRESS_BYTES};
 
@@ -18,8 +17,9 @@ pub(super) struct Tally {
     pub answers: u64,
     pub bytes_in: u64,
     pub bytes_out: u64,
-    /// The value that this connection last added to the gauge.
+    /// The values that this connection last added to the gauges.
     pub in_flight_shown: u64,
+    buffered_shown: u64,
     series: Option<Series>,
 }
 
@@ -63,17 +63,21 @@ impl Connection {
     }
 
     pub(super) fn requests_in_flight(&self) -> usize {
-        self.under_way.len() + self.blocking_waiting.len()
+        self.under_way.len()
+            + self.long_answers.len()
+            + self.blocking_waiting.len()
+            + usize::from(self.deferred.is_some())
     }
 
     pub(super) fn requests_full(&self) -> bool {
         self.requests_in_flight() >= self.limits().requests_in_flight_max
-            || self.bytes_in_flight >= self.limits().request_bytes_in_flight_max
+            || self.memory.is_full(self.limits().request_bytes_in_flight_max)
+            || self.deferred.is_some()
     }
 
     pub(super) fn answers_full(&self) -> bool {
         self.write.held() >= self.limits().answer_bytes_queued_max
-            || self.over_total && !self.write.is_empty()
+            || self.lacks_answer_room && !self.write.is_empty()
     }
 
     pub(super) fn set_paused(&mut self, paused: bool) {
@@ -86,10 +90,15 @@ impl Connection {
     }
 
     /// Adds the counts of this wake-up to the shared metrics.
-    pub(super) fn account(&mut self) {
-        let tally = std::mem::take(&mut self.tally);
+    pub(super) fn account(&mut self, now: Instant) {
+        let (read, queued) = (self.read.held() as u64, self.write.held() as u64);
+        let held = Held { read, queued, written: self.tally.bytes_out, is_paused: self.paused };
+        self.memory.end(&self.registration.shared.limits.pools, held, now);
+        self.show_buffered(read + queued);
+        let buffered_shown = self.tally.buffered_shown;
+        let tally =
+            std::mem::replace(&mut self.tally, Tally { buffered_shown, ..Tally::default() });
         self.count_series(tally.series);
-        self.show_buffered((self.write.held() + self.read.held()) as u64);
         let in_flight = self.requests_in_flight() as u64;
         let metrics = self.metrics();
         Metrics::add(&metrics.requests, tally.requests);
@@ -101,14 +110,8 @@ impl Connection {
         self.tally.in_flight_shown = in_flight;
     }
 
-    pub(super) fn show_buffered(&self, buffered: u64) {
-        let usage = &self.link().usage;
-        if buffered == 0 && usage.buffered.load(Relaxed) == 0 {
-            return;
-        }
-        let still = self.last_progress.elapsed().as_millis() as u64;
-        usage.moved.store(self.shared().clock().saturating_sub(still), Relaxed);
-        let before = usage.buffered.swap(buffered, Relaxed);
+    pub(super) fn show_buffered(&mut self, buffered: u64) {
+        let before = std::mem::replace(&mut self.tally.buffered_shown, buffered);
         Metrics::shift(&self.metrics().buffered_bytes_now, before, buffered);
     }
 }

@@ -6,6 +6,7 @@ use skua_protocol::frame::FrameError;
 
 use super::{Connection, Tally};
 use crate::Metrics;
+use crate::pool::Stalled;
 use crate::proxy_protocol::PreambleError;
 use crate::tls;
 
@@ -34,8 +35,8 @@ pub(super) enum End {
     Handshake(io::Error),
     #[error("no TLS handshake within {0} ms")]
     HandshakeTime(u64),
-    #[error("no memory for a frame of {frame_len} bytes: {held} of {limit} bytes are buffered")]
-    BufferLimit { frame_len: usize, limit: usize, held: u64 },
+    #[error("{0}")]
+    Stalled(#[from] Stalled),
     #[error("it speaks another protocol and is served elsewhere")]
     OtherProtocol,
     #[error("closed by this side")]
@@ -48,6 +49,7 @@ impl Connection {
     /// Removes the connection from the gauges and logs why it ended.
     pub(super) fn finish(&mut self, end: &End) {
         self.set_paused(false);
+        self.show_buffered(0);
         self.shared().end_handshake(self.link());
         let metrics = self.metrics();
         let client = self.peer.remote_addr();
@@ -60,7 +62,8 @@ impl Connection {
                 Metrics::add(&metrics.bad_input, 1);
                 tracing::warn!(%client, cause = %end, "connection closed");
             }
-            End::Frame(_) | End::Preamble(_) | End::BufferLimit { .. } => {
+            End::Stalled(_) => tracing::warn!(%client, cause = %end, "connection closed"),
+            End::Frame(_) | End::Preamble(_) => {
                 Metrics::add(&metrics.bad_input, 1);
                 tracing::warn!(%client, cause = %end, "connection closed");
             }
@@ -70,7 +73,6 @@ impl Connection {
             }
             _ => tracing::debug!(%client, cause = %end, "connection closed"),
         }
-        self.show_buffered(0);
         Metrics::shift(&metrics.requests_in_flight_now, self.tally.in_flight_shown, 0);
         self.tally = Tally::default();
         self.link().end(end.to_string().into());

@@ -232,12 +232,12 @@ async fn requests_under_way_are_not_driven_on_for_a_client_that_does_not_read() 
 async fn a_connection_with_too_many_requests_under_way_is_not_read() {
     for limits in [
         Limits { requests_in_flight_max: 8, ..Limits::default() },
-        Limits { request_bytes_in_flight_max: 8 * 1000, ..Limits::default() },
+        Limits { request_bytes_in_flight_max: 8 * 5000, ..Limits::default() },
     ] {
         let running = start(limits);
         let metrics = running.metrics();
         let mut client = running.client().await;
-        let request_len = 1000 - encoded(0, raw(PARK, "")).len();
+        let request_len = 5000 - encoded(0, raw(PARK, "")).len();
         for opaque in 0..100 {
             client.send(opaque, raw(PARK, vec![0; request_len])).await;
         }
@@ -278,25 +278,6 @@ async fn notices_to_a_client_that_does_not_read_are_bounded() {
         assert_eq!(client.answer().await.body.len(), 10_000);
     }
     assert!(peer.notify(raw(CALL_BACK, "")));
-}
-
-#[tokio::test]
-async fn above_the_total_a_long_frame_ends_its_connection_and_small_ones_pass() {
-    let running = start(Limits { buffered_bytes_total_max: 4 << 20, ..Limits::default() });
-    let metrics = running.metrics();
-    let mut holder = running.client().await;
-    holder.send_bytes(&(15u32 << 20).to_be_bytes()).await;
-    holder.send_bytes(&[0; 1_500_000]).await;
-    until("the half frame", || metrics.bytes_in.load(SeqCst) == 1_500_004).await;
-    let held = metrics.buffered_bytes_now.load(SeqCst);
-    assert!((1_500_004..=3_100_000).contains(&held), "{held}");
-
-    let mut greedy = running.client().await;
-    let _ = greedy.socket.write_all(&(15u32 << 20).to_be_bytes()).await;
-    let _ = greedy.socket.write_all(&vec![0; 8 << 20]).await;
-    assert!(greedy.receive().await.is_none());
-    assert_eq!(metrics.bad_input.load(SeqCst), 1);
-    assert_eq!(running.client().await.ask(1, raw(ECHO, "small")).await.body, "small");
 }
 
 #[tokio::test]

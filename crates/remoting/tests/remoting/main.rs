@@ -6,5 +6,6 @@ mod common;
 mod counting;
 mod hostile;
 mod hostile_tls;
+mod memory;
 mod server;
 mod tls;

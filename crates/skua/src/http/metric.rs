@@ -150,6 +150,11 @@ metrics! {
     PROCESS_CPU_SECONDS = counter "process_cpu_seconds", "CPU time used";
     PROCESS_RESIDENT_MEMORY_BYTES = gauge "process_resident_memory_bytes", "Resident memory, including pages of files";
     PRIVATE_MEMORY_BYTES = gauge "skua_private_memory_bytes", "Resident memory without pages of files";
+    MEMORY_LIMIT_BYTES = gauge "skua_memory_limit_bytes", "Memory of the process, by its cgroup, the machine or memoryLimitMiB";
+    MEMORY_POOL_BYTES = gauge "skua_memory_pool_bytes", "Bytes that clients hold in a pool of memory";
+    MEMORY_POOL_LIMIT_BYTES = gauge "skua_memory_pool_limit_bytes", "Bytes of a pool at which clients are slowed down";
+    MEMORY_POOL_WAITS = counter "skua_memory_pool_waits", "Times that a client was slowed down or refused because a pool was full";
+    MEMORY_POOL_STALLS = counter "skua_memory_pool_stalls", "Connections closed because they were too slow while others waited for their memory";
     PROCESS_OPEN_FDS = gauge "process_open_fds", "Open file descriptors";
     PROCESS_MAX_FDS = gauge "process_max_fds", "Limit of open file descriptors";
     MESSAGES_IN = counter "rocketmq_messages_in", "Messages sent to a topic";

@@ -2,7 +2,10 @@
 
 use std::fs;
 
+use skua_remoting::pool::Pool;
+
 use super::{Family, metric};
+use crate::memory::Memory;
 
 /// Linux counts a process's time in ticks of this length, whatever the kernel's own clock is.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -36,6 +39,17 @@ pub fn metrics() -> Vec<Family> {
         if let Some(kib) = anonymous {
             families.push(Family::of(metric::PRIVATE_MEMORY_BYTES).with([], kib * 1024));
         }
+    }
+    let Memory { budget, pools, .. } = Memory::get();
+    families.push(Family::of(metric::MEMORY_LIMIT_BYTES).with([], budget.0));
+    for (metric, value) in [
+        (metric::MEMORY_POOL_BYTES, Pool::held as fn(&Pool) -> u64),
+        (metric::MEMORY_POOL_LIMIT_BYTES, Pool::limit),
+        (metric::MEMORY_POOL_WAITS, Pool::waits),
+        (metric::MEMORY_POOL_STALLS, Pool::stalls),
+    ] {
+        let add = |family: Family, pool: &Pool| family.with([("pool", pool.name())], value(pool));
+        families.push(pools.all().into_iter().fold(Family::of(metric), add));
     }
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         families.push(Family::of(metric::PROCESS_OPEN_FDS).with([], open.count()));

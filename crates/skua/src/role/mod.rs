@@ -18,9 +18,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skua_acl::Network;
+use skua_protocol::pushes::Pushes;
 use skua_proxy::Transport;
 use skua_remoting::{BindOptions, Limits, Listener, Proxies, Server, ServerOptions};
 
+use crate::memory::Memory;
 use crate::security::Tls;
 
 /// How long a role that stops waits for running requests.
@@ -64,24 +66,32 @@ pub fn server_options(
     config: &skua_config::ServerConfig,
     tls: &Tls,
 ) -> (BindOptions, ServerOptions) {
+    let Memory { budget, pools, .. } = Memory::get();
+    let buffer_size = |given: u32| match given {
+        0 => budget.socket_buffer().unwrap_or(0),
+        given => given as usize,
+    };
     let bind = BindOptions {
         backlog: config.server_socket_backlog,
-        send_buffer_size: config.server_socket_snd_buf_size as usize,
-        receive_buffer_size: config.server_socket_rcv_buf_size as usize,
+        send_buffer_size: buffer_size(config.server_socket_snd_buf_size),
+        receive_buffer_size: buffer_size(config.server_socket_rcv_buf_size),
     };
     let limits = Limits {
         idle_ms_max: u64::from(config.server_channel_max_idle_time_seconds) * 1000,
-        ..Limits::default()
+        pools: pools.clone(),
+        ..Limits::new(*budget)
     };
     let proxies = proxies(config, tls.brokers.guarded);
     let tls = Some(tls.server.clone());
-    (bind, ServerOptions { limits, tls, proxies, ..ServerOptions::default() })
+    let pushes = Arc::new(Pushes::new(budget.pushes() as u64));
+    (bind, ServerOptions { limits, tls, proxies, pushes, ..ServerOptions::default() })
 }
 
 /// The TLS, the trusted proxies and the options for calls of a port for gRPC clients.
 fn grpc_transport(config: &skua_config::ServerConfig, tls: &Tls) -> Transport {
     let proxies = proxies(config, tls.brokers.guarded);
-    Transport { server_tls: tls.server.clone(), proxies }
+    let Memory { budget, pools, .. } = Memory::get();
+    Transport { server_tls: tls.server.clone(), proxies, budget: *budget, pools: pools.clone() }
 }
 
 /// Decides which senders may name a client's address (PROXY protocol). With access control the

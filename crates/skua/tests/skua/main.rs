@@ -13,6 +13,7 @@ mod hostile;
 mod http;
 mod load;
 mod logging;
+mod memory;
 mod modes;
 mod output;
 mod package;

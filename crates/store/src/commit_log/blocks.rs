@@ -21,9 +21,6 @@ use crate::error::ReadError;
 
 /// Bytes of a block. Each begins at a multiple of this in its file.
 const BLOCK_LEN: u64 = 64 * 1024;
-/// Maximum number of cached blocks, 16 MiB in all. 256 queues read in parallel, 32 messages of 1
-/// KiB at a time, use about 10 MiB of log.
-const BLOCKS: usize = 256;
 /// A block is cached when this many single records were read from it.
 const VISITS: u64 = 3;
 /// Number of counters for such reads. A block uses the counter at its number modulo this.
@@ -54,6 +51,8 @@ pub(crate) struct Block {
 
 #[derive(Debug)]
 pub(super) struct Blocks {
+    /// The most cached blocks.
+    capacity: usize,
     kept: Mutex<Kept>,
     /// Counts how often the cache was cleared. A block whose read began before that is not cached.
     cuts: AtomicU64,
@@ -62,10 +61,12 @@ pub(super) struct Blocks {
     visited: Box<[AtomicU64]>,
 }
 
-impl Default for Blocks {
-    fn default() -> Self {
+impl Blocks {
+    /// A cache of at most this many bytes.
+    pub(super) fn new(bytes: usize) -> Self {
+        let capacity = (bytes / BLOCK_LEN as usize).max(1);
         let visited = std::iter::repeat_with(AtomicU64::default).take(VISITED).collect();
-        Self { kept: Mutex::default(), cuts: AtomicU64::default(), visited }
+        Self { capacity, kept: Mutex::default(), cuts: AtomicU64::default(), visited }
     }
 }
 
@@ -124,14 +125,14 @@ impl Blocks {
             return;
         }
         let slot = Slot { block, used: true };
-        if kept.slots.len() < BLOCKS {
+        if kept.slots.len() < self.capacity {
             let at = kept.slots.len();
             kept.slot_of.insert(slot.block.start, at);
             kept.slots.push(slot);
             return;
         }
         loop {
-            let at = kept.hand % BLOCKS;
+            let at = kept.hand % self.capacity;
             kept.hand = at + 1;
             if !std::mem::replace(&mut kept.slots[at].used, false) {
                 kept.slot_of.insert(slot.block.start, at);
@@ -288,13 +289,15 @@ impl CommitLog {
 mod tests {
     use super::*;
 
+    const BLOCKS: usize = 256;
+
     fn block(start: u64) -> Block {
         Block { start, bytes: Arc::new(vec![start as u8]) }
     }
 
     #[test]
     fn what_was_read_before_a_cut_is_not_kept_after_it() {
-        let blocks = Blocks::default();
+        let blocks = Blocks::new(BLOCKS * BLOCK_LEN as usize);
         let cuts = blocks.cuts.load(Ordering::Relaxed);
         blocks.keep(block(0), cuts);
         assert!(blocks.get(0).is_some());
@@ -306,7 +309,7 @@ mod tests {
 
     #[test]
     fn the_least_used_go_first_and_no_more_than_the_bound_are_kept() {
-        let blocks = Blocks::default();
+        let blocks = Blocks::new(BLOCKS * BLOCK_LEN as usize);
         for start in 0..BLOCKS as u64 {
             blocks.keep(block(start), 0);
         }
@@ -322,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_block_is_worth_reading_once_others_have_been_there() {
-        let blocks = Blocks::default();
+        let blocks = Blocks::new(BLOCKS * BLOCK_LEN as usize);
         let visits = |start| (0..VISITS).map(|_| blocks.visit(start)).collect::<Vec<_>>();
         assert_eq!(visits(BLOCK_LEN), [false, false, true]);
         assert!(blocks.visit(BLOCK_LEN));
@@ -333,7 +336,7 @@ mod tests {
 
     #[test]
     fn a_block_that_two_have_read_is_kept_once() {
-        let blocks = Blocks::default();
+        let blocks = Blocks::new(BLOCKS * BLOCK_LEN as usize);
         blocks.keep(block(7), 0);
         blocks.keep(block(7), 0);
         assert_eq!(lock(&blocks.kept).slots.len(), 1);

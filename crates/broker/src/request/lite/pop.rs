@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
 use skua_protocol::body::{PERM_READ, SubscriptionGroupConfig};
+use skua_protocol::memory::ANSWER_LEN_ENOUGH;
 use skua_protocol::request::{
     AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, PopLiteMessage,
     PopLiteMessageResponse,
@@ -75,6 +76,11 @@ struct Attempt {
 }
 
 impl Attempt {
+    fn has_enough(&self, pop: &Pop) -> bool {
+        self.messages >= pop.max_messages
+            || self.bodies.iter().map(Bytes::len).sum::<usize>() >= ANSWER_LEN_ENOUGH
+    }
+
     fn answer(self, pop: &Pop, empty: ResponseCode, now: Millis) -> Command {
         let header = PopLiteMessageResponse {
             pop_time: now.0,
@@ -235,14 +241,14 @@ fn attempt(broker: &Broker, pop: &Pop, now: Millis) -> Attempt {
     if !by_events {
         let queues = broker.lite.read(|clients| clients.queues(&pop.client, pop.group()));
         for queue in queues.unwrap_or_default() {
-            if attempt.messages < pop.max_messages && broker.lite_topics().max_offset(&queue) > 0 {
+            if !attempt.has_enough(pop) && broker.lite_topics().max_offset(&queue) > 0 {
                 from_queue(broker, pop, &queue, &mut attempt, now);
             }
         }
         return attempt;
     }
     let mut seen = HashSet::new();
-    while attempt.messages < pop.max_messages {
+    while !attempt.has_enough(pop) {
         let (client, group) = (&pop.client, pop.group());
         let next = broker
             .lite_topics()

@@ -3,6 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
+use skua_protocol::memory::ANSWER_LEN_ENOUGH;
 use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::properties::{self, PropertiesEditor};
 use skua_protocol::record::{NewRecord, Record, stamp};
@@ -47,6 +48,11 @@ pub struct Attempt {
 }
 
 impl Attempt {
+    fn has_enough(&self, pop: &Pop) -> bool {
+        self.messages >= pop.max_messages
+            || self.bodies.iter().map(Bytes::len).sum::<usize>() >= ANSWER_LEN_ENOUGH
+    }
+
     pub fn is_final(&self) -> bool {
         self.messages > 0 || self.failed.is_some()
     }
@@ -135,7 +141,7 @@ pub fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Atte
         Some(queue) => from_queue(broker, pop, &pop.topic, queue, &mut attempt, now),
         None => from_topic(broker, pop, &pop.topic, order, &mut attempt, now),
     }
-    if let (Some(retry), false) = (retry, retry_first || attempt.messages >= pop.max_messages) {
+    if let (Some(retry), false) = (retry, retry_first || attempt.has_enough(pop)) {
         from_topic(broker, pop, retry, order, &mut attempt, now);
     }
     if attempt.messages > 0 && attempt.rest > 0 {
@@ -218,7 +224,7 @@ fn from_queue(
             return;
         }
     }
-    if attempt.messages >= pop.max_messages || attempt.failed.is_some() {
+    if attempt.has_enough(pop) || attempt.failed.is_some() {
         attempt.rest += rest(offset);
         return;
     }

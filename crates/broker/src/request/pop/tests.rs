@@ -273,6 +273,19 @@ fn waiting(test: &TestBroker, peer: &Arc<TestPeer>) -> Waiting {
 }
 
 #[test]
+fn a_pop_of_large_messages_does_not_read_all_queues() {
+    let test = TestBroker::new();
+    test.create_topic(TopicConfig::new("T", 4, 6));
+    for queue in 0..4 {
+        test.send("T", queue, "", &"x".repeat(600_000));
+    }
+    for rest in [2, 0] {
+        let answer = test.request(&request(32));
+        assert_eq!((popped(&answer).len(), header(&answer).rest_num), (2, rest));
+    }
+}
+
+#[test]
 fn waiting_pops_are_woken_by_arrivals_one_each() {
     let test = with_topic("");
     let (mut one, mut two) = (waiting(&test, &test.peer), waiting(&test, &test.peer));

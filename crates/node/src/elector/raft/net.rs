@@ -43,8 +43,6 @@ const MAGIC: &[u8; 8] = b"SKUAPEER";
 const ADDRESS_MAX: usize = 255;
 /// The most bytes of a frame. The entries of one message have 4 MiB, or a single longer record.
 const FRAME_LEN_MAX: usize = 64 << 20;
-/// The most received bytes that wait for the group.
-const IN_MAX: usize = 128 << 20;
 /// The most brokers that may be connected here.
 const GUESTS_MAX: usize = 32;
 const GREETING: Duration = Duration::from_secs(5);
@@ -360,7 +358,8 @@ impl PeerNetwork {
             if read < len - FRAME_HEAD {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            if self.held.fetch_add(len, Ordering::Relaxed) + len > IN_MAX {
+            let held = self.held.fetch_add(len, Ordering::Relaxed);
+            if held > 0 && held + len > runtime.system().memory().raft_received() {
                 // The group cannot keep up. The frame is dropped as if it were lost on the way.
                 self.held.fetch_sub(len, Ordering::Relaxed);
                 continue;

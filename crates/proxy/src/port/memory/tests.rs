@@ -1,21 +1,102 @@
+use std::task::Waker;
+
+use futures_util::FutureExt;
+
 use super::*;
 
 fn at(last: u8) -> Holder {
     Holder::at([10, 0, 0, last].into())
 }
 
-#[test]
-fn requests_that_do_not_end_give_way_to_others() {
-    let all = Connections::new();
+/// The pools have 8 MiB each, and three calls of a connection may wait.
+fn connections() -> Arc<Connections> {
+    let budget = MemoryBudget(64 << 20);
+    Connections::new(budget, Pools::new(budget))
+}
+
+/// A body that has only the length of its message.
+struct Begun(Option<u32>);
+
+impl Body for Begun {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let Some(len) = self.0.take() else { return Poll::Pending };
+        Poll::Ready(Some(Ok(Frame::data([&[0][..], &len.to_be_bytes()].concat().into()))))
+    }
+}
+
+fn request(of: &OpenConnection, len: u32) -> Request<Begun> {
+    Request::new(Begun(Some(len)), of.0.call(0), usize::MAX, false)
+}
+
+fn poll(request: &mut Request<Begun>) -> Poll<Result<(), String>> {
+    let polled = Pin::new(request).poll_frame(&mut Context::from_waker(Waker::noop()));
+    polled.map(|frame| frame.expect("no end").map(drop).map_err(|error| error.to_string()))
+}
+
+#[tokio::test]
+async fn requests_wait_for_memory_and_those_that_do_not_end_give_way() {
+    let all = connections();
     let [stranger, other] = [1, 2].map(|last| all.enter(at(last), false).expect("a place"));
-    let calls: Vec<_> = (0..4).map(|_| stranger.0.call(0)).collect();
-    assert!(calls.iter().all(|call| call.take(127 << 20)));
-    assert!(!stranger.0.call(0).take(8 << 20), "its bytes move, and nobody has more");
-    all.no_room_until.store(0, Relaxed);
-    assert!(other.0.call(0).take(8 << 20));
-    assert_eq!(all.bytes.load(Relaxed), other.0.bytes.load(Relaxed));
-    drop(calls);
-    assert_eq!(all.bytes.load(Relaxed), 0);
+    let mut silent = request(&stranger, 8 << 20);
+    assert_eq!(poll(&mut silent), Poll::Ready(Ok(())));
+    let mut waiting = [(); 3].map(|()| request(&other, 1 << 20));
+    assert!(waiting.iter_mut().all(|request| poll(request).is_pending()));
+    assert_eq!(poll(&mut request(&other, 100)), Poll::Ready(Ok(())), "short ones pass");
+    for (len, why) in [(1 << 20, "8388608 bytes of memory"), (9 << 20, "accepted are 8388608")] {
+        let refused = poll(&mut request(&other, len));
+        assert!(matches!(&refused, Poll::Ready(Err(text)) if text.contains(why)), "{refused:?}");
+    }
+
+    let second = |number| Instant::now() + Duration::from_secs(number);
+    let ends_at = |one: &OpenConnection| (0..20).find(|at| one.0.check_paces(second(*at)).is_err());
+    assert_eq!((ends_at(&stranger), ends_at(&other)), (Some(3), None));
+    drop(silent);
+    assert!(waiting.iter_mut().all(|request| poll(request) == Poll::Ready(Ok(()))));
+    drop(waiting);
+    assert_eq!(all.in_use(), (0, 0));
+    assert!(all.pools.all().iter().all(|pool| pool.held() == 0));
+}
+
+#[tokio::test]
+async fn the_client_with_most_calls_is_refused_and_closed() {
+    let all = connections();
+    let [other, stranger] = [1, 2].map(|last| all.enter(at(last), false).expect("a place"));
+    let calls: Vec<_> = (0..2048).map(|_| stranger.0.call(0)).collect();
+    let own = other.0.call(0);
+    assert!(calls[0].check_room().is_err() && own.check_room().is_ok());
+    all.close_unused(u64::MAX);
+    assert!(stranger.0.closed().now_or_never().is_some());
+    assert!(other.0.closed().now_or_never().is_none());
+}
+
+#[test]
+fn messages_count_while_their_answer_waits_for_the_next_one() {
+    let all = connections();
+    let place = all.enter(at(1), false).expect("a place");
+    let mut answer = Answer::new(Begun(Some(0)), place.0.call(0), 1 << 20).with_messages(true);
+    let context = &mut Context::from_waker(Waker::noop());
+    while Pin::new(&mut answer).poll_frame(context).is_ready() {}
+    assert_eq!(all.pools.answers.held(), 1 << 20);
+}
+
+#[test]
+fn messages_are_not_read_while_unread_answers_fill_their_pool() {
+    let all = connections();
+    let [slow, other] = [1, 2].map(|last| all.enter(at(last), false).expect("a place"));
+    let context = &mut Context::from_waker(Waker::noop());
+    let answer = Unread::new(&slow.0, 8 << 20);
+    let work = pin!(async {});
+    let mut receive = pin!(other.0.in_turns(work));
+    assert!(receive.as_mut().poll(context).is_pending());
+    drop(answer);
+    assert!(receive.as_mut().poll(context).is_ready());
+    assert_eq!(all.pools.answers.held(), 0);
 }
 
 #[test]
@@ -32,9 +113,9 @@ fn messages_are_found_in_any_parts_of_a_body() {
 
 #[test]
 fn calls_wait_while_answers_are_unread() {
-    let all = Connections::new();
+    let all = connections();
     let place = all.enter(at(1), false).expect("a place");
-    let context = &mut Context::from_waker(std::task::Waker::noop());
+    let context = &mut Context::from_waker(Waker::noop());
     let answer = Unread::new(&place.0, 2 << 20);
     let mut waits = pin!(place.0.caught_up());
     assert!(waits.as_mut().poll(context).is_pending());

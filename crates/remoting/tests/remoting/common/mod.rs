@@ -42,6 +42,8 @@ pub const CLOSE_ME: i32 = 10_011;
 pub const CALL_BACK: i32 = 10_012;
 /// Blocks the connection's thread until the test releases it.
 pub const HOLD: i32 = 10_013;
+/// Like [`BIG`], but as blocking work.
+pub const BIG_BLOCKING: i32 = 10_014;
 
 const HOLD_MAX: Duration = Duration::from_secs(60);
 
@@ -64,6 +66,10 @@ impl TestService {
     pub fn release(&self, opaque: i32) {
         let parked = self.parked.lock().expect("no test panics with it").remove(&opaque);
         let _ = parked.expect("a parked request").send(());
+    }
+
+    pub fn release_all(&self) {
+        self.parked.lock().expect("no test panics with it").clear();
     }
 
     pub fn let_go(&self) {
@@ -105,6 +111,12 @@ impl Service for TestService {
                 }))
             }
             BIG => Outcome::Reply(Command::success().with_body(vec![7; number()])),
+            BIG_BLOCKING => {
+                let len = number();
+                Outcome::Blocking(Box::new(move || {
+                    Outcome::Reply(Command::success().with_body(vec![7; len]))
+                }))
+            }
             HOLD => {
                 self.hold();
                 Outcome::Reply(Command::success())

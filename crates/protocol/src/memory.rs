@@ -1,0 +1,119 @@
+//! The memory of a process, and all limits that follow from it.
+//!
+//! Buffers and caches get at most two thirds of the memory. The rest is for tables, threads and the page
+//! cache. Each limit has a maximum, because more would not make a server faster.
+
+const KIB: u64 = 1 << 10;
+const MIB: u64 = 1 << 20;
+
+/// An answer with messages of several queues reads no further queue once it has this many bytes. So
+/// it is never much longer than one message, and it fits into a frame.
+pub const ANSWER_LEN_ENOUGH: usize = 1 << 20;
+
+/// The bytes that a process may use. Limits of bytes are in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryBudget(pub u64);
+
+impl MemoryBudget {
+    /// So much that every limit has its maximum. Tools and simulations use it.
+    pub const AMPLE: Self = Self(1 << 40);
+
+    /// The `nth` part, but at least `min` and at most `max`.
+    fn part(self, nth: u64, min: u64, max: u64) -> usize {
+        (self.0 / nth).clamp(min, max) as usize
+    }
+
+    /// True if memory that the kernel or the allocator keeps for speed could exhaust the budget.
+    pub fn is_small(self) -> bool {
+        self.0 < 1024 * MIB
+    }
+
+    /// Long requests of all clients, from their first bytes to their answers. A message of the usual
+    /// maximum size always fits.
+    pub fn long_requests(self) -> usize {
+        self.part(8, 5 * MIB, 256 * MIB)
+    }
+
+    /// Short requests of all clients that wait for their answers, such as long polls.
+    pub fn short_requests(self) -> usize {
+        self.part(8, MIB, 512 * MIB)
+    }
+
+    /// Answers that clients have not read.
+    pub fn answers(self) -> usize {
+        self.part(8, MIB, 256 * MIB)
+    }
+
+    /// Bytes that a server sends to its clients without their request.
+    pub fn pushes(self) -> usize {
+        self.part(16, 5 * MIB, 128 * MIB)
+    }
+
+    /// The cache for old parts of the commit log.
+    pub fn block_cache(self) -> usize {
+        self.part(32, MIB, 16 * MIB)
+    }
+
+    /// Entries that are on their way to one member of a Raft group.
+    pub fn raft_in_flight(self) -> usize {
+        self.part(64, 2 * MIB, 16 * MIB)
+    }
+
+    /// Received frames that wait for a member of a Raft group.
+    pub fn raft_received(self) -> usize {
+        self.part(8, 5 * MIB, 128 * MIB)
+    }
+
+    /// The number of connections of a port.
+    pub fn connections(self) -> usize {
+        self.part(16 * KIB, 1024, 65_536)
+    }
+
+    /// The number of unfinished TLS handshakes of a port. Each may hold 64 KiB.
+    pub fn tls_handshakes(self) -> usize {
+        self.part(512 * KIB, 64, 4096)
+    }
+
+    /// The most threads that serve connections. Each may make an answer before it is counted.
+    pub fn workers(self) -> usize {
+        self.part(32 * MIB, 2, 1024)
+    }
+
+    /// The number of threads of a port that read the disk, which also make answers.
+    pub fn disk_threads(self) -> usize {
+        self.part(32 * MIB, 4, 16)
+    }
+
+    /// The size of each buffer of a socket; `None` leaves it to the kernel. The kernel would give
+    /// each connection several MiB, and a cgroup counts them.
+    pub fn socket_buffer(self) -> Option<usize> {
+        self.is_small().then(|| self.part(1024, 64 * KIB, MIB))
+    }
+
+    /// Bytes that a gRPC client may send ahead in one call.
+    pub fn grpc_call_window(self) -> usize {
+        self.part(2048, 64 * KIB, MIB)
+    }
+
+    /// Bytes that a gRPC client may send ahead on one connection.
+    pub fn grpc_connection_window(self) -> usize {
+        self.part(256, 256 * KIB, 2 * MIB)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffers_and_caches_leave_about_a_third_of_any_budget_free() {
+        for mib in [64, 128, 500, 1024, 4096, 1 << 20] {
+            let budget = MemoryBudget(mib * MIB);
+            let requests = budget.long_requests() + budget.short_requests();
+            let raft = 2 * budget.raft_in_flight() + budget.raft_received();
+            let all = requests + budget.answers() + budget.pushes() + budget.block_cache() + raft;
+            assert!(all as u64 <= budget.0 / 100 * 68, "{all} of {mib} MiB");
+            assert!(budget.grpc_connection_window() >= 2 * budget.grpc_call_window(), "{mib} MiB");
+        }
+    }
+}

@@ -1,0 +1,431 @@
+//! The memory that the connections of all ports share.
+//!
+//! A connection holds bytes of a [`Pool`] through a [`Lease`]. If there is no room, it waits, and TCP
+//! slows its client down. Clients take turns. No code searches the connections for memory: a
+//! connection that holds bytes checks its own [`Pace`], and ends if it is too slow while others wait.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use skua_protocol::memory::MemoryBudget;
+use skua_protocol::share::{Holder, room};
+use skua_protocol::sync::lock;
+use tokio::time::Instant;
+
+/// Requests up to this length need no reservation, so they pass while long requests wait.
+pub const SHORT_LEN_MAX: usize = 4 * 1024;
+/// The room that a turn reserves: one message of the usual maximum size.
+const TURN_LEN: u64 = 4 << 20;
+/// The time for which a stalled client may make others wait. Java's producers wait 3 s.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The time between two warnings that a pool is full.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+/// All pools of a process. Clones share them. They are separate, so that no request waits for
+/// memory that only a later request can free.
+#[derive(Clone, Debug)]
+pub struct Pools {
+    /// A long request reserves its whole length before it is read, so partly read requests cannot
+    /// block each other. It counts until it is answered.
+    pub long_requests: Arc<Pool>,
+    /// Unanswered short requests. If the pool is full, no connection gets more than an equal share.
+    pub short_requests: Arc<Pool>,
+    /// Unread answers. The length of an answer is not known in advance, so a request that may have
+    /// a long answer waits for a [turn](Lease::poll_turn).
+    pub answers: Arc<Pool>,
+}
+
+impl Pools {
+    pub fn new(budget: MemoryBudget) -> Self {
+        Self::with_patience(budget, PATIENCE)
+    }
+
+    /// `patience` is the time for which a stalled client may make others wait.
+    pub fn with_patience(budget: MemoryBudget, patience: Duration) -> Self {
+        Self {
+            long_requests: Pool::new("long_requests", budget.long_requests(), patience),
+            short_requests: Pool::new("short_requests", budget.short_requests(), patience),
+            answers: Pool::new("answers", budget.answers(), patience),
+        }
+    }
+
+    pub fn all(&self) -> [&Pool; 3] {
+        [&self.long_requests, &self.short_requests, &self.answers]
+    }
+}
+
+/// A number of bytes, and the leases that wait for them.
+#[derive(Debug)]
+pub struct Pool {
+    name: &'static str,
+    limit: u64,
+    patience: Duration,
+    held: AtomicU64,
+    /// The length of the queue, so that nobody takes its lock while there is room.
+    waiting: AtomicU64,
+    waits: AtomicU64,
+    stalls: AtomicU64,
+    queue: Mutex<Queue>,
+}
+
+/// The place of a waiter: the bytes that its client will have got by then, and a serial number.
+type Place = (u64, u64);
+
+/// Gives each client the same number of bytes, however many connections it has (fair queueing).
+#[derive(Debug, Default)]
+struct Queue {
+    waiters: BTreeMap<Place, Waiter>,
+    /// For each client that waits: the number of its waiters, and the position of its last one.
+    clients: HashMap<Holder, (usize, u64)>,
+    /// The position of the last waiter that got its bytes.
+    position: u64,
+    serial: u64,
+    warned: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    bytes: u64,
+    holder: Holder,
+    waker: Waker,
+}
+
+impl Queue {
+    fn push(&mut self, waiter: Waiter) -> Place {
+        let (count, last) = self.clients.entry(waiter.holder.clone()).or_default();
+        *count += 1;
+        *last = self.position.max(*last) + waiter.bytes;
+        self.serial += 1;
+        let place = (*last, self.serial);
+        self.waiters.insert(place, waiter);
+        place
+    }
+
+    fn remove(&mut self, place: Place) -> Option<Waiter> {
+        let waiter = self.waiters.remove(&place)?;
+        match self.clients.get_mut(&waiter.holder) {
+            Some((count, _)) if *count > 1 => *count -= 1,
+            _ => drop(self.clients.remove(&waiter.holder)),
+        }
+        Some(waiter)
+    }
+}
+
+impl Pool {
+    fn new(name: &'static str, limit: usize, patience: Duration) -> Arc<Self> {
+        let [held, waiting, waits, stalls] = <[AtomicU64; 4]>::default();
+        let (limit, queue) = (limit as u64, Mutex::default());
+        Arc::new(Self { name, limit, patience, held, waiting, waits, stalls, queue })
+    }
+
+    pub fn name(&self) -> &'static str {
+        self.name
+    }
+
+    pub fn limit(&self) -> u64 {
+        self.limit
+    }
+
+    pub fn held(&self) -> u64 {
+        self.held.load(Relaxed)
+    }
+
+    /// The number of leases that wait now.
+    pub fn waiting(&self) -> u64 {
+        self.waiting.load(SeqCst)
+    }
+
+    /// How often a client was slowed down or refused.
+    pub fn waits(&self) -> u64 {
+        self.waits.load(Relaxed)
+    }
+
+    /// The number of connections that were too slow while others waited.
+    pub fn stalls(&self) -> u64 {
+        self.stalls.load(Relaxed)
+    }
+
+    /// True if no byte is free, or if the free bytes are too few for a lease that waits.
+    pub fn is_full(&self) -> bool {
+        self.held() >= self.limit || self.waiting() > 0
+    }
+
+    /// The bytes that each of so many connections may hold now.
+    pub fn share(&self, connections: impl FnOnce() -> u64) -> u64 {
+        if self.is_full() { self.limit / connections().max(1) } else { u64::MAX }
+    }
+
+    /// The time after which a connection that is slowed down, or too slow, checks that again.
+    pub(crate) fn recheck(&self) -> Duration {
+        self.patience / 4
+    }
+
+    /// A lease without bytes.
+    pub fn lease(self: &Arc<Self>) -> Lease {
+        Lease { pool: Arc::clone(self), bytes: 0, place: None }
+    }
+
+    /// Counts that a client is slowed down or refused, and tells the operator from time to time.
+    pub fn count_wait(&self) {
+        self.waits.fetch_add(1, Relaxed);
+        let mut queue = lock(&self.queue);
+        if queue.warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+            queue.warned = Some(Instant::now());
+            drop(queue);
+            let (pool, limit) = (self.name, self.limit);
+            tracing::warn!(
+                pool,
+                limit,
+                "clients are slowed down, because a pool of memory is full. The pools grow with the \
+                 memory of the process (its cgroup, memoryLimitMiB)"
+            );
+        }
+    }
+
+    /// A reservation above the limit gets the pool alone.
+    fn try_take(&self, bytes: u64) -> bool {
+        let add = |held: u64| (held == 0 || held + bytes <= self.limit).then_some(held + bytes);
+        self.held.fetch_update(SeqCst, SeqCst, add).is_ok()
+    }
+
+    fn release(&self, bytes: u64) {
+        self.held.fetch_sub(bytes, SeqCst);
+        if self.waiting() > 0 {
+            self.change_queue(|_| ());
+        }
+    }
+
+    /// Changes the queue, and then gives bytes to its first waiters.
+    fn change_queue<T>(&self, change: impl FnOnce(&mut Queue) -> T) -> T {
+        let mut queue = lock(&self.queue);
+        let result = change(&mut queue);
+        // Stored first, so that a release either sees the waiter or leaves its bytes for the loop.
+        self.waiting.store(queue.waiters.len() as u64, SeqCst);
+        let mut granted = Vec::new();
+        while let Some((&place, first)) = queue.waiters.first_key_value()
+            && self.try_take(first.bytes)
+        {
+            queue.position = place.0;
+            granted.extend(queue.remove(place));
+        }
+        self.waiting.store(queue.waiters.len() as u64, SeqCst);
+        drop(queue);
+        granted.into_iter().for_each(|waiter| waiter.waker.wake());
+        result
+    }
+}
+
+/// Bytes of a [`Pool`], until the lease is dropped.
+#[derive(Debug)]
+pub struct Lease {
+    pool: Arc<Pool>,
+    /// While `place` is set, these bytes are held only if the queue no longer has that place.
+    bytes: u64,
+    place: Option<Place>,
+}
+
+impl Lease {
+    pub fn bytes(&self) -> u64 {
+        if self.is_waiting() { 0 } else { self.bytes }
+    }
+
+    pub fn is_waiting(&self) -> bool {
+        self.place.is_some()
+    }
+
+    /// Counts bytes that are in memory already, even above the limit. Ends a wait.
+    pub fn set(&mut self, bytes: u64) {
+        if let Some(place) = self.place.take()
+            && self.pool.change_queue(|queue| queue.remove(place)).is_some()
+        {
+            self.bytes = 0;
+        }
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        if bytes > before {
+            self.pool.held.fetch_add(bytes - before, SeqCst);
+        } else if bytes < before {
+            self.pool.release(before - bytes);
+        }
+    }
+
+    /// Gets `bytes` for an empty lease, as soon as they are free and `holder` has its turn. Ready at
+    /// once if the lease has bytes.
+    pub fn poll_reserve(
+        &mut self,
+        cx: &Context<'_>,
+        bytes: u64,
+        holder: impl FnOnce() -> Holder,
+    ) -> Poll<()> {
+        if self.bytes == 0 {
+            self.bytes = bytes;
+            if self.pool.waiting() > 0 || !self.pool.try_take(bytes) {
+                let waiter = Waiter { bytes, holder: holder(), waker: cx.waker().clone() };
+                self.place = Some(self.pool.change_queue(|queue| queue.push(waiter)));
+                self.pool.count_wait();
+            }
+        }
+        if let Some(place) = self.place
+            && let Some(waiter) = lock(&self.pool.queue).waiters.get_mut(&place)
+        {
+            waiter.waker.clone_from(cx.waker());
+            return Poll::Pending;
+        }
+        self.place = None;
+        Poll::Ready(())
+    }
+
+    /// Ready if the caller may make an answer of unknown length. The caller counts that answer with
+    /// another lease, and then empties this one.
+    pub fn poll_turn(&mut self, cx: &Context<'_>, holder: impl FnOnce() -> Holder) -> Poll<()> {
+        if self.bytes == 0 && !self.pool.is_full() {
+            return Poll::Ready(());
+        }
+        self.poll_reserve(cx, TURN_LEN.min(self.pool.limit / 4), holder)
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+/// Who must act so that the bytes of a connection become free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitsFor {
+    /// The client must send or read them.
+    Client,
+    /// The server must answer first. It has five times as long, because it may wait for a disk.
+    Server,
+}
+
+/// Whether the bytes of a connection move. A sixteenth of them must move within the patience of the
+/// pool, so that a client cannot keep a large reservation with a few bytes now and then.
+#[derive(Debug, Default)]
+pub struct Pace {
+    held: u64,
+    moved: u64,
+    /// The time from which `moved` counts.
+    since: Option<Instant>,
+    is_slowed: bool,
+    /// The time of the last check that found it late.
+    late: Option<Instant>,
+}
+
+/// A connection was too slow while others waited for its memory.
+#[derive(Debug, thiserror::Error)]
+#[error("it holds {held} bytes that hardly move, and others wait for the {limit} bytes for {pool}")]
+pub struct Stalled {
+    pool: &'static str,
+    limit: u64,
+    held: u64,
+}
+
+impl Pace {
+    /// Notes that the connection holds `held` bytes, and has `moved` bytes since the last call.
+    pub fn note(&mut self, held: u64, moved: u64, waits_for: WaitsFor, now: Instant) {
+        (self.held, self.moved) = (held, self.moved + moved);
+        if held == 0 || self.since.is_none() || self.moved >= room(held) {
+            *self = Self { held, since: (held > 0).then_some(now), ..Self::default() };
+        }
+        // The longer time stays until bytes move, because the server has used a part of it.
+        self.is_slowed |= waits_for == WaitsFor::Server;
+    }
+
+    /// The time of the next [`check`](Self::check).
+    pub fn due(&self, pool: &Pool) -> Option<Instant> {
+        let first =
+            self.since? + pool.patience * if self.is_slowed { 5 } else { 1 } - pool.recheck();
+        Some(self.late.map_or(first, |late| first.max(late + pool.recheck())))
+    }
+
+    /// Fails if the connection must end. The first late check never fails, because this process may
+    /// have stood still, and not the client.
+    pub fn check(&mut self, pool: &Pool, now: Instant) -> Result<(), Stalled> {
+        if self.due(pool).is_none_or(|due| now < due) {
+            return Ok(());
+        }
+        if self.late.replace(now).is_some() && pool.waiting() > 0 {
+            pool.stalls.fetch_add(1, Relaxed);
+            return Err(Stalled { pool: pool.name, limit: pool.limit, held: self.held });
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Wake;
+
+    use super::*;
+
+    fn reserve(lease: &mut Lease, bytes: u64, client: u8) -> bool {
+        let holder = || Holder::at([10, 0, 0, client].into());
+        lease.poll_reserve(&Context::from_waker(Waker::noop()), bytes, holder).is_ready()
+    }
+
+    #[test]
+    fn a_client_with_many_connections_does_not_make_another_wait_for_all_of_them() {
+        let pool = Pool::new("test", 100, PATIENCE);
+        let mut many: Vec<_> = (0..50).map(|_| pool.lease()).collect();
+        assert_eq!(many.iter_mut().filter_map(|one| reserve(one, 100, 1).then_some(())).count(), 1);
+        let mut other = pool.lease();
+        assert!(!reserve(&mut other, 60, 2));
+        many.remove(0);
+        assert!(reserve(&mut other, 60, 2));
+        assert!(!reserve(&mut pool.lease(), 10, 1), "a short one does not pass its own client");
+        drop(other);
+        // The first one has its bytes, but has not seen that yet.
+        drop(many);
+        assert_eq!((pool.held(), pool.waiting()), (0, 0));
+        assert!(lock(&pool.queue).clients.is_empty());
+        assert!(reserve(&mut pool.lease(), 1000, 1), "more than the limit, but alone");
+    }
+
+    #[test]
+    fn a_release_wakes_one_connection_however_many_wait() {
+        struct Wakes(AtomicU64);
+        impl Wake for Wakes {
+            fn wake(self: Arc<Self>) {
+                self.0.fetch_add(1, SeqCst);
+            }
+        }
+        for count in [10, 10_000] {
+            let (pool, wakes) = (Pool::new("test", 100, PATIENCE), Arc::new(Wakes(0.into())));
+            let waker = Waker::from(wakes.clone());
+            let mut leases: Vec<_> = (0..count).map(|_| pool.lease()).collect();
+            for lease in &mut leases {
+                let holder = || Holder::User("ann".into());
+                let _ = lease.poll_reserve(&Context::from_waker(&waker), 100, holder);
+            }
+            leases[0].set(0);
+            assert_eq!(wakes.0.load(SeqCst), 1, "of {count}");
+        }
+    }
+
+    #[test]
+    fn a_slow_connection_ends_only_while_others_wait() {
+        let (pool, start) = (Pool::new("test", 1600, PATIENCE), Instant::now());
+        let (mut held, mut other) = (pool.lease(), pool.lease());
+        held.set(1600);
+        // The number of the first check that fails, with a check every half second.
+        let ends_at = |moved: u64, waits_for| {
+            let mut pace = Pace::default();
+            (0..100).find(|&step| {
+                let now = start + pool.recheck() * step;
+                pace.note(1600, moved, waits_for, now);
+                pace.check(&pool, now).is_err()
+            })
+        };
+        assert_eq!(ends_at(0, WaitsFor::Client), None);
+        assert!(!reserve(&mut other, 1, 2));
+        assert_eq!(ends_at(0, WaitsFor::Client), Some(4));
+        assert_eq!(ends_at(20, WaitsFor::Client), Some(4), "it drips");
+        assert_eq!(ends_at(25, WaitsFor::Client), None);
+        assert_eq!(ends_at(0, WaitsFor::Server), Some(20));
+    }
+}

@@ -1,0 +1,163 @@
+//! Finds out how much memory this process has, and keeps the pools that all its ports share.
+
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use skua_config::ServerConfig;
+use skua_protocol::memory::MemoryBudget;
+use skua_remoting::pool::Pools;
+
+static MEMORY: OnceLock<Memory> = OnceLock::new();
+
+pub struct Memory {
+    /// Bytes of the machine or of the cgroup. They include the page cache.
+    pub available: u64,
+    pub budget: MemoryBudget,
+    pub pools: Pools,
+    source: &'static str,
+}
+
+impl Memory {
+    /// The memory of this process. A server calls [`start`](Self::start) first.
+    pub fn get() -> &'static Self {
+        MEMORY.get_or_init(|| Self::find(0))
+    }
+
+    /// Sets the budget of a server, and logs it.
+    pub fn start(config: &ServerConfig) {
+        let Self { budget, source, .. } =
+            MEMORY.get_or_init(|| Self::find(config.memory_limit_mib));
+        if budget.is_small() {
+            return_large_blocks();
+        }
+        tracing::info!(
+            mib = budget.0 >> 20,
+            from = source,
+            long_requests_mib = budget.long_requests() >> 20,
+            short_requests_mib = budget.short_requests() >> 20,
+            answers_mib = budget.answers() >> 20,
+            connections = budget.connections(),
+            "memory budget"
+        );
+    }
+
+    fn find(given_mib: u32) -> Self {
+        let cgroup = cgroup_limit(|path| std::fs::read_to_string(path).ok());
+        let info = rustix::system::sysinfo();
+        let machine = info.totalram as u64 * u64::from(info.mem_unit.max(1));
+        let (available, source) = match cgroup {
+            Some(cgroup) if cgroup < machine => (cgroup, "cgroup"),
+            _ => (machine, "machine"),
+        };
+        let (budget, source) = match u64::from(given_mib) << 20 {
+            given if (1..=available).contains(&given) => (MemoryBudget(given), "memoryLimitMiB"),
+            _ => (MemoryBudget(available), source),
+        };
+        Self { available, budget, pools: Pools::new(budget), source }
+    }
+}
+
+/// Makes the allocator give freed messages back to the kernel at once. By default each thread
+/// keeps the most that it has ever held, so the pools would not limit the process.
+fn return_large_blocks() {
+    #[cfg(target_env = "gnu")]
+    {
+        use std::ffi::c_int;
+        const M_MMAP_THRESHOLD: c_int = -3;
+        // SAFETY: this is the declaration of glibc's `malloc.h`, and the function accepts all values.
+        unsafe extern "C" {
+            safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
+        }
+        // Answers of the usual 256 KiB stay below it, so they need no system call.
+        mallopt(M_MMAP_THRESHOLD, 512 << 10);
+    }
+}
+
+/// The lowest memory limit of this process's cgroup and of its parents, in version 1 or 2.
+fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let groups = read("/proc/self/cgroup".as_ref())?;
+    let mounts = read("/proc/self/mountinfo".as_ref())?;
+    let mut limits = Vec::new();
+    for line in groups.lines() {
+        let [_, controllers, group] = line.splitn(3, ':').collect::<Vec<_>>()[..] else { continue };
+        if controllers.is_empty() {
+            let Some((top, own)) = folders(&mounts, "cgroup2", None, group) else { continue };
+            for folder in own.ancestors().take_while(|folder| folder.starts_with(&top)) {
+                // Above `memory.high`, the kernel slows the process down until it is useless.
+                let texts = ["memory.max", "memory.high"].map(|name| read(&folder.join(name)));
+                limits.extend(texts.iter().flatten().flat_map(|text| text.trim().parse::<u64>()));
+            }
+        } else if controllers.split(',').any(|name| name == "memory")
+            && let Some((_, own)) = folders(&mounts, "cgroup", Some("memory"), group)
+            && let Some(stat) = read(&own.join("memory.stat"))
+        {
+            // This value includes parents that a container cannot see.
+            let values =
+                stat.lines().filter_map(|it| it.strip_prefix("hierarchical_memory_limit "));
+            limits.extend(values.flat_map(str::parse::<u64>));
+        }
+    }
+    limits.into_iter().min()
+}
+
+/// The mount point of a file system of cgroups, and the folder of `group` in it. A container may
+/// have mounted only a part of the groups.
+fn folders(
+    mounts: &str,
+    kind: &str,
+    controller: Option<&str>,
+    group: &str,
+) -> Option<(PathBuf, PathBuf)> {
+    mounts.lines().find_map(|line| {
+        let (mount, system) = line.split_once(" - ")?;
+        let [_, _, _, root, top, ..] = mount.split(' ').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let [found, _, options, ..] = system.split(' ').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let has = |controller| options.split(',').any(|option| option == controller);
+        let below = Path::new(group).strip_prefix(root).ok()?;
+        (found == kind && controller.is_none_or(has))
+            .then(|| (top.into(), Path::new(top).join(below)))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const V2: &str = "30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw";
+
+    fn limit(groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
+        cgroup_limit(|path| match path.to_str()? {
+            "/proc/self/cgroup" => Some(groups.to_owned()),
+            "/proc/self/mountinfo" => Some(mounts.to_owned()),
+            _ => {
+                let name = path.strip_prefix("/sys/fs/cgroup").ok()?;
+                files.iter().find(|file| name == Path::new(file.0)).map(|file| file.1.to_owned())
+            }
+        })
+    }
+
+    #[test]
+    fn the_lowest_limit_of_a_group_and_its_parents_counts() {
+        let own = "0::/pods/one/skua\n";
+        let mut files = vec![("pods/one/skua/memory.max", "max\n"), ("other/memory.max", "1\n")];
+        assert_eq!(limit(own, V2, &files), None);
+        files.extend([("pods/one/memory.max", "900\n"), ("pods/memory.max", "800\n")]);
+        assert_eq!(limit(own, V2, &files), Some(800));
+        files.push(("pods/one/skua/memory.high", "700\n"));
+        assert_eq!(limit(own, V2, &files), Some(700));
+        assert_eq!(limit("0::/\n", V2, &[("memory.max", "600\n")]), Some(600), "a container");
+        assert_eq!(limit("", "", &[]), None);
+    }
+
+    #[test]
+    fn a_container_of_version_1_has_mounted_only_its_own_group() {
+        let mounts = "37 36 0:33 /docker/a /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu\n\
+                      40 36 0:36 /docker/a /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory";
+        let stat = ("memory/memory.stat", "rss 5\nhierarchical_memory_limit 500\n");
+        assert_eq!(limit("4:memory:/docker/a\n1:cpu:/docker/a\n0::/", mounts, &[stat]), Some(500));
+    }
+}
