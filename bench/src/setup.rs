@@ -12,7 +12,7 @@ use crate::metrics::{Competitor, FIRST, Metrics};
 use crate::work::{Link, Setup};
 
 /// Longest wait for servers to be ready.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const PATIENCE: Duration = Duration::from_secs(300);
 pub const JAVA_OPTIONS: &str = "-server -Xms4g -Xmx4g -XX:+UseG1GC -XX:G1HeapRegionSize=16m";
 /// A name server that knows tens of thousands of topics.
 pub const JAVA_OPTIONS_OF_NAMESRV: &str = "-server -Xmx1g -XX:+UseG1GC";
@@ -39,10 +39,17 @@ pub struct Ground<'a> {
 }
 
 impl Ground<'_> {
-    fn broker(&self, folder: &str, mut settings: Vec<&'static str>, java: &'static str) -> Broker {
+    fn broker(
+        &self,
+        folder: &str,
+        mut settings: Vec<&'static str>,
+        mut java: &'static str,
+    ) -> Broker {
         if let Some(preset) = &self.preset {
             (preset.prepare)(&self.scene.folder(folder).join("store"));
             settings.extend(&preset.settings);
+            // Otherwise Java logs several lines a minute for each queue.
+            java = kept(format!("{java} -Dinterop.level=WARN"));
         }
         let tuning = Tuning { settings, java_options: Some(java) };
         Broker::start_tuned(self.scene, self.kind, folder, self.namesrv, tuning)

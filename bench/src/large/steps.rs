@@ -277,8 +277,11 @@ fn failover(site: &mut Site, args: &Args) -> Figures {
     site.settle();
     let topic = Shape::topic(0);
     let brokers = &mut site.group.brokers;
-    let accepts = || brokers.iter().position(|broker| wire::send(&broker.addr, &topic));
-    let leader = wait_until("a leader", PATIENCE, accepts);
+    // A send does not show who leads, because the other members forward it.
+    let leads = |addr: &str| wire::raft_status(addr).is_some_and(|it| it["role"] == "leader");
+    let leader = wait_until("a leader that accepts messages", PATIENCE, || {
+        brokers.iter().position(|broker| leads(&broker.addr) && wire::send(&broker.addr, &topic))
+    });
     let (killed, took) = (Instant::now(), OnceLock::new());
     brokers[leader].process.kill();
     // Each member has a thread, so that a member that does not answer delays nothing.
