@@ -15,6 +15,7 @@ mod expire;
 mod extent;
 mod folders;
 mod heal;
+mod properties;
 mod read;
 mod replica;
 mod search;
@@ -45,11 +46,12 @@ use crate::watermark::Epoch;
 use window::{ActiveWindow, HotWindow, Prepared};
 
 pub(crate) use append::{AppendPart, Appended, ExpectedOffset, QueueOffsets};
-pub(crate) use blocks::{Block, GAP_MAX, LOOK_GAP_MAX, worth_blocks};
+pub(crate) use blocks::{Block, worth_blocks};
 pub(crate) use extent::Extent;
 pub use extent::LOG_EXTENT_FILE;
 pub(crate) use heal::PIECE_MAX;
 pub use heal::{Healed, LogHealth};
+pub(crate) use properties::PropertyRun;
 pub(crate) use search::{MAGIC_AT, MAGIC_LEN, NextRecord};
 pub(crate) use sums::{SUM_BLOCK, Sums, summed_files};
 

@@ -13,7 +13,7 @@ use crate::consume_queue::{
     BatchSlot, ExtensionUnit, Queues, RecentQueues, Slot, gets_queue_entry, inner_messages,
     tags_code,
 };
-use crate::disk::DiskError;
+use crate::disk::{DiskError, Wait};
 use crate::error::ReadError;
 use crate::file_names::is_storable_topic;
 use crate::index::{KeyProperties, Keys};
@@ -47,6 +47,8 @@ pub(crate) enum Stop {
     Done,
     /// No valid record follows. `None` if the bytes are zero.
     NoRecord(Option<RecordError>),
+    /// The round must not wait for the disk, but a queue needs it. Nothing was dispatched.
+    NeedsDisk,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -143,6 +145,7 @@ impl Dispatcher {
         queues: &Queues,
         end: u64,
         trust: Trust,
+        wait: Wait,
         arrived: &dyn Fn(&[Arrival<'_>]),
     ) -> Result<(usize, Stop), DispatchError> {
         let (mut position, mut timestamp) = (self.position, self.timestamp);
@@ -170,7 +173,7 @@ impl Dispatcher {
                     )
                 });
             self.buffer = buffer;
-            let walked = walked?.map_err(DispatchError::Queue)?;
+            let walked = walked?;
             position = walked.position;
             count += walked.count;
             if let Some(last) = walked.timestamp {
@@ -185,6 +188,13 @@ impl Dispatcher {
                     break;
                 }
             }
+        }
+        self.batch.sort_by_key(|pending| self.recent[pending.queue].owner());
+        let needs_disk = |row: &[PendingEntry]| {
+            queues.put_needs_disk(&self.recent[row[0].queue], row[0].queue_offset, row.len())
+        };
+        if wait == Wait::Never && rows(&self.batch, &self.recent).any(needs_disk) {
+            return Ok((0, Stop::NeedsDisk));
         }
         self.deliver(queues, arrived).map_err(DispatchError::Queue)?;
         (self.position, self.timestamp) = (position, timestamp);
@@ -206,7 +216,7 @@ impl Dispatcher {
         trust: Trust,
         queues: &Queues,
         limit: usize,
-    ) -> Result<Walked, DiskError> {
+    ) -> Walked {
         let mut walked =
             Walked { position: start, count: 0, timestamp: None, next: Next::More { least: 8 } };
         while walked.count < limit {
@@ -252,7 +262,7 @@ impl Dispatcher {
                 Ok(record) => {
                     if walked.position < self.limit {
                         let properties = KeyProperties::of(&record);
-                        self.take(&record, properties.tag, walked.position, queues)?;
+                        self.take(&record, properties.tag, walked.position, queues);
                         if let Some(keys) = &mut self.keys {
                             keys.note(&record, properties, walked.position);
                         }
@@ -268,25 +278,19 @@ impl Dispatcher {
                 }
             }
         }
-        Ok(walked)
+        walked
     }
 
     /// Prepares the record's queue entry, if it gets one.
-    fn take(
-        &mut self,
-        record: &Record<'_>,
-        tag: Option<&str>,
-        position: u64,
-        queues: &Queues,
-    ) -> Result<(), DiskError> {
+    fn take(&mut self, record: &Record<'_>, tag: Option<&str>, position: u64, queues: &Queues) {
         if !gets_queue_entry(record.sys_flag()) {
-            return Ok(());
+            return;
         }
         let (Ok(queue_id), Ok(queue_offset)) =
             (u32::try_from(record.queue_id()), u64::try_from(record.queue_offset()))
         else {
             tracing::warn!(position, "record without a valid queue id or offset is in no queue");
-            return Ok(());
+            return;
         };
         let queue_id = QueueId(queue_id);
         let tags_code = match record.topic() {
@@ -294,7 +298,7 @@ impl Dispatcher {
             _ => tag.map_or(0, record::tags_code),
         };
         if queues.was_deleted(record.topic(), position) {
-            return Ok(());
+            return;
         }
         let messages = if queues.is_batch_record(record) {
             inner_messages(record.sys_flag(), record.properties().get(INNER_NUM))
@@ -309,7 +313,7 @@ impl Dispatcher {
                 continue;
             }
             self.batch.push(PendingEntry {
-                queue: self.recent.get(queues, topic, queue)?,
+                queue: self.recent.get(queues, topic, queue),
                 queue_offset,
                 slot: Slot { physical_offset: position, size: record.size() as i32, tags_code },
                 store_timestamp: record.store_timestamp(),
@@ -317,7 +321,7 @@ impl Dispatcher {
                 bits: bits.clone(),
             });
         }
-        let queue = self.recent.get(queues, record.topic(), queue_id)?;
+        let queue = self.recent.get(queues, record.topic(), queue_id);
         self.batch.push(PendingEntry {
             queue,
             queue_offset,
@@ -326,7 +330,6 @@ impl Dispatcher {
             messages,
             bits,
         });
-        Ok(())
     }
 
     /// Writes all prepared entries, grouped by queue, and reports the messages to `arrived`.
@@ -336,21 +339,22 @@ impl Dispatcher {
         arrived: &dyn Fn(&[Arrival<'_>]),
     ) -> Result<(), DiskError> {
         let recent = &self.recent;
-        self.batch.sort_by_key(|pending| recent[pending.queue].owner());
-        let in_row = |a: &PendingEntry, b: &PendingEntry| {
-            let queue = &recent[a.queue];
-            queue.owner() == recent[b.queue].owner()
-                && (a.queue_offset.checked_add(1) == Some(b.queue_offset) || queue.is_batch())
-        };
         let mut arrivals = Vec::new();
-        for row in self.batch.chunk_by(in_row) {
+        for row in rows(&self.batch, recent) {
             let queue = &recent[row[0].queue];
+            if queue.is_deleted() {
+                // A later record has shown that the topic has batch queues.
+                continue;
+            }
+            self.slots.clear();
+            self.slots.extend(row.iter().map(|pending| pending.slot));
+            if queues.defer_or_load(queue, row[0].queue_offset, &self.slots)? {
+                continue;
+            }
             if queue.is_batch() {
                 let slots: Vec<_> = row.iter().map(PendingEntry::batch).collect();
                 queues.put_batches(queue, &slots)?;
             } else {
-                self.slots.clear();
-                self.slots.extend(row.iter().map(|pending| pending.slot));
                 let units: Vec<_> = if queues.extends(queue) {
                     row.iter().map(PendingEntry::unit).collect()
                 } else {
@@ -373,6 +377,18 @@ impl Dispatcher {
         self.batch.clear();
         Ok(())
     }
+}
+
+/// Splits entries that are sorted by queue into those that follow each other in one queue.
+fn rows<'a>(
+    batch: &'a [PendingEntry],
+    recent: &'a RecentQueues,
+) -> impl Iterator<Item = &'a [PendingEntry]> {
+    batch.chunk_by(|a, b| {
+        let queue = &recent[a.queue];
+        queue.owner() == recent[b.queue].owner()
+            && (a.queue_offset.checked_add(1) == Some(b.queue_offset) || queue.is_batch())
+    })
 }
 
 #[derive(Debug)]

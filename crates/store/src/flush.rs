@@ -186,11 +186,9 @@ impl CheckpointClock {
         self.looked = now;
         let thorough = is_over(self.thorough, self.rules.queue_thorough_ms, now);
         let behind = dispatched.saturating_sub(self.checkpointed);
-        let most = if dirty_queues <= self.rules.few_queues {
-            self.rules.checkpoint_few_bytes
-        } else {
-            self.rules.checkpoint_bytes
-        };
+        let are_few = dirty_queues <= self.rules.few_queues;
+        let most =
+            if are_few { self.rules.checkpoint_few_bytes } else { self.rules.checkpoint_bytes };
         if behind > most || (thorough && behind > 0) {
             (self.thorough, self.checkpointed) = (now, dispatched);
             return Some(CheckpointWork::Checkpoint);
@@ -198,7 +196,8 @@ impl CheckpointClock {
         if thorough {
             self.thorough = now;
         }
-        Some(CheckpointWork::Queues { least_pages: self.rules.queue_least_pages })
+        // Many queues wait for the checkpoint, because recovery begins there anyway.
+        are_few.then_some(CheckpointWork::Queues { least_pages: self.rules.queue_least_pages })
     }
 
     /// Returns when to check again.
@@ -310,16 +309,16 @@ mod tests {
     #[test]
     fn the_checkpoint_follows_time_or_bytes() {
         let mut clock = CheckpointClock::new(FlushRules::default(), Millis(0), 0);
-        assert_eq!(clock.due(Millis(1000), 100, 1000), QUEUES);
+        assert_eq!(clock.due(Millis(1000), 100, 8), QUEUES);
         assert_eq!(clock.due(Millis(2000), 1 << 30, 1000), CHECKPOINT);
-        assert_eq!(clock.due(Millis(61_000), 1 << 30, 1000), QUEUES, "nothing is new");
+        assert_eq!(clock.due(Millis(61_000), 1 << 30, 8), QUEUES, "nothing is new");
         assert_eq!(clock.due(Millis(122_000), (1 << 30) + 1, 1000), CHECKPOINT);
     }
 
     #[test]
     fn with_few_queues_to_flush_the_checkpoint_comes_sooner() {
         let mut clock = CheckpointClock::new(FlushRules::default(), Millis(0), 0);
-        assert_eq!(clock.due(Millis(1000), 100 << 20, 1000), QUEUES);
+        assert_eq!(clock.due(Millis(1000), 100 << 20, 1000), None, "many wait for the checkpoint");
         assert_eq!(clock.due(Millis(1500), 100 << 20, 8), None, "once a second");
         assert_eq!(clock.due(Millis(2000), 100 << 20, 8), CHECKPOINT);
         assert_eq!(clock.due(Millis(3000), 110 << 20, 8), QUEUES, "too little is new");

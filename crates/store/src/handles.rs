@@ -51,12 +51,8 @@ impl Handles {
         key: FileKey,
         path: impl FnOnce() -> PathBuf,
     ) -> DiskResult<Arc<dyn DiskFile>> {
-        {
-            let mut open = lock(&self.open);
-            if let Some(slot) = open.index.get(&key).copied() {
-                open.slots[slot].used = true;
-                return Ok(Arc::clone(&open.slots[slot].file));
-            }
+        if let Some(file) = self.find(key) {
+            return Ok(file);
         }
         let path = path();
         let file = match self.disk.open(&path) {
@@ -68,6 +64,14 @@ impl Handles {
         };
         self.insert(key, Arc::clone(&file));
         Ok(file)
+    }
+
+    /// Returns the file if it is open.
+    pub(crate) fn find(&self, key: FileKey) -> Option<Arc<dyn DiskFile>> {
+        let mut open = lock(&self.open);
+        let slot = *open.index.get(&key)?;
+        open.slots[slot].used = true;
+        Some(Arc::clone(&open.slots[slot].file))
     }
 
     /// Adds an open file.

@@ -42,7 +42,7 @@ mod watermark;
 
 pub use commit_log::{Healed, LOG_EXTENT_FILE, LogHealth};
 pub use config_files::ConfigFiles;
-pub use consume_queue::Entry;
+pub use consume_queue::{Entry, OnLoad};
 pub use disk::{Disk, DiskError, RealDisk, WriteBy};
 pub use dispatch::{Arrival, BitMap};
 pub use error::{

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 
 use crate::commit_log::CommitLog;
@@ -149,10 +150,12 @@ impl LogEnd {
         let mut is_noted = lock(&self.failure_noted);
         if !std::mem::replace(&mut *is_noted, true) {
             // If this file cannot be written either, nothing more can be done here.
-            let _ = self.disk.write_whole(&self.failed_path, b"");
-            if let Some(dir) = self.failed_path.parent() {
-                let _ = self.disk.sync_dir(dir);
-            }
+            block_in_place(|| {
+                let _ = self.disk.write_whole(&self.failed_path, b"");
+                if let Some(dir) = self.failed_path.parent() {
+                    let _ = self.disk.sync_dir(dir);
+                }
+            });
         }
         drop(is_noted);
         let failure = self.log.fail(cause);

@@ -88,7 +88,8 @@ pub struct FlushRules {
     pub checkpoint_bytes: u64,
     /// The same limit while only a few queues have something to flush.
     pub checkpoint_few_bytes: u64,
-    /// Up to this number, queues count as few. Each costs a sync.
+    /// Up to this number, queues count as few. Only few queues are written between checkpoints, or
+    /// loaded by recovery.
     pub few_queues: usize,
 }
 
@@ -273,10 +274,10 @@ pub struct StoreOptions {
     pub block_cache_bytes: usize,
     /// Maximum number of open files, without those of the mapped windows.
     pub open_files: usize,
-    /// Newest entries of each active queue that stay in memory.
+    /// Newest entries of each queue that stay in memory until the next checkpoint.
     pub queue_tail_entries: usize,
-    /// When the store closes with at least this many queues to flush, it syncs the whole file
-    /// system instead of each file.
+    /// A checkpoint with at least this many queues to flush syncs the whole file system instead of
+    /// each file.
     pub sync_at_once_from: usize,
 }
 

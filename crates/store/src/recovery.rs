@@ -7,6 +7,8 @@
 //! From there on, every record is checked and dispatched again, up to the first offset without a
 //! valid record. The log ends there and the rest is cut, unless the invalid bytes are damage inside
 //! the log. `damage.rs` tells the two apart.
+//!
+//! Recovery loads only a few queues (`consume_queue/deferred.rs`).
 
 use skua_protocol::record::{
     FLAG_TRANSACTION_ROLLBACK, MAGIC_END_OF_FILE, NewRecord, Peek, Record, next, reserve_seal,
@@ -19,7 +21,7 @@ use crate::checkpoint::{Checkpoint, CheckpointFile};
 use crate::commit_log::{CommitLog, END_OF_FILE_LEN, Healed};
 use crate::consume_queue::Queues;
 use crate::damage::{self, Break, Verdict};
-use crate::disk::{Disk, DiskError};
+use crate::disk::{Disk, DiskError, Wait};
 use crate::dispatch::{DispatchError, Dispatcher, Stop};
 use crate::error::{Damage, OpenError, ReadError};
 use crate::options::OnDamage;
@@ -54,6 +56,8 @@ pub(crate) struct Recovery<'a> {
     pub last_run: LastRun,
     /// Read the whole log, whatever the checkpoint says.
     pub whole: bool,
+    /// The number of queues that are loaded. The entries of further queues wait in memory.
+    pub loads: usize,
     pub checks: Checks,
     pub on_damage: OnDamage,
     /// In a group, the offset up to which the members have agreed: records after it are not
@@ -116,6 +120,7 @@ impl Recovery<'_> {
         let limit = self.confirmed.map_or(u64::MAX, |confirmed| confirmed.max(from));
         self.dispatcher.limit = limit;
         queues.note_gaps(from > first);
+        queues.defer_after((!self.whole && last_run != LastRun::DiskFailed).then_some(self.loads));
         let mut scan = self.scan(from, files_end)?;
         // A deletion has destroyed queues. If its record is cut, their messages count again.
         while queues.has_gap() || queues.forget_deleted_after(self.dispatcher.position) {
@@ -211,7 +216,9 @@ impl Recovery<'_> {
     fn scan_to_break(&mut self, scan: &mut Scan, files_end: u64) -> Result<(), OpenError> {
         loop {
             let trust = Trust::Check(self.checks);
-            let round = self.dispatcher.round(self.log, self.queues, files_end, trust, &|_| {});
+            let (log, queues) = (self.log, self.queues);
+            let round =
+                self.dispatcher.round(log, queues, files_end, trust, Wait::ForDisk, &|_| {});
             let (count, stop) = round.map_err(disk_error)?;
             scan.records += count as u64;
             match stop {
@@ -220,7 +227,7 @@ impl Recovery<'_> {
                     return Ok(());
                 }
                 Stop::Done if count == 0 || self.queues.has_gap() => return Ok(()),
-                Stop::Done => {}
+                Stop::Done | Stop::NeedsDisk => {}
             }
         }
     }

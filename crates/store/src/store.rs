@@ -31,7 +31,7 @@ use crate::checkpoint::{Checkpoint, CheckpointFile};
 use crate::commit_log::{AbortFile, CommitLog};
 use crate::config_files::ConfigFiles;
 use crate::consume_queue::{Queues, check_storable};
-use crate::disk::{Disk, DiskError, DiskLock, DiskResult, Space};
+use crate::disk::{Disk, DiskError, DiskLock, DiskResult, Space, Wait};
 use crate::dispatch::{Arrival, BitMap, Dispatcher};
 use crate::error::{Failure, FlushError, OpenError, ReadError};
 use crate::flush::{CheckpointClock, FlushClock, FlushMark, Flushed};
@@ -111,6 +111,8 @@ pub struct Store {
     pub(crate) assigning_offsets: Mutex<()>,
     /// Held during a round of dispatch.
     pub(crate) dispatcher: Mutex<Dispatcher>,
+    /// A thread runs [`Worker::Dispatch`], so others can leave work to it.
+    has_dispatch_thread: AtomicBool,
     /// Dispatch has handled the log up to this offset; and the store time of the last record before
     /// it.
     pub(crate) dispatched: Mutex<(u64, Millis)>,
@@ -124,7 +126,9 @@ pub struct Store {
     checkpoint_clock: Mutex<CheckpointClock>,
     /// Wakes the checkpoint thread when the store closes.
     close_wanted: Signal,
-    /// The checkpoint as it is in its file. Locked while queues are flushed.
+    /// Held while queues are flushed, and during a whole checkpoint. Locked before `dispatcher`.
+    flushing_queues: Mutex<()>,
+    /// The checkpoint as it is in its file. Locked after `dispatcher`.
     pub(crate) checkpoint: Mutex<Checkpoint>,
     pub(crate) checkpoint_file: CheckpointFile,
     /// True if the disk failed in the last run and not everything is durable again yet.
@@ -206,6 +210,7 @@ impl Store {
                 other => other,
             },
             whole: options.read_whole_log,
+            loads: options.flush.few_queues,
             checks: options.checks(),
             on_damage: options.on_damage,
             confirmed,
@@ -261,6 +266,8 @@ impl Store {
             flush_clock: Mutex::new(FlushClock::new(options.flush, now)),
             checkpoint_clock: Mutex::new(checkpoint_clock),
             close_wanted: Signal::default(),
+            has_dispatch_thread: AtomicBool::new(false),
+            flushing_queues: Mutex::default(),
             checkpoint: Mutex::new(checkpoint),
             checkpoint_file,
             disk_failed: AtomicBool::new(last_run == LastRun::DiskFailed),
@@ -317,6 +324,12 @@ impl Store {
         let _ = self.on_arrival.set(tell);
     }
 
+    /// Tells `tell` of every queue that is loaded from now on. `tell` must not wait or use the store.
+    /// Only the first call has an effect.
+    pub fn on_load(&self, tell: crate::OnLoad) {
+        self.queues.on_load(tell);
+    }
+
     /// Calls `bits` for the filter bit map that is stored beside each new queue entry, if the
     /// option `consume_queue_ext` is on. `bits` must not wait. Only the first call has an effect.
     pub fn calculate_bit_maps(&self, bits: BitMap) {
@@ -362,6 +375,19 @@ impl Store {
         FlushMark::wait(&self.end.mark, end)
     }
 
+    /// Returns true if a send to the queue, or a question for its offsets, reads no file. Otherwise
+    /// [`min_offset`](Self::min_offset) loads the queue.
+    pub fn is_queue_in_memory(&self, topic: &str, queue_id: QueueId) -> bool {
+        self.queues.get_loaded(topic, queue_id).is_some_and(|queue| {
+            self.withheld_from(&queue).is_none() && self.compacted(&queue, Wait::Never).is_ok()
+        })
+    }
+
+    /// Returns true if a send to the queue reads no file.
+    pub fn is_queue_loaded(&self, topic: &str, queue_id: QueueId) -> bool {
+        self.queues.get_loaded(topic, queue_id).is_some()
+    }
+
     /// Returns the first queue offset that can be read; `None` if the queue never had a message or
     /// cannot be read.
     pub fn min_offset(&self, topic: &str, queue_id: QueueId) -> Option<QueueOffset> {
@@ -374,6 +400,25 @@ impl Store {
     pub fn max_offset(&self, topic: &str, queue_id: QueueId) -> Option<QueueOffset> {
         let queue = self.queues.find(topic, queue_id).ok()?;
         (queue.max() > 0).then(|| QueueOffset(queue.max()))
+    }
+
+    /// The end of a queue for metrics and lists. It comes from the last checkpoint if the queue is
+    /// not in use, because loading all queues would take many seconds.
+    pub fn end_for_sums(&self, topic: &str, queue_id: QueueId) -> u64 {
+        if let Some(queue) = self.queues.get_loaded(topic, queue_id) {
+            return queue.max();
+        }
+        let saved = self.queues.unused_bounds(topic, queue_id).map(|saved| saved.max);
+        saved.or_else(|| Some(self.max_offset(topic, queue_id)?.0)).unwrap_or(0)
+    }
+
+    /// Like [`end_for_sums`](Self::end_for_sums), for the first offset. Loads the queue if some of its
+    /// messages may have expired since the checkpoint.
+    pub fn start_for_sums(&self, topic: &str, queue_id: QueueId) -> u64 {
+        match self.queues.unused_bounds(topic, queue_id) {
+            Some(saved) if saved.start >= self.log.min() => saved.min,
+            _ => self.min_offset(topic, queue_id).map_or(0, |min| min.0),
+        }
     }
 
     /// Like [`max_offset`](Self::max_offset), but returns 0 for a queue without messages, and an
@@ -392,6 +437,12 @@ impl Store {
     /// for requests of clients.
     pub fn queue_list(&self) -> DiskResult<Vec<TopicQueue<String>>> {
         self.queues.list()
+    }
+
+    /// Returns the topics that begin with `prefix` and have or had messages, sorted. Only the first
+    /// call lists a directory.
+    pub fn topics(&self, prefix: &str) -> DiskResult<Vec<Arc<str>>> {
+        self.queues.topics(prefix)
     }
 
     /// Declares that the topic's queues are batch queues. Call this before the topic's first
@@ -442,7 +493,7 @@ impl Store {
     /// the disk. Returns `None` if the record is not among the newest, which are mapped.
     pub fn hot_record(&self, offset: PhysicalOffset) -> Option<UncheckedRecord> {
         let found = UncheckedRecord::new(self.log.hot_record(offset.0)?);
-        self.is_in_place(&found, crate::disk::Wait::Never).ok()?.then_some(found)
+        self.is_in_place(&found, Wait::Never).ok()?.then_some(found)
     }
 
     /// Turns read-ahead on or off for records that are not in the page cache
@@ -477,18 +528,23 @@ impl Store {
     /// records belong to a new topic of the same name.
     pub fn delete_topic(&self, topic: &str) -> DiskResult<PhysicalOffset> {
         check_storable(topic)?;
-        let (end, ..) = {
+        let end = {
             // A round of dispatch would create the files again.
             let _dispatcher = lock(&self.dispatcher);
-            let detached = self.log.with_appends_locked(|end| self.queues.detach(topic, end));
-            self.queues.delete_files(topic)?;
+            let (end, _, queues) = self.log.with_appends_locked(|at| self.queues.detach(topic, at));
+            self.queues.delete_files(topic, &queues)?;
             self.delete_compacted(topic)?;
-            detached
+            end
         };
-        // The next start must not dispatch records of the deleted topic again.
         self.dispatch_all()?;
-        self.flush_all()?;
+        self.checkpoint_deletions()?;
         Ok(PhysicalOffset(end))
+    }
+
+    /// Writes a checkpoint if the next start would dispatch records of a deleted topic again. So
+    /// deleting many topics needs one checkpoint, and deleting an idle topic needs none.
+    fn checkpoint_deletions(&self) -> DiskResult<()> {
+        if self.queues.deleted_until() > self.checkpointed() { self.flush_all() } else { Ok(()) }
     }
 
     /// Empties the topic's queues, because the topic was deleted at another broker when the log
@@ -497,12 +553,9 @@ impl Store {
     pub fn empty_deleted_topic(&self, topic: &str, end: PhysicalOffset) -> DiskResult<()> {
         {
             let _dispatcher = lock(&self.dispatcher);
-            if !self.queues.empty_before(topic, end.0)? {
-                return Ok(());
-            }
+            self.queues.empty_before(topic, end.0)?;
         }
-        // The next start must not dispatch records of the deleted topic again.
-        self.flush_all()
+        self.checkpoint_deletions()
     }
 
     // ---- files thread
@@ -585,7 +638,6 @@ impl Store {
                 .dispatch_all()
                 .and_then(|()| self.finish_index())
                 .and_then(|()| self.close_timer())
-                .and_then(|()| self.flush_many_queues())
                 .and_then(|()| self.flush_all()),
         };
         self.end.mark.end(FlushError::Closed);

@@ -13,7 +13,7 @@ use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::lite::clients::{BrokerView, Change, Effect, GroupFacts, LiteClients, Rules};
 use crate::lite::{
-    Lite, QUEUE, bound_topic, expiration, is_parent, is_wildcard, lite_of, parent_of,
+    Lite, QUEUE, bound_topic, expiration, is_parent, is_wildcard, lite_of, parent_of, prefix_of,
 };
 use crate::pop::polls::ANY_QUEUE;
 use crate::role::RoleState;
@@ -82,12 +82,12 @@ impl BrokerView for LiteTopics<'_> {
     }
 
     fn queues_of(&self, parent: &str) -> Vec<String> {
-        let queues = self.store.queue_list().unwrap_or_else(|error| {
+        let names = self.store.topics(&prefix_of(parent)).unwrap_or_else(|error| {
             tracing::warn!(%error, parent, "lite topics cannot be listed");
             Vec::new()
         });
-        let names = queues.into_iter().map(|queue| queue.topic);
-        names.filter(|name| parent_of(name) == Some(parent)).collect()
+        let names = names.iter().filter(|name| parent_of(name) == Some(parent));
+        names.map(|name| name.to_string()).collect()
     }
 }
 

@@ -37,6 +37,11 @@ pub fn queue_name(parent: &str, lite: &str) -> Option<String> {
     .then(|| format!("{LITE_PREFIX}{parent}{SEPARATOR}{lite}"))
 }
 
+/// The beginning of the names of a parent's light queues.
+pub fn prefix_of(parent: &str) -> String {
+    format!("{LITE_PREFIX}{parent}{SEPARATOR}")
+}
+
 /// Whether the name of the light queue is short enough for a folder.
 pub fn fits(parent: &str, lite: &str) -> bool {
     LITE_PREFIX.len() + parent.len() + SEPARATOR.len_utf8() + lite.len() <= PREFIXED_TOPIC_LEN_MAX

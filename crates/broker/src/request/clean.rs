@@ -31,7 +31,7 @@ pub fn expired_consume_queues(call: &Call<'_>, _: Command) -> Answer {
 pub fn unused_topics(call: &Call<'_>, _: Command) -> Served {
     let broker = call.broker;
     let mut topics: BTreeSet<_> =
-        broker.store.queue_list()?.into_iter().map(|queue| queue.topic).collect();
+        broker.store.topics("")?.iter().map(|topic| topic.to_string()).collect();
     let is_master = broker.is_master();
     // A slave gets the messages of a new topic before the topic. A Skua master's log has deletions.
     let may_be_new = |topic: &str| {

@@ -8,7 +8,7 @@ use bytestring::ByteString;
 use skua_protocol::body::PERM_READ;
 use skua_protocol::header::DecodeFieldsError;
 use skua_protocol::memory::ANSWER_LEN_ENOUGH;
-use skua_protocol::record::Record;
+use skua_protocol::properties::Properties;
 use skua_protocol::request::{
     Notification, NotificationResponse, PeekMessage, PollingInfo, PollingInfoResponse,
     PopMessageResponse,
@@ -243,11 +243,11 @@ impl Peeked<'_> {
         }
         let limits = ReadLimits { max_messages: (self.most - self.messages) as u32 };
         let read_at = |offset| {
-            let mut is_own = |record: &Record<'_>| {
+            let mut is_own = |properties: Properties<'_>| {
                 if name == self.named {
-                    self.retry_user.as_ref().is_none_or(|user| user.may_read(record.properties()))
+                    self.retry_user.as_ref().is_none_or(|user| user.may_read(properties))
                 } else {
-                    is_retried_for(self.group, record.properties())
+                    is_retried_for(self.group, properties)
                 }
             };
             let more = MoreFilters { record: Some(&mut is_own), bits: None };

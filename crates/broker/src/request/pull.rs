@@ -10,6 +10,7 @@ use skua_protocol::body::{
     ConsumeType, EXPRESSION_TAG, MessageModel, PERM_READ, SubscriptionGroupConfig,
 };
 use skua_protocol::names::{self, MASTER_ID};
+use skua_protocol::properties::Properties;
 use skua_protocol::record::Record;
 use skua_protocol::request::{
     PULL_COMMIT_OFFSET, PULL_SUBSCRIPTION, PULL_SUSPEND, PullMessage, PullMessageResponse,
@@ -541,9 +542,9 @@ fn read_by<T>(
     let limits = ReadLimits { max_messages: pull.max_messages };
     let filter = &pull.filter;
     let keep = &mut |entry: &Entry| filter.takes(entry.tags_code);
-    let mut record = |record: &Record<'_>| {
-        pull.retry_user.as_ref().is_none_or(|user| user.may_read(record.properties()))
-            && filter.takes_record(record.properties())
+    let mut record = |properties: Properties<'_>| {
+        pull.retry_user.as_ref().is_none_or(|user| user.may_read(properties))
+            && filter.takes_record(properties)
     };
     let mut bits = |time: Millis, map: &[u8]| filter.takes_bits(time, map);
     let more = MoreFilters {

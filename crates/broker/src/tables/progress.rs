@@ -3,7 +3,7 @@
 //! A leader copies the numbers from their owners, and a follower gives them to their owners. Both
 //! owners count only deliveries that the group has agreed on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use skua_protocol::Millis;
@@ -25,7 +25,11 @@ const LEVEL: &str = "level/";
 const WAITING: &str = "waiting/";
 
 #[derive(Default)]
-pub struct Progress(Mutex<State>);
+pub struct Progress {
+    state: Mutex<State>,
+    /// Held during a sample, so that older counts do not replace newer ones.
+    sampling: Mutex<()>,
+}
 
 #[derive(Default)]
 struct State {
@@ -35,6 +39,9 @@ struct State {
     in_wheel: Option<i64>,
     /// The owners have not got these numbers yet.
     is_new: bool,
+    /// The timer has all counts from the log, except those with these names. `None` if it may have
+    /// other counts.
+    unpublished: Option<BTreeSet<String>>,
 }
 
 impl State {
@@ -66,12 +73,15 @@ impl State {
 impl Progress {
     /// Notes the progress of this leader.
     pub fn sample(&self, delay: &DelayLevels, store: &Store) {
+        let _sampling = lock(&self.sampling);
         let timer = store.timer_progress().filter(|(timer, _)| timer.queue_offset > 0);
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         for (level, next) in delay.offsets() {
             state.set(&format!("{LEVEL}{level}"), next);
         }
+        state.unpublished = None;
         let Some((timer, in_wheel)) = timer else { return };
+        let is_first = state.in_wheel.is_none();
         // Time also passes empty slots. That is not noted, so that an idle log does not grow.
         if state.in_wheel.replace(in_wheel) == Some(in_wheel)
             && timer.queue_offset == state.get(ENQUEUED)
@@ -81,13 +91,18 @@ impl Progress {
         }
         state.set(DELIVERED_UNTIL, timer.last_read_time);
         state.set(ENQUEUED, timer.queue_offset);
-        let mut counts: BTreeMap<_, _> =
-            state.waiting().map(|(topic, _)| (topic.to_owned(), 0)).collect();
+        let mut counts = BTreeMap::new();
+        if is_first {
+            counts.extend(state.waiting().map(|(topic, _)| (topic.to_owned(), 0)));
+        }
         // Requests need this lock, and the timer may wait for the disk.
         drop(state);
-        let metrics = store.timer_metrics().unwrap_or_default().timing_count;
-        counts.extend(metrics.into_iter().map(|(topic, metric)| (topic, metric.count)));
-        let mut state = lock(&self.0);
+        counts.extend(store.take_changed_timer_counts());
+        if is_first {
+            let metrics = store.timer_metrics().unwrap_or_default().timing_count;
+            counts.extend(metrics.into_iter().map(|(topic, metric)| (topic, metric.count)));
+        }
+        let mut state = lock(&self.state);
         for (topic, count) in counts {
             state.set(&format!("{WAITING}{topic}"), count);
         }
@@ -95,66 +110,80 @@ impl Progress {
 
     /// Gives the numbers from the log to their owners. May wait for the disk.
     pub fn publish(&self, delay: &DelayLevels, store: &Store, now: Millis) {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         if !std::mem::take(&mut state.is_new) {
             return;
         }
         delay.follow(|level| state.get(&format!("{LEVEL}{level}")), now);
         let (last_read_time, master_queue_offset) =
             (state.get(DELIVERED_UNTIL), state.get(ENQUEUED));
-        let metric = |count| TimerMetric { count, time_stamp: now.0 };
-        let timing_count =
-            state.waiting().map(|(topic, count)| (topic.to_owned(), metric(count))).collect();
-        drop(state);
-        if master_queue_offset > 0 {
-            let timer = TimerCheckpoint { last_read_time, master_queue_offset, ..<_>::default() };
-            if let Err(error) = store.follow_timer(timer, now) {
-                tracing::warn!(%error, "the timer does not have the leader's progress yet");
-                lock(&self.0).is_new = true;
-            }
-            store.follow_timer_metrics(TimerMetrics {
-                data_version: DataVersion::new(now),
-                timing_count,
-            });
+        if master_queue_offset <= 0 {
+            return;
         }
+        let names = state.unpublished.replace(BTreeSet::new());
+        let counts: Vec<_> = match &names {
+            Some(names) => {
+                let count =
+                    |it: &String| Some((it.strip_prefix(WAITING)?.to_owned(), state.get(it)));
+                names.iter().filter_map(count).collect()
+            }
+            None => state.waiting().map(|(topic, count)| (topic.to_owned(), count)).collect(),
+        };
+        drop(state);
+        let timer = TimerCheckpoint { last_read_time, master_queue_offset, ..<_>::default() };
+        if let Err(error) = store.follow_timer(timer, now) {
+            tracing::warn!(%error, "the timer does not have the leader's progress yet");
+            lock(&self.state).is_new = true;
+        }
+        if names.is_some() {
+            return store.follow_timer_counts(&counts, now);
+        }
+        let metric = |(topic, count)| (topic, TimerMetric { count, time_stamp: now.0 });
+        let timing_count = counts.into_iter().map(metric).collect();
+        store.follow_timer_metrics(TimerMetrics {
+            data_version: DataVersion::new(now),
+            timing_count,
+        });
     }
 }
 
 impl LoggedTable for Progress {
     fn begin_journal(&self) {
-        lock(&self.0).journal.begin();
+        lock(&self.state).journal.begin();
     }
 
     fn note_entry(&self, name: &str) {
-        lock(&self.0).journal.note(name);
+        lock(&self.state).journal.note(name);
     }
 
     fn has_changes(&self) -> bool {
-        !lock(&self.0).journal.is_empty()
+        !lock(&self.state).journal.is_empty()
     }
 
     fn entry_names(&self) -> Vec<String> {
-        lock(&self.0).numbers.keys().cloned().collect()
+        lock(&self.state).numbers.keys().cloned().collect()
     }
 
     fn take_changes(&self, change: &mut Change) {
-        let State { numbers, journal, .. } = &mut *lock(&self.0);
+        let State { numbers, journal, .. } = &mut *lock(&self.state);
         let number = |name: &str| numbers.get(name).copied();
         change.progress = journal.take(DataVersion::default(), CONFIGS_MAX, number);
     }
 
     fn put_back(&self, change: &mut Change) {
-        lock(&self.0).journal.put_back(change.progress.take());
+        lock(&self.state).journal.put_back(change.progress.take());
     }
 
     fn apply_logged(&self, change: &mut Change) {
         let Some(logged) = change.progress.take() else { return };
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         state.journal.replaced_by(&logged);
         if logged.is_whole {
             state.numbers.clear();
+            state.unpublished = None;
         }
         for (name, number) in logged.entries {
+            state.unpublished.iter_mut().for_each(|names| _ = names.insert(name.clone()));
             state.put(name, number.unwrap_or(0));
         }
         (state.is_new, state.in_wheel) = (true, None);

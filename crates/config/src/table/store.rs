@@ -184,7 +184,7 @@ config_table! {
     restart open @important flush_disk_type "flushDiskType": FlushDiskType = FlushDiskType::AsyncFlush;
     /// Milliseconds between two checks whether the commit log must be flushed.
     restart open @important flush_interval_commit_log "flushIntervalCommitLog": i32 = 500, in 1..=INT_MAX;
-    /// Milliseconds between two checks whether consume queues must be flushed. Entries that are only in memory are written then.
+    /// Milliseconds between two checks whether consume queues must be flushed. Entries that are only in memory are written then. More than 256 queues with new entries wait for the checkpoint.
     restart open flush_interval_consume_queue "flushIntervalConsumeQueue": i32 = 1000, in 1..=INT_MAX;
     /// Pages touched between two flushes when a new file is warmed.
     needless open "flushLeastPagesWhenWarmMapedFile": i32 = 4096;

@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex};
 use skua_protocol::sync::lock;
 
 use super::CommitLog;
+use super::properties::PropertyCache;
 use crate::disk::{DiskResult, Wait};
 use crate::error::ReadError;
 
@@ -29,17 +30,14 @@ const VISITED: usize = 1024;
 const SCATTERED_LEN_MAX: usize = BLOCK_LEN as usize / 4;
 /// If the records of an answer are farther apart than this, each is read alone, because most of a
 /// block would be read for nothing.
-pub(crate) const GAP_MAX: u64 = BLOCK_LEN / 4;
-/// The same limit for records that are only checked by a filter. There are so many that a block is
-/// evicted before the next queue needs it, so sparse blocks are not worth reading.
-pub(crate) const LOOK_GAP_MAX: u64 = 4 * 1024;
+const GAP_MAX: u64 = BLOCK_LEN / 4;
 /// Fewer pieces than this are read one by one.
 const RUNS_MIN: usize = 4;
 
 /// Returns true if reading whole blocks is cheaper for `runs` pieces between the offsets `first`
-/// and `last`. `gap` is the largest average distance for which it is.
-pub(crate) fn worth_blocks(first: u64, last: u64, runs: usize, gap: u64) -> bool {
-    runs >= RUNS_MIN && last.saturating_sub(first) / runs as u64 <= gap
+/// and `last`.
+pub(crate) fn worth_blocks(first: u64, last: u64, runs: usize) -> bool {
+    runs >= RUNS_MIN && last.saturating_sub(first) / runs as u64 <= GAP_MAX
 }
 
 /// A block of the log and its first offset.
@@ -59,14 +57,16 @@ pub(super) struct Blocks {
     /// Read counters: the block number and, in the low byte, its reads. If two blocks share a
     /// counter, the later one takes it over.
     visited: Box<[AtomicU64]>,
+    pub(super) properties: PropertyCache,
 }
 
 impl Blocks {
-    /// A cache of at most this many bytes.
+    /// A cache of at most this many bytes, and half as many for properties.
     pub(super) fn new(bytes: usize) -> Self {
         let capacity = (bytes / BLOCK_LEN as usize).max(1);
         let visited = std::iter::repeat_with(AtomicU64::default).take(VISITED).collect();
-        Self { capacity, kept: Mutex::default(), cuts: AtomicU64::default(), visited }
+        let properties = PropertyCache::new(bytes / 2);
+        Self { capacity, kept: Mutex::default(), cuts: AtomicU64::default(), visited, properties }
     }
 }
 
@@ -92,6 +92,7 @@ struct Slot {
 impl Blocks {
     /// Empties the cache after the log was cut, repaired or restarted.
     pub(super) fn clear(&self) {
+        self.properties.clear();
         let mut kept = lock(&self.kept);
         self.cuts.fetch_add(1, Ordering::Relaxed);
         kept.slots.clear();
@@ -344,8 +345,8 @@ mod tests {
 
     #[test]
     fn sparse_records_are_not_worth_blocks() {
-        assert!(worth_blocks(0, 32 * 9_600, 32, GAP_MAX));
-        assert!(!worth_blocks(0, 32 * 100_000, 32, GAP_MAX));
-        assert!(!worth_blocks(0, 2000, 2, GAP_MAX));
+        assert!(worth_blocks(0, 32 * 9_600, 32));
+        assert!(!worth_blocks(0, 32 * 100_000, 32));
+        assert!(!worth_blocks(0, 2000, 2));
     }
 }

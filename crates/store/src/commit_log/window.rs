@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 
 use super::{CommitLog, Tail};
@@ -56,7 +57,8 @@ impl CommitLog {
         let (base, range) = match self.window_range(offset) {
             Some(found) => found,
             None => {
-                self.add_file(offset)?;
+                // The thread `files` has had the time of half a file for this.
+                block_in_place(|| self.add_file(offset))?;
                 (offset, offset..offset + self.window_size.min(self.file_size))
             }
         };

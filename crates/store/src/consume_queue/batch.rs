@@ -112,10 +112,8 @@ pub(crate) fn inner_messages(sys_flag: i32, inner_num: Option<&str>) -> u16 {
 impl Queues {
     /// Returns the entry at `index`, counted from the first entry that the queue ever had.
     fn batch(&self, queue: &Queue, index: u64, wait: Wait) -> DiskResult<BatchSlot> {
-        let at = index * LEN;
-        let base = self.base(queue, at);
         let mut bytes = [0; BATCH_ENTRY_LEN];
-        self.file(queue, base)?.read(&mut bytes, at - base, wait)?;
+        self.read(queue, index * LEN, &mut bytes, wait)?;
         Ok(BatchSlot::decode(&bytes))
     }
 
@@ -152,7 +150,7 @@ impl Queues {
             let file_end = (base + self.file_size(queue)) / LEN;
             let to = end.min(file_end).min(index + CHUNK);
             bytes.resize(((to - index) * LEN) as usize, 0);
-            self.file(queue, base)?.read(&mut bytes, at - base, wait)?;
+            self.read(queue, at, &mut bytes, wait)?;
             for slot in bytes.as_chunks::<BATCH_ENTRY_LEN>().0.iter().map(BatchSlot::decode) {
                 let is_wanted = match expected {
                     Some(expected) => slot.first == expected,
@@ -272,6 +270,9 @@ impl Queues {
             state.batches.end = index + 1;
             state.physical_end = slot.end();
             let is_first = state.batches.start == index;
+            if is_first {
+                self.names.insert(&queue.topic);
+            }
             queue.set_bounds(if is_first { slot.first } else { queue.min() }, slot.next());
         }
         Ok(())

@@ -2,90 +2,277 @@
 //!
 //! A queue that has lost its first or its last entries looks intact. Consumers would skip messages,
 //! and a master would use queue offsets twice. With this file, such a queue is rebuilt from the log
-//! when it is loaded. The file has a CRC-32 of 4 bytes, then JSON.
+//! when it is loaded.
+//!
+//! ```text
+//! | 4 CRC-32 of the JSON | 4 n | n JSON: {"topic": [[queue id, min, max, start, end], ...], ...} |
+//! ```
+//! Each checkpoint appends such a part with the queues that have changed. A topic without queues is
+//! deleted. The file is written again when it has grown to several times its content.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use serde::{Deserialize, Serialize};
-use skua_protocol::sync::lock;
+use skua_protocol::sync::{lock, read_lock};
+use skua_protocol::{QueueId, by_name};
 
 use super::{Queue, Queues};
 use crate::disk::{Disk, DiskResult};
 use crate::file_names::CHECKSUMS_FOLDER;
 
+const FILE: &str = "queues";
+/// The file is written again if it has this many rows for each queue.
+const ROWS_MAX: usize = 3;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Bounds {
+#[serde(from = "Row", into = "Row")]
+pub(crate) struct Bounds {
+    id: u32,
     /// The first queue offset, and the one after the last.
     pub min: u64,
     pub max: u64,
-    /// The first offset of the log at that time.
-    pub log_min: u64,
+    /// No record of the queue begins before this physical offset.
+    pub start: u64,
     /// The physical offset after the queue's last record.
     pub end: u64,
+}
+
+type Row = (u32, u64, u64, u64, u64);
+
+impl From<Row> for Bounds {
+    fn from((id, min, max, start, end): Row) -> Self {
+        Self { id, min, max, start, end }
+    }
+}
+
+impl From<Bounds> for Row {
+    fn from(it: Bounds) -> Self {
+        (it.id, it.min, it.max, it.start, it.end)
+    }
+}
+
+/// Bounds by topic, sorted by queue id.
+#[derive(Debug, Default)]
+struct Table {
+    topics: HashMap<String, Vec<Bounds>>,
+    queues: usize,
+}
+
+/// One part of the file.
+type Part = BTreeMap<String, Vec<Bounds>>;
+
+impl Table {
+    fn get(&self, topic: &str, id: u32) -> Option<Bounds> {
+        let queues = self.topics.get(topic)?;
+        Some(queues[queues.binary_search_by_key(&id, |it| it.id).ok()?])
+    }
+
+    fn apply(&mut self, part: Part) {
+        for (topic, changed) in part {
+            if changed.is_empty() {
+                self.queues -= self.topics.remove(&topic).map_or(0, |queues| queues.len());
+                continue;
+            }
+            let queues = self.topics.entry(topic).or_default();
+            for bounds in changed {
+                match queues.binary_search_by_key(&bounds.id, |it| it.id) {
+                    Ok(at) => queues[at] = bounds,
+                    Err(at) => {
+                        queues.insert(at, bounds);
+                        self.queues += 1;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Forgets the queues whose records are all before `log_min`, and encodes the others.
+    fn encode_from(&mut self, log_min: u64) -> Vec<u8> {
+        self.topics.retain(|_, queues| {
+            queues.retain(|bounds| bounds.end > log_min);
+            !queues.is_empty()
+        });
+        self.queues = self.topics.values().map(Vec::len).sum();
+        encode(&self.topics.iter().collect::<BTreeMap<_, _>>())
+    }
+}
+
+fn encode(part: &impl Serialize) -> Vec<u8> {
+    let json = serde_json::to_vec(part).expect("names and numbers are valid JSON");
+    [&crc32fast::hash(&json).to_be_bytes()[..], &(json.len() as u32).to_be_bytes(), &json].concat()
+}
+
+/// Returns the first part and the bytes after it; `None` if the part is damaged.
+fn decode(bytes: &[u8]) -> Option<(Part, &[u8])> {
+    let (crc, rest) = bytes.split_first_chunk()?;
+    let (len, rest) = rest.split_first_chunk()?;
+    let (json, rest) = rest.split_at_checked(u32::from_be_bytes(*len) as usize)?;
+    let json = Some(json).filter(|json| *crc == crc32fast::hash(json).to_be_bytes())?;
+    Some((serde_json::from_slice(json).ok()?, rest))
+}
+
+fn rows(part: &Part) -> usize {
+    part.values().map(|queues| queues.len().max(1)).sum()
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum File {
+    Missing,
+    /// The file may differ from the table, so nothing may be appended.
+    Unknown,
+    Intact {
+        len: u64,
+        rows: usize,
+    },
 }
 
 #[derive(Debug)]
 pub(super) struct KnownBounds {
     dir: PathBuf,
-    /// By topic and queue id.
-    topics: Mutex<BTreeMap<String, BTreeMap<u32, Bounds>>>,
+    /// Locked while the file is written, and before `table`.
+    file: Mutex<File>,
+    table: Mutex<Table>,
+    /// Queues have changed without being noted, because the log had no checksums.
+    lacks_queues: AtomicBool,
 }
 
-const FILE: &str = "queues";
-
 impl KnownBounds {
-    /// Reads the file. A damaged file counts as empty.
+    /// Reads the file. A damaged file counts as empty, because the lost parts may have deletions.
     pub fn read(disk: &dyn Disk, root: &Path) -> DiskResult<Self> {
         let dir = root.join(CHECKSUMS_FOLDER);
-        let content = disk.read_whole(&dir.join(FILE))?.unwrap_or_default();
-        let parts = content.split_first_chunk();
-        let parts = parts.filter(|(crc, json)| **crc == crc32fast::hash(json).to_be_bytes());
-        let topics = parts.and_then(|(_, json)| serde_json::from_slice(json).ok());
-        Ok(Self { dir, topics: Mutex::new(topics.unwrap_or_default()) })
+        let (mut file, mut table) = (File::Missing, Table::default());
+        if let Some(content) = disk.read_whole(&dir.join(FILE))? {
+            let (mut rest, mut count) = (&content[..], 0);
+            while let Some((part, after)) = decode(rest) {
+                (rest, count) = (after, count + rows(&part));
+                table.apply(part);
+            }
+            file = File::Intact { len: content.len() as u64, rows: count };
+            if !rest.is_empty() {
+                (file, table) = (File::Unknown, Table::default());
+            }
+        }
+        let (file, table) = (Mutex::new(file), Mutex::new(table));
+        Ok(Self { dir, file, table, lacks_queues: AtomicBool::new(false) })
     }
 
     pub fn of(&self, queue: &Queue) -> Option<Bounds> {
-        lock(&self.topics).get(&*queue.topic)?.get(&queue.id.0).copied()
+        lock(&self.table).get(&queue.topic, queue.id.0)
+    }
+
+    /// Adds a part to the table, and durably to the file. Returns false if the file does not have
+    /// it, because the file is missing, damaged or too long.
+    fn append(&self, disk: &dyn Disk, file: &mut File, part: Part) -> bool {
+        let (bytes, new_rows) = (encode(&part), rows(&part));
+        let rows_max = {
+            let mut table = lock(&self.table);
+            table.apply(part);
+            ROWS_MAX * table.queues
+        };
+        let File::Intact { len, rows } = std::mem::replace(file, File::Unknown) else {
+            return false;
+        };
+        let write = || {
+            let file = disk.open(&self.dir.join(FILE))?;
+            file.write_at(&bytes, len).and_then(|()| file.sync())
+        };
+        let is_written = rows + new_rows <= rows_max && write().is_ok();
+        if is_written {
+            *file = File::Intact { len: len + bytes.len() as u64, rows: rows + new_rows };
+        }
+        is_written
+    }
+
+    /// Writes the whole table, without the queues that end before `log_min`.
+    fn write(&self, disk: &dyn Disk, file: &mut File, log_min: u64) -> DiskResult<()> {
+        let (bytes, rows) = {
+            let mut table = lock(&self.table);
+            (table.encode_from(log_min), table.queues)
+        };
+        disk.write_whole(&self.dir.join(FILE), &bytes)?;
+        *file = File::Intact { len: bytes.len() as u64, rows };
+        Ok(())
+    }
+
+    fn remove(&self, disk: &dyn Disk, file: &mut File) -> DiskResult<()> {
+        if *file != File::Missing {
+            *file = File::Unknown;
+            disk.remove(&self.dir.join(FILE))?;
+            disk.sync_deletions(&self.dir)?;
+            *file = File::Missing;
+        }
+        Ok(())
     }
 }
 
 impl Queues {
-    /// Writes the file, if the log has checksums.
-    pub(crate) fn save_bounds(&self) -> DiskResult<()> {
-        if self.log.summed() == 0 {
-            return Ok(());
+    /// The saved bounds of a queue that nothing has used since the start, not even recovery.
+    pub(crate) fn unused_bounds(&self, topic: &str, id: QueueId) -> Option<Bounds> {
+        let is_known =
+            |queues: &Vec<Arc<Queue>>| queues.binary_search_by_key(&id, |it| it.id).is_ok();
+        if by_name::find(&read_lock(self.shard(topic)), topic).is_some_and(is_known) {
+            return None;
         }
-        let log_min = self.log.min();
-        let bounds = |queue: &Queue| {
-            let state = queue.state();
-            Bounds { min: queue.min(), max: queue.max(), log_min, end: state.physical_end }
-        };
-        let queues = self.loaded().into_iter();
-        let queues = queues.filter(|queue| self.can_heal(queue) && !queue.is_batch());
-        let loaded: Vec<_> = queues.map(|queue| (bounds(&queue), queue)).collect();
-        let mut topics = lock(&self.bounds.topics);
-        for (bounds, queue) in loaded.into_iter().filter(|(_, queue)| !queue.is_deleted()) {
-            topics.entry(queue.topic.to_string()).or_default().insert(queue.id.0, bounds);
-        }
-        topics.retain(|_, queues| {
-            queues.retain(|_, bounds| bounds.end > log_min);
-            !queues.is_empty()
-        });
-        let json = serde_json::to_vec(&*topics).expect("names and numbers are valid JSON");
-        let content = [&crc32fast::hash(&json).to_be_bytes()[..], &json].concat();
-        self.disk.write_whole(&self.bounds.dir.join(FILE), &content)
+        lock(&self.bounds.table).get(topic, id.0).filter(|saved| saved.end <= self.log.appended())
     }
 
-    /// Must be called before the entries of topics are deleted, so that they are not rebuilt.
-    pub(super) fn forget_bounds(&self, is_deleted: impl Fn(&str) -> bool) -> DiskResult<()> {
-        let mut topics = lock(&self.bounds.topics);
-        if topics.keys().any(|topic| is_deleted(topic)) {
-            self.disk.remove(&self.bounds.dir.join(FILE))?;
-            self.disk.sync_deletions(&self.bounds.dir)?;
-            topics.retain(|topic, _| !is_deleted(topic));
+    /// Saves the bounds of the `changed` queues, if the log has checksums.
+    pub(super) fn save_bounds(&self, mut changed: Vec<Arc<Queue>>) -> DiskResult<()> {
+        let (known, has_sums) = (&self.bounds, self.log.summed() > 0);
+        let lacks_queues = known.lacks_queues.swap(!has_sums, Ordering::SeqCst);
+        if !has_sums {
+            return Ok(());
+        }
+        if lacks_queues {
+            changed = self.loaded();
+        }
+        let bounds = |queue: &Queue| {
+            let state = queue.state();
+            let (id, start, end) = (queue.id.0, queue.physical_start(), state.physical_end);
+            Bounds { id, min: queue.min(), max: queue.max(), start, end }
+        };
+        let queues = changed.iter().filter(|queue| self.can_heal(queue) && !queue.is_batch());
+        let new: Vec<_> = queues.map(|queue| (bounds(queue), queue)).collect();
+        let mut file = lock(&known.file);
+        let mut part = Part::new();
+        for (bounds, queue) in new.into_iter().filter(|(_, queue)| !queue.is_deleted()) {
+            if known.of(queue).map_or(bounds.end > 0, |old| old != bounds) {
+                part.entry(queue.topic.to_string()).or_default().push(bounds);
+            }
+        }
+        let is_saved = part.is_empty() && matches!(*file, File::Intact { .. });
+        if is_saved || known.append(&*self.disk, &mut file, part) {
+            return Ok(());
+        }
+        known.write(&*self.disk, &mut file, self.log.min())
+    }
+
+    /// Must be called before the entries of a topic are deleted, so that they are not rebuilt.
+    pub(super) fn forget_bounds(&self, topic: &str) -> DiskResult<()> {
+        let (known, disk) = (&self.bounds, &*self.disk);
+        let mut file = lock(&known.file);
+        if lock(&known.table).topics.contains_key(topic) {
+            if known.append(disk, &mut file, Part::from([(topic.to_owned(), Vec::new())])) {
+                return Ok(());
+            }
+            // Delete it first, because that also works on a full disk.
+            known.remove(disk, &mut file)?;
+            if known.write(disk, &mut file, self.log.min()).is_err() {
+                *file = File::Unknown;
+            }
+        } else if *file == File::Unknown {
+            known.remove(disk, &mut file)?;
         }
         Ok(())
+    }
+
+    /// Like [`forget_bounds`](Self::forget_bounds), for all topics.
+    pub(super) fn forget_all_bounds(&self) -> DiskResult<()> {
+        let mut file = lock(&self.bounds.file);
+        *lock(&self.bounds.table) = Table::default();
+        self.bounds.remove(&*self.disk, &mut file)
     }
 }

@@ -21,19 +21,30 @@ impl Queues {
         known
     }
 
-    /// Returns the topics that have a directory.
-    pub(crate) fn topic_dirs(&self) -> DiskResult<Vec<String>> {
-        let mut listed = self.disk.list(&self.dir)?;
-        listed.extend(self.disk.list(&self.batch_dir)?);
-        Ok(listed.into_iter().filter(|entry| entry.is_dir).map(|entry| entry.name).collect())
+    /// Returns the queues in memory that may have records before the start of the log.
+    pub(crate) fn expired_queues(&self) -> Vec<Arc<Queue>> {
+        let (mut expired, log_min) = (Vec::new(), self.log.min());
+        for shard in &self.shards {
+            let topics = read_lock(shard);
+            let queues = topics.values().flatten();
+            expired.extend(queues.filter(|queue| queue.physical_start() < log_min).cloned());
+        }
+        expired
     }
 
     /// Moves the start of the queue to its first record that is still in the log. A queue that is
-    /// not loaded yet does this when it is loaded.
-    pub(crate) fn correct_min(&self, queue: &Queue) -> DiskResult<()> {
+    /// not loaded yet does this when it is loaded. Returns true if it may have files to delete.
+    pub(crate) fn correct_min(&self, queue: &Arc<Queue>) -> DiskResult<bool> {
         // The lock waits for a load that is running, which may have seen the old start of the log.
         let mut state = queue.state();
-        self.raise_min(queue, &mut state).map(drop)
+        let before = queue.min();
+        let min_byte = self.raise_min(queue, &mut state)?;
+        let has_moved = queue.min() > before;
+        if has_moved {
+            self.note_changed(queue);
+        }
+        let end = state.files.start + self.file_size(queue);
+        Ok((end < state.files.end && end <= min_byte) || (has_moved && self.extends(queue)))
     }
 
     /// Like [`correct_min`](Self::correct_min), but the caller holds the queue's lock. Returns the
@@ -51,17 +62,25 @@ impl Queues {
     fn raise_entry_min(&self, queue: &Queue, state: &QueueState) -> DiskResult<u64> {
         let (min, max) = (queue.min(), queue.max());
         let log_min = self.log.min();
-        let is_gone = |index| {
+        let is_gone = |index| -> DiskResult<_> {
             let slot = match state.in_memory_alone(index, max) {
                 Some(slot) => slot,
                 None => self.slot(queue, index)?,
             };
-            Ok(slot.is_blank() || slot.physical_offset < log_min)
+            Ok((slot.is_blank() || slot.physical_offset < log_min, slot.physical_offset))
         };
-        if min >= max || !is_gone(min)? {
+        if min >= max {
             return Ok(min);
         }
-        let raised = bisect(min + 1..max, is_gone)?;
+        // Most queues lose few entries, so the steps grow from the start.
+        let (mut from, mut until, mut step) = (min, min, 1);
+        while until < max && is_gone(until)?.0 {
+            (from, until, step) = (until + 1, max.min(until + step), step * 2);
+        }
+        let raised = bisect(from..until, |index| is_gone(index).map(|(is_gone, _)| is_gone))?;
+        if raised < max {
+            queue.set_physical_start(is_gone(raised)?.1);
+        }
         queue.raise_min(raised);
         Ok(raised)
     }

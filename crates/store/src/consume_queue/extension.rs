@@ -297,7 +297,7 @@ impl Queues {
         queue: &Queue,
         state: &mut QueueState,
     ) -> DiskResult<()> {
-        if !self.disk.list(&self.extension_dir)?.iter().any(|dir| *dir.name == *queue.topic) {
+        if self.disk.some_dirs(&self.extension_dir(&queue.topic), 1)?.is_empty() {
             return Ok(());
         }
         let (min, max) = (queue.min(), queue.max());

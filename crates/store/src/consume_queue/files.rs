@@ -1,17 +1,17 @@
 //! The files of the queues: reading and flushing entries.
 
 use std::collections::HashSet;
+use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use skua_protocol::sync::lock;
 
 use super::entry::{ENTRY_LEN, Slot};
 use super::queue::{Queue, QueueState};
-use super::{Entry, Queues};
-use crate::disk::{Allocation, Disk, DiskFile, DiskResult, Wait};
+use super::{Entry, Queues, merge};
+use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult, FileSystem, Wait};
 use crate::file_names::base_of;
 use crate::handles::FileKey;
 
@@ -46,6 +46,30 @@ impl Queues {
         self.handles.get(FileKey { owner: queue.owner, base }, || self.path(queue, base))
     }
 
+    /// Returns the file if it is open.
+    pub(super) fn open_file(&self, queue: &Queue, base: u64) -> Option<Arc<dyn DiskFile>> {
+        self.handles.find(FileKey { owner: queue.owner, base })
+    }
+
+    /// Reads from the queue's byte `at` on, inside one file. Opening a file waits for the disk.
+    pub(super) fn read(
+        &self,
+        queue: &Queue,
+        at: u64,
+        into: &mut [u8],
+        wait: Wait,
+    ) -> DiskResult<()> {
+        let base = self.base(queue, at);
+        let file = match self.open_file(queue, base) {
+            Some(file) => file,
+            None if wait == Wait::Never => {
+                return Err(DiskError::new("open", &self.dir, io::ErrorKind::WouldBlock));
+            }
+            None => self.file(queue, base)?,
+        };
+        file.read(into, at - base, wait)
+    }
+
     /// Like [`file`](Self::file), but replaces a file that has vanished by an empty one. Reads then
     /// rebuild its entries.
     pub(super) fn file_or_new(&self, queue: &Queue, base: u64) -> DiskResult<Arc<dyn DiskFile>> {
@@ -65,6 +89,10 @@ impl Queues {
         base: u64,
     ) -> DiskResult<Arc<dyn DiskFile>> {
         let path = self.path(queue, base);
+        if queue.is_deleted() {
+            // A flush that is late must not bring the folder back.
+            return Err(DiskError::new("create", &path, io::ErrorKind::NotFound));
+        }
         let file_size = self.file_size(queue);
         let file = self.disk.create(&path, file_size, Allocation::Sparse)?;
         self.handles.insert(FileKey { owner: queue.owner, base }, Arc::clone(&file));
@@ -151,7 +179,7 @@ impl Queues {
             let base = self.base(queue, at);
             let end = (to * ENTRY_LEN as u64).min(base + self.file_size(queue));
             bytes.resize((end - at) as usize, 0);
-            self.file(queue, base)?.read(&mut bytes, at - base, wait)?;
+            self.read(queue, at, &mut bytes, wait)?;
             let (slots, _) = bytes.as_chunks::<ENTRY_LEN>();
             out.extend(slots.iter().zip(index..).map(|(slot, index)| Slot::decode(slot).at(index)));
             index = end / ENTRY_LEN as u64;
@@ -183,7 +211,27 @@ impl Queues {
 
     /// Returns the number of queues with entries that are not durable.
     pub(crate) fn dirty_count(&self) -> usize {
-        lock(&self.dirty).len()
+        let deferred = lock(&self.deferral).queues.len();
+        deferred + lock(&self.dirty).len()
+    }
+
+    pub(super) fn note_changed(&self, queue: &Arc<Queue>) {
+        lock(&self.changed).push(Arc::clone(queue));
+    }
+
+    /// Makes all entries durable. A sync of each file would wait for the disk each time, so many
+    /// queues get one sync of their file system.
+    pub(crate) fn flush_all(&self) -> DiskResult<()> {
+        self.load_deferred()?;
+        let holds_queues = |file_system: &&dyn FileSystem| {
+            let dirs = [&self.dir, &self.batch_dir, &self.extension_dir];
+            dirs.iter().all(|dir| file_system.holds(dir) || !self.disk.exists(dir))
+        };
+        let are_many = self.dirty_count() >= self.sync_at_once_from;
+        match self.file_system.as_deref().filter(|_| are_many).filter(holds_queues) {
+            Some(file_system) => self.flush_at_once(file_system),
+            None => self.flush(0),
+        }
     }
 
     /// Writes the entries that are only in memory. Syncs the files of queues with at least
@@ -212,7 +260,7 @@ impl Queues {
                 self.sync_range(&queue, range.clone(), &mut new_in).map(|()| true)
             });
             match synced {
-                Ok(true) => lock(&self.warm).push(queue),
+                Ok(true) => self.note_changed(&queue),
                 Ok(false) => later.push(queue),
                 Err(_) if queue.is_deleted() => {}
                 Err(cause) => {
@@ -228,45 +276,36 @@ impl Queues {
         result.and_then(|()| self.sync_topics(&new_in))
     }
 
-    /// Makes the entries of all queues durable by one sync of their file system, if there are many
-    /// queues, because a sync of each file would wait for the disk each time. Only used when the
-    /// store closes.
-    pub(crate) fn flush_at_once(&self) -> DiskResult<()> {
-        let Some(file_system) = &self.file_system else { return Ok(()) };
-        if lock(&self.dirty).len() < self.sync_at_once_from {
-            return Ok(());
-        }
-        let any_batch = self.any_batch.load(Ordering::Relaxed);
-        if !file_system.holds(&self.dir) || (any_batch && !file_system.holds(&self.batch_dir)) {
-            return Ok(());
-        }
-        let mut flushed = Vec::new();
+    fn flush_at_once(&self, file_system: &dyn FileSystem) -> DiskResult<()> {
+        let dirty = std::mem::take(&mut *lock(&self.dirty));
+        let mut flushed = Vec::with_capacity(dirty.len());
         let mut synced = Ok(());
-        for queue in std::mem::take(&mut *lock(&self.dirty)) {
+        for queue in dirty.into_iter().filter(|queue| !queue.is_deleted()) {
             let mut state = queue.state();
-            if synced.is_ok() && !queue.is_deleted() {
+            if synced.is_ok() {
                 synced = self.write_out(&queue, &mut state);
+                synced = synced.or_else(|cause| queue.is_deleted().then_some(()).ok_or(cause));
             }
-            let range = state.dirty.take();
+            let units = state.extension.as_mut().and_then(|extension| extension.dirty.take());
+            let entries = state.dirty.take();
             drop(state);
-            flushed.extend(range.map(|range| (queue, range)));
+            flushed.push((queue, entries, units));
         }
+        let synced = synced.and_then(|()| file_system.sync());
         if synced.is_ok() {
-            synced = file_system.sync();
+            lock(&self.changed).extend(flushed.into_iter().map(|(queue, ..)| queue));
+            return Ok(());
         }
-        for (queue, _) in &flushed {
-            if synced.is_ok() && !queue.is_deleted() {
-                synced = self.sync_extension(queue);
+        for (queue, entries, units) in flushed {
+            let mut state = queue.state();
+            if let Some((extension, units)) = state.extension.as_mut().zip(units) {
+                merge(&mut extension.dirty, units);
+            }
+            if let Some(entries) = entries {
+                self.note_dirty(&queue, &mut state, entries);
             }
         }
-        if synced.is_err() {
-            for (queue, range) in flushed {
-                self.note_dirty(&queue, &mut queue.state(), range);
-            }
-            return synced;
-        }
-        lock(&self.warm).extend(flushed.into_iter().map(|(queue, _)| queue));
-        Ok(())
+        synced
     }
 
     /// Syncs the folders of the topics, and the folders that contain them.
@@ -319,20 +358,14 @@ impl Queues {
         Ok(())
     }
 
-    /// Frees the cached entries of queues that got no new entries since the last call.
-    pub(crate) fn free_idle_entries(&self) {
-        let mut warm = lock(&self.warm);
-        warm.sort_by_key(|queue| queue.owner);
-        warm.dedup_by_key(|queue| queue.owner);
-        warm.retain(|queue| {
-            let mut state = queue.state();
-            if state.dirty.is_none() && state.idle {
-                state.tail = std::collections::VecDeque::new();
-                return false;
-            }
-            state.idle = true;
-            true
-        });
+    /// Ends a checkpoint: frees the written entries of the queues that have changed since the last
+    /// one, and saves their bounds.
+    pub(crate) fn finish_checkpoint(&self) -> DiskResult<()> {
+        let mut changed = std::mem::take(&mut *lock(&self.changed));
+        changed.sort_unstable_by_key(|queue| queue.owner);
+        changed.dedup_by_key(|queue| queue.owner);
+        changed.iter().for_each(|queue| queue.state().free_written());
+        self.save_bounds(changed)
     }
 }
 
@@ -346,17 +379,24 @@ pub(crate) fn found_file_size(
     entry_len: usize,
 ) -> DiskResult<Option<u64>> {
     let mut found = Vec::new();
-    'files: for topic in disk.list(dir)?.into_iter().filter(|entry| entry.is_dir) {
-        let topic = dir.join(topic.name);
-        for queue in disk.list(&topic)?.into_iter().filter(|entry| entry.is_dir) {
-            for file in disk.list(&topic.join(queue.name))? {
-                if !file.is_dir && file.len > 0 && base_of(&file.name).is_some() {
-                    found.push(file.len);
-                }
-                if found.len() >= LOOKS {
-                    break 'files;
+    // There may be a million topics, but the first ones nearly always have enough files.
+    'files: for most in [4 * LOOKS, usize::MAX] {
+        found.clear();
+        let topics = disk.some_dirs(dir, most)?;
+        for topic in topics.iter().map(|name| dir.join(name)) {
+            for queue in disk.some_dirs(&topic, usize::MAX)? {
+                for file in disk.list(&topic.join(queue))? {
+                    if !file.is_dir && file.len > 0 && base_of(&file.name).is_some() {
+                        found.push(file.len);
+                    }
+                    if found.len() >= LOOKS {
+                        break 'files;
+                    }
                 }
             }
+        }
+        if topics.len() < most {
+            break;
         }
     }
     let votes = |len: u64| found.iter().filter(|other| **other == len).count();

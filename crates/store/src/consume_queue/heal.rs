@@ -37,15 +37,14 @@ impl Queues {
         !is_lmq(&queue.topic)
     }
 
-    /// Adds the missing entries at the end of the queue, for all records before those that recovery
-    /// reads.
-    pub(super) fn heal_end(&self, queue: &Arc<Queue>, from: u64) -> DiskResult<()> {
-        let (end, until) = (queue.max(), self.trusted.load(Ordering::SeqCst));
+    /// Adds the missing entries at the end of the queue, for the records in a part of the log.
+    pub(super) fn heal_end(&self, queue: &Arc<Queue>, stretch: Range<u64>) -> DiskResult<()> {
+        let end = queue.max();
         tracing::warn!(topic = %queue.topic, queue = queue.id.0, end,
             "consume queue is damaged; its entries from there on are rebuilt from the log");
         let mut row: Vec<Slot> = Vec::new();
         let mut first = 0;
-        self.records_of(queue, from..until, &mut |record, offset| {
+        self.records_of(queue, stretch, &mut |record, offset| {
             let Some((index, slot)) = self.entry_of(record, offset) else { return Ok(true) };
             if index != first + row.len() as u64 || row.len() >= BATCH {
                 self.put(queue, first, &row)?;
@@ -61,7 +60,7 @@ impl Queues {
     /// Like [`heal_end`](Self::heal_end), after the last entry.
     pub(crate) fn heal_after_last(&self, queue: &Arc<Queue>) -> DiskResult<()> {
         let from = queue.state().physical_end.max(self.log.min());
-        self.heal_end(queue, from)
+        self.heal_end(queue, from..self.trusted.load(Ordering::SeqCst))
     }
 
     /// Rebuilds the entries in `wrong` whose records are in the log. Returns true if any was
@@ -184,6 +183,7 @@ impl Queues {
         }
         let base = self.base(queue, at);
         self.file(queue, base)?.write_at(&slot.encode(), at - base)?;
+        queue.set_physical_start(0);
         self.note_dirty(queue, &mut state, at..at + ENTRY_LEN as u64);
         Ok(true)
     }

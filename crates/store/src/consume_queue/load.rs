@@ -10,11 +10,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::record::Record;
+use skua_protocol::{QueueId, QueueOffset};
 
 use super::Queues;
-use super::entry::ENTRY_LEN;
-use super::queue::{Queue, QueueState};
+use super::entry::{ENTRY_LEN, Slot};
+use super::queue::{Deferred, Queue, QueueState};
 use crate::commit_log::dirty_bytes;
 use crate::disk::{Allocation, DiskError, DiskResult};
 use crate::error::ReadError;
@@ -26,21 +28,109 @@ const SIZE_AT: u64 = 8;
 const SIZE_LEN: usize = 4;
 /// If the last entry does not match its record, this many entries before it are checked one by one.
 const NEAR_END: u64 = 1024;
+/// Entries at the end of the last file that are read in one call. They cover more than a page.
+const LAST_ENTRIES: u64 = 206;
+
+/// The last entries in a queue's last file. Only zeros follow them.
+#[derive(Default)]
+struct LastEntries {
+    /// The queue offset of the first one.
+    first: u64,
+    bytes: Vec<u8>,
+}
+
+impl LastEntries {
+    /// Returns the bytes from entry `index` on; `None` if that entry comes earlier.
+    fn from(&self, index: u64) -> Option<&[u8]> {
+        let at = index.checked_sub(self.first)? as usize * ENTRY_LEN;
+        Some(self.bytes.get(at..).unwrap_or_default())
+    }
+}
+
+/// What must be done after the bounds of a queue are found.
+struct Findings {
+    /// Later entries are damaged. They must be rebuilt from this offset of the log on.
+    damaged_from: Option<u64>,
+    /// The files may have bytes after the end of the queue.
+    has_remains: bool,
+}
+
+/// Gets the topic, the id and the end of a queue that was loaded.
+pub type OnLoad = Box<dyn Fn(&str, QueueId, QueueOffset) + Send + Sync>;
+
+pub(super) struct LoadListener(OnLoad);
+
+impl std::fmt::Debug for LoadListener {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("LoadListener")
+    }
+}
 
 impl Queues {
+    pub(crate) fn on_load(&self, tell: OnLoad) {
+        let _ = self.on_load.set(LoadListener(tell));
+    }
+
     /// Finds where the queue begins and ends, unless this is known.
     pub(super) fn load(&self, queue: &Arc<Queue>) -> DiskResult<()> {
-        let _loading = queue.loading();
+        // Only the caller's connection waits, and its requests stay in order.
+        block_in_place(|| self.load_here(queue))
+    }
+
+    fn load_here(&self, queue: &Arc<Queue>) -> DiskResult<()> {
+        let mut deferred = queue.loading();
         if queue.is_loaded() {
             return Ok(());
         }
         if queue.is_batch() {
             self.load_batches(queue)?;
-        } else if let Some(from) = self.find_bounds(queue)? {
-            self.heal_end(queue, from)?;
+        } else {
+            self.load_entries(queue, deferred.as_deref())?;
         }
+        *deferred = None;
+        let end = QueueOffset(queue.max());
         queue.set_loaded(true);
+        self.note_changed(queue);
+        if let Some(LoadListener(tell)) = self.on_load.get() {
+            tell(&queue.topic, queue.id, end);
+        }
         Ok(())
+    }
+
+    fn load_entries(&self, queue: &Arc<Queue>, deferred: Option<&Deferred>) -> DiskResult<()> {
+        let trusted = deferred.map_or(self.trusted.load(Ordering::SeqCst), |it| it.from);
+        let found = self.find_bounds(queue, trusted)?;
+        let has_gap = deferred.is_some_and(|it| it.first > queue.max())
+            && self.can_heal(queue)
+            && self.log.min() < trusted;
+        if let Some(from) = found.damaged_from.or(has_gap.then(|| queue.physical_end())) {
+            self.heal_end(queue, from..trusted)?;
+        }
+        if let Some(Deferred { first, slots, .. }) = deferred {
+            self.put(queue, *first, slots)?;
+            queue.set_next(queue.max());
+        }
+        // Recovery trims its queues when it ends.
+        if found.has_remains && !self.recovering.load(Ordering::SeqCst) {
+            self.trim(queue)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the end of the data in the last file, because a search in its holes would fill the
+    /// page cache with zeros.
+    fn last_entries(&self, queue: &Queue, files: &Range<u64>) -> DiskResult<LastEntries> {
+        const LEN: u64 = ENTRY_LEN as u64;
+        if files.is_empty() {
+            return Ok(LastEntries::default());
+        }
+        let base = files.end - self.file_size;
+        let file = self.file(queue, base)?;
+        let end = file.data(0)?.last().map_or(0, |data| data.end.min(self.file_size).div_ceil(LEN));
+        let start = end.saturating_sub(LAST_ENTRIES);
+        let mut bytes = vec![0; ((end - start) * LEN) as usize];
+        file.read_at(&mut bytes, start * LEN)?;
+        Ok(LastEntries { first: base / LEN + start, bytes })
     }
 
     /// Returns the end of the entries in `range` whose records are in the log. Invalid entries are
@@ -56,56 +146,71 @@ impl Queues {
         bisect(range.start..near, |index| self.may_stay(queue, index))
     }
 
-    /// Finds where the queue begins and ends. If later entries are damaged, returns the offset in
-    /// the log from which they must be rebuilt.
-    fn find_bounds(&self, queue: &Queue) -> DiskResult<Option<u64>> {
+    /// Finds where the queue begins, and where the entries of the records before `trusted` end.
+    fn find_bounds(&self, queue: &Queue, trusted: u64) -> DiskResult<Findings> {
         let mut state = queue.state();
         let (files, has_bad_files) = self.find_files(queue)?;
         *state = QueueState { files, ..QueueState::default() };
         let first = state.files.start / ENTRY_LEN as u64;
         let last = state.files.end / ENTRY_LEN as u64;
 
-        let trusted = self.trusted.load(Ordering::SeqCst);
+        let last_entries = self.last_entries(queue, &state.files)?;
+        let slot = |index| match last_entries.from(index) {
+            Some(bytes) => Ok(Slot::decode(bytes.first_chunk().unwrap_or(&[0; ENTRY_LEN]))),
+            None => self.slot(queue, index),
+        };
         let mut end = bisect(first..last, |index| {
-            let slot = self.slot(queue, index)?;
+            let slot = slot(index)?;
             Ok(slot.is_written() && (slot.is_blank() || slot.physical_offset < trusted))
         })?;
         let mut has_wrong_size = false;
         if end > first && !self.may_stay(queue, end - 1)? {
-            let at = self.slot(queue, end - 1)?.physical_offset;
+            let at = slot(end - 1)?.physical_offset;
             has_wrong_size = self.has_record(queue, end - 1, at, None).unwrap_or(false);
             end = self.last_valid_end(queue, first..end)?;
             tracing::warn!(topic = %queue.topic, queue = queue.id.0, end,
                 "consume queue had entries of records that are not in the log; they are cut");
         }
         if end > first {
-            state.physical_end = match self.slot(queue, end - 1)? {
+            state.physical_end = match slot(end - 1)? {
                 blank if blank.is_blank() => 0,
                 slot => slot.end(),
             };
         }
         let log_min = self.log.min();
+        let mut start = 0;
         let min = bisect(first..end, |index| {
-            let slot = self.slot(queue, index)?;
-            Ok(slot.is_blank() || slot.physical_offset < log_min)
+            let slot = slot(index)?;
+            let is_gone = slot.is_blank() || slot.physical_offset < log_min;
+            if !is_gone {
+                // The search sees the first entry last.
+                start = slot.physical_offset;
+            }
+            Ok(is_gone)
         })?;
         let known = self.bounds.of(queue).filter(|known| known.end > log_min);
-        if known.is_some_and(|known| known.log_min == log_min && min > known.min) {
+        if known.is_some_and(|known| known.start >= log_min && min > known.min) {
             self.restart(queue, &mut state, 0)?;
-            return Ok(Some(log_min));
+            return Ok(Findings { damaged_from: Some(log_min), has_remains: false });
         }
         // If later records of the queue follow, recovery notices the gap before them.
         let is_short = known.is_some_and(|known| known.end <= trusted && end < known.max);
+        let has_empty_file =
+            end > first && state.files.end - self.file_size >= end * ENTRY_LEN as u64;
+        let has_remains = has_empty_file
+            || last_entries.from(end).is_none_or(|rest| rest.iter().any(|byte| *byte != 0));
         let is_damaged = self.can_heal(queue)
             && (has_bad_files
                 || is_short
                 || has_wrong_size
-                || self.has_valid_entry_after_end(queue, &state, end, trusted)?);
-        if is_damaged || !self.recovering.load(Ordering::SeqCst) {
+                || (has_remains && self.has_valid_entry_after_end(queue, &state, end, trusted)?));
+        if is_damaged {
             self.cut_after(queue, &mut state, end)?;
         }
         queue.set_bounds(min, end);
-        Ok(is_damaged.then_some(state.physical_end))
+        queue.set_physical_start(start);
+        let damaged_from = is_damaged.then_some(state.physical_end);
+        Ok(Findings { damaged_from, has_remains: has_remains && !is_damaged })
     }
 
     /// Returns true if an entry after the end of the queue belongs to a record that was dispatched

@@ -2,17 +2,19 @@
 //!
 //! A queue is loaded on its first use, not at the start of the broker. A binary search finds its
 //! last entry whose record is in the log. The newest entries stay in memory. They are written when
-//! the queues are flushed, or when a queue has too many of them. Files are opened when needed, and
-//! their number is limited.
+//! the queues are flushed, or when a queue has too many of them. Only then are their files created.
+//! Files are opened when needed, and their number is limited.
 
 mod batch;
 mod bounds;
+mod deferred;
 mod entry;
 mod expire;
 mod extension;
 mod files;
 mod heal;
 mod load;
+mod names;
 mod put;
 mod queue;
 mod recent;
@@ -22,6 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::properties::INNER_BASE;
 use skua_protocol::record::{
     FLAG_INNER_BATCH, FLAG_TRANSACTION_MASK, FLAG_TRANSACTION_PREPARED, FLAG_TRANSACTION_ROLLBACK,
@@ -45,6 +48,7 @@ pub(crate) use entry::tags_code;
 pub(crate) use entry::{ENTRY_LEN, Slot};
 pub(crate) use extension::ExtensionUnit;
 pub(crate) use files::found_file_size;
+pub use load::OnLoad;
 pub(crate) use load::bisect;
 pub(crate) use queue::Queue;
 pub(crate) use recent::RecentQueues;
@@ -95,18 +99,23 @@ pub(crate) struct Queues {
     /// Recently deleted topics. Their records before the offset get no queue entries.
     deleted: Mutex<HashMap<Arc<str>, u64>>,
     any_deleted: AtomicBool,
+    /// The end of the newest record whose entry was deleted or left out with its topic.
+    deleted_until: AtomicU64,
     /// Owner number and queue offset of entries that cannot be rebuilt, because their records are
     /// damaged as well.
     unrepairable: Mutex<HashSet<(u64, u64)>>,
     bounds: bounds::KnownBounds,
+    names: names::TopicNames,
+    deferral: Mutex<deferred::Deferral>,
+    on_load: std::sync::OnceLock<load::LoadListener>,
     /// Queues with entries that are not durable.
     dirty: Mutex<Vec<Arc<Queue>>>,
     /// The file system of the store's root. Open since the start, so that its sync reports writes
     /// that failed since then.
     file_system: Option<Arc<dyn FileSystem>>,
     sync_at_once_from: usize,
-    /// Flushed queues whose newest entries are still in memory.
-    warm: Mutex<Vec<Arc<Queue>>>,
+    /// Queues that were loaded, flushed or shortened since the last checkpoint.
+    changed: Mutex<Vec<Arc<Queue>>>,
 }
 
 impl Queues {
@@ -158,7 +167,11 @@ impl Queues {
             dirty: Mutex::default(),
             file_system,
             sync_at_once_from: options.sync_at_once_from.max(1),
-            warm: Mutex::default(),
+            changed: Mutex::default(),
+            deleted_until: AtomicU64::new(0),
+            names: names::TopicNames::default(),
+            deferral: Mutex::default(),
+            on_load: Default::default(),
         })
     }
 
@@ -198,7 +211,7 @@ impl Queues {
     }
 
     /// Returns the queue, which may not be loaded yet.
-    fn known(&self, topic: &str, id: QueueId) -> Arc<Queue> {
+    pub(super) fn known(&self, topic: &str, id: QueueId) -> Arc<Queue> {
         let shard = self.shard(topic);
         if let Some(queues) = by_name::find(&read_lock(shard), topic)
             && let Ok(at) = queues.binary_search_by_key(&id, |queue| queue.id)
@@ -236,7 +249,7 @@ impl Queues {
         write_lock(&self.batch_topics).insert(Arc::from(topic));
         self.any_batch.store(true, Ordering::SeqCst);
         // A reader may have added them to the table as normal queues.
-        self.forget(topic);
+        self.forget(topic).iter().for_each(|queue| self.forget_files(queue));
     }
 
     /// Makes the folder of a new batch topic. Without it, every start would take the batch queues
@@ -244,17 +257,19 @@ impl Queues {
     pub(crate) fn make_batch_folder(&self, topic: &str) -> DiskResult<()> {
         // A disk makes folders only for files.
         let file = self.topic_dir(topic, true).join("new");
-        self.disk.create(&file, 1, crate::disk::Allocation::Sparse)?;
-        self.disk.remove(&file)
+        block_in_place(|| {
+            self.disk.create(&file, 1, crate::disk::Allocation::Sparse)?;
+            self.disk.remove(&file)
+        })
     }
 
     /// Removes the topic's queues from memory.
-    fn forget(&self, topic: &str) {
-        let gone = write_lock(self.shard(topic)).remove(topic);
-        for queue in gone.into_iter().flatten() {
+    fn forget(&self, topic: &str) -> Vec<Arc<Queue>> {
+        let gone = write_lock(self.shard(topic)).remove(topic).unwrap_or_default();
+        for queue in &gone {
             queue.mark_deleted();
-            self.forget_files(&queue);
         }
+        gone
     }
 
     fn forget_files(&self, queue: &Queue) {
@@ -295,7 +310,7 @@ impl Queues {
         }
         if !is_storable_topic(topic)
             || topic.len() > skua_protocol::names::PREFIXED_TOPIC_LEN_MAX
-            || is_lmq(topic) && self.disk.list(&self.topic_dir(topic, false))?.is_empty()
+            || is_lmq(topic) && !self.has_files(&self.topic_dir(topic, false))?
         {
             let queue = Queue::new(topic.into(), id, NO_OWNER, false);
             queue.set_loaded(true);
@@ -308,11 +323,15 @@ impl Queues {
     pub(crate) fn existing(&self, topic: &str, id: QueueId) -> DiskResult<Option<Arc<Queue>>> {
         let dir = || self.topic_dir(topic, self.is_batch(topic)).join(id.to_string());
         match self.get_loaded(topic, id) {
-            None if is_storable_topic(topic) && !self.disk.list(&dir())?.is_empty() => {
+            None if is_storable_topic(topic) && self.has_files(&dir())? => {
                 self.get(topic, id).map(Some)
             }
             loaded => Ok(loaded),
         }
+    }
+
+    fn has_files(&self, dir: &Path) -> DiskResult<bool> {
+        Ok(!block_in_place(|| self.disk.list(dir))?.is_empty())
     }
 
     /// Returns the queue if it is loaded.
@@ -346,7 +365,9 @@ impl Queues {
             topics.clear();
         }
         lock(&self.dirty).clear();
-        lock(&self.warm).clear();
+        lock(&self.changed).clear();
+        *lock(&self.deferral) = deferred::Deferral::default();
+        self.names.clear();
     }
 
     /// Returns topics and queue ids that have files or messages, sorted.
@@ -361,8 +382,8 @@ impl Queues {
                 }
             }
         }
-        for queue in self.loaded() {
-            if queue.max() > 0 {
+        for queue in self.known_queues() {
+            if queue.max() > 0 || queue.physical_end() > 0 {
                 all.insert(TopicQueue { topic: queue.topic.to_string(), queue: queue.id });
             }
         }
@@ -378,11 +399,17 @@ impl Queues {
         ids.into_iter().map(|id| self.get(topic, id)).collect()
     }
 
+    /// Returns the end of the newest record of a deleted topic that has been dispatched in this
+    /// run. A recovery that begins before it would bring entries of that topic back.
+    pub(crate) fn deleted_until(&self) -> u64 {
+        self.deleted_until.load(Ordering::SeqCst)
+    }
+
     /// Removes a deleted topic from memory. Records from `end` on belong to a new topic of the same
     /// name. The caller holds the append lock.
-    pub(crate) fn detach(&self, topic: &str, end: u64) {
+    pub(crate) fn detach(&self, topic: &str, end: u64) -> Vec<Arc<Queue>> {
         self.note_deleted(topic, end);
-        self.forget(topic);
+        self.forget(topic)
     }
 
     /// Makes dispatch skip the topic's records before `end`.
@@ -395,8 +422,12 @@ impl Queues {
 
     /// Returns true if the record at `position` belongs to a deleted topic.
     pub(crate) fn was_deleted(&self, topic: &str, position: u64) -> bool {
-        self.any_deleted.load(Ordering::Relaxed)
-            && lock(&self.deleted).get(topic).is_some_and(|end| position < *end)
+        let was_deleted = self.any_deleted.load(Ordering::Relaxed)
+            && lock(&self.deleted).get(topic).is_some_and(|end| position < *end);
+        if was_deleted {
+            self.deleted_until.fetch_max(position + 1, Ordering::SeqCst);
+        }
+        was_deleted
     }
 
     /// Forgets the deletions after the end of a truncated log. Returns false if there are none.
@@ -421,21 +452,29 @@ impl Queues {
         }
     }
 
-    /// Deletes the topic's files, after [`detach`](Self::detach).
-    pub(crate) fn delete_files(&self, topic: &str) -> DiskResult<()> {
-        self.forget_bounds(|name| name == topic)?;
+    /// Deletes the topic's files, after [`detach`](Self::detach) has returned its queues.
+    pub(crate) fn delete_files(&self, topic: &str, detached: &[Arc<Queue>]) -> DiskResult<()> {
+        for queue in detached {
+            // The locks also wait for a load or a flush that is creating a file.
+            let deferred = queue.loading();
+            let end = deferred.as_ref().and_then(|it| it.slots.last()).map_or(0, Slot::end);
+            self.deleted_until.fetch_max(end.max(queue.physical_end()), Ordering::SeqCst);
+            self.forget_files(queue);
+        }
+        self.forget_bounds(topic)?;
         let is_batch = self.is_batch(topic);
         let dir = self.topic_dir(topic, is_batch);
         if is_batch {
             write_lock(&self.batch_topics).remove(topic);
             // Otherwise a new topic of the same name would get these queues.
-            self.forget(topic);
+            self.forget(topic).iter().for_each(|queue| self.forget_files(queue));
         }
         for queue in self.disk.list(&dir)?.into_iter().filter(|entry| entry.is_dir) {
             let dir = dir.join(&queue.name);
             self.disk.remove_dir(&dir)?;
         }
         self.disk.remove_dir(&dir)?;
+        self.names.remove(topic);
         let beside = self.extension_dir(topic);
         if !self.disk.list(&beside)?.is_empty() {
             for queue in self.disk.list(&beside)? {
@@ -449,7 +488,7 @@ impl Queues {
 
     /// Deletes the files of all queues.
     pub(crate) fn delete_all(&self) -> DiskResult<()> {
-        self.forget_bounds(|_| true)?;
+        self.forget_all_bounds()?;
         self.disk.remove_dir(&self.batch_dir)?;
         self.disk.remove_dir(&self.extension_dir)?;
         self.disk.remove_dir(&self.dir)?;
@@ -462,8 +501,7 @@ impl Queues {
     /// Returns true if there are no normal queues on disk, or if batch topics exist but have no
     /// queues on disk.
     pub(crate) fn is_empty(&self) -> DiskResult<bool> {
-        let is_empty =
-            |dir| Ok::<_, DiskError>(!self.disk.list(dir)?.iter().any(|entry| entry.is_dir));
+        let is_empty = |dir| Ok::<_, DiskError>(self.disk.some_dirs(dir, 1)?.is_empty());
         let has_batch = self.any_batch.load(Ordering::Relaxed);
         Ok(is_empty(&self.dir)? || (has_batch && is_empty(&self.batch_dir)?))
     }

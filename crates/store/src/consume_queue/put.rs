@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Queues;
 use super::entry::{ENTRY_LEN, Slot};
 use super::extension::ExtensionUnit;
 use super::queue::{Queue, QueueState};
+use super::{BATCH_ENTRY_LEN, Queues};
 use crate::disk::{DiskFile, DiskResult, Wait};
 
 impl Queues {
@@ -68,11 +68,11 @@ impl Queues {
             _ => slots,
         };
         let at = max * ENTRY_LEN as u64;
-        if state.tail.is_empty() && state.files.contains(&at) {
+        if !state.has_grown && state.files.contains(&at) {
             // Blank entries before it may come from a run that did not sync the file and its name.
             self.note_dirty(queue, state, self.base(queue, at)..at);
         }
-        if self.can_stay_in_memory(state, max, slots.len()) {
+        if self.can_stay_in_memory(slots.len()) {
             if state.unwritten + slots.len() > self.tail_entries {
                 self.write_out(queue, state)?;
             }
@@ -82,6 +82,10 @@ impl Queues {
             self.write_out(queue, state)?;
             self.write(queue, state, max, slots, !extended.is_empty())?;
         }
+        if queue.min() == max {
+            queue.set_physical_start(slots[0].physical_offset);
+            self.names.insert(&queue.topic);
+        }
         for slot in slots {
             state.push(*slot, self.tail_entries);
         }
@@ -89,15 +93,31 @@ impl Queues {
         Ok(())
     }
 
-    /// Returns true if `count` entries from queue offset `first` on can stay in memory until the
-    /// next flush. After a crash they are rebuilt from the log, like entries that were written but
-    /// not durable. Their file must exist, so that a full disk is noticed now.
-    fn can_stay_in_memory(&self, state: &QueueState, first: u64, count: usize) -> bool {
-        let last = (first + count as u64 - 1) * ENTRY_LEN as u64;
-        count <= self.tail_entries
-            && state.files.contains(&last)
-            && !self.extends
-            && !self.recovering.load(Ordering::Relaxed)
+    /// Returns true if `count` entries can stay in memory until the next flush. After a crash they
+    /// are rebuilt from the log, like entries that were written but not durable.
+    fn can_stay_in_memory(&self, count: usize) -> bool {
+        count <= self.tail_entries && !self.extends && !self.recovering.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if adding `count` entries from queue offset `first` on would load the queue, or
+    /// would create, open or delete one of its files.
+    pub(crate) fn put_needs_disk(&self, queue: &Queue, first: u64, count: usize) -> bool {
+        if !queue.is_loaded() {
+            return true;
+        }
+        let state = queue.state();
+        if first != queue.max() {
+            return true;
+        }
+        let (next, len) = if queue.is_batch() {
+            (state.batches.end, BATCH_ENTRY_LEN as u64)
+        } else if self.can_stay_in_memory(state.unwritten + count) {
+            return false;
+        } else {
+            (first, ENTRY_LEN as u64)
+        };
+        let ends = [next - state.unwritten as u64, next + count as u64 - 1];
+        !ends.iter().all(|index| self.open_file(queue, self.base(queue, index * len)).is_some())
     }
 
     /// Writes the entries that are only in memory.
@@ -119,6 +139,7 @@ impl Queues {
         let max = queue.max();
         if max < next {
             self.bridge(queue, &mut state, max, next)?;
+            self.names.insert(&queue.topic);
         }
         Ok(())
     }
@@ -159,21 +180,26 @@ impl Queues {
     }
 
     /// Deletes the entries of the topic's queues whose last record is before `end`. Their next
-    /// queue offset is 0. Returns false if there are no such queues.
-    pub(crate) fn empty_before(&self, topic: &str, end: u64) -> DiskResult<bool> {
+    /// queue offset is 0.
+    pub(crate) fn empty_before(&self, topic: &str, end: u64) -> DiskResult<()> {
         // After a round of dispatch has failed, some queues may still lack older records.
         self.note_deleted(topic, end);
-        let mut any = false;
-        for queue in self.of_topic(topic)? {
+        let queues = self.of_topic(topic)?;
+        for queue in &queues {
             let mut state = queue.state();
             if queue.max() > 0 && state.physical_end <= end {
-                self.forget_bounds(|name| name == topic)?;
-                self.restart(&queue, &mut state, 0)?;
+                self.deleted_until.fetch_max(state.physical_end, Ordering::SeqCst);
+                self.forget_bounds(topic)?;
+                self.restart(queue, &mut state, 0)?;
                 queue.set_next(0);
-                any = true;
             }
+            // The next checkpoint also saves the bounds of the queues that stay.
+            self.note_changed(queue);
         }
-        Ok(any)
+        if queues.iter().all(|queue| queue.max() == 0) {
+            self.names.remove(topic);
+        }
+        Ok(())
     }
 
     /// Deletes all entries. The next one has queue offset `first`.
@@ -194,6 +220,7 @@ impl Queues {
         // Dirty bytes are deleted with the files.
         state.dirty = None;
         state.physical_end = 0;
+        queue.set_physical_start(0);
         state.batches = 0..0;
         // Outside of recovery, appends may already have assigned later offsets.
         if self.recovering.load(Ordering::Relaxed) {

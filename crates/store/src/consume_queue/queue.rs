@@ -15,7 +15,7 @@ use crate::commit_log::QueueOffsets;
 #[derive(Debug)]
 pub(crate) struct Queue {
     pub(super) topic: Arc<str>,
-    pub(super) id: QueueId,
+    pub id: QueueId,
     /// Identifies the queue's files among the open files.
     pub(super) owner: u64,
     /// The queue has the entries of `batch.rs`.
@@ -25,11 +25,14 @@ pub(crate) struct Queue {
     /// First queue offset that can be read, and the one after the last.
     min: AtomicU64,
     max: AtomicU64,
+    /// No record of the queue begins before this physical offset. So expiry reads no entry of a
+    /// queue that it does not change.
+    physical_start: AtomicU64,
     loaded: AtomicBool,
     /// Set under the append lock. Later records belong to a new topic of the same name.
     deleted: AtomicBool,
-    /// Held while the queue is loaded.
-    loading: Mutex<()>,
+    /// Held while the queue is loaded. Has the entries that wait for that.
+    loading: Mutex<Option<Box<Deferred>>>,
     state: Mutex<QueueState>,
 }
 
@@ -42,13 +45,13 @@ pub(super) struct QueueState {
     pub physical_end: u64,
     /// The newest entries, up to `max`.
     pub tail: VecDeque<Slot>,
-    /// How many of the newest entries are only in memory. They count as dirty, and their files
-    /// exist.
+    /// How many of the newest entries are only in memory. They count as dirty. Their files may not
+    /// exist yet.
     pub unwritten: usize,
     /// Bytes that are not durable yet.
     pub dirty: Option<Range<u64>>,
-    /// Nothing was written since the last call of `free_idle_entries`.
-    pub idle: bool,
+    /// The last entry was added in this run, and is not blank.
+    pub has_grown: bool,
     /// For a batch queue: the indexes of the entries whose records are in the log, counted from the
     /// first entry that the queue ever had.
     pub batches: Range<u64>,
@@ -80,6 +83,7 @@ impl Queue {
             next: AtomicU64::new(0),
             min: AtomicU64::new(0),
             max: AtomicU64::new(0),
+            physical_start: AtomicU64::new(0),
             loaded: AtomicBool::new(false),
             deleted: AtomicBool::new(false),
             loading: Mutex::default(),
@@ -120,6 +124,15 @@ impl Queue {
     /// Returns the offset after the last record that has an entry.
     pub(crate) fn physical_end(&self) -> u64 {
         lock(&self.state).physical_end
+    }
+
+    pub(crate) fn physical_start(&self) -> u64 {
+        self.physical_start.load(Ordering::SeqCst)
+    }
+
+    /// The caller holds the queue's lock. 0 stands for an unknown start.
+    pub(super) fn set_physical_start(&self, start: u64) {
+        self.physical_start.store(start, Ordering::SeqCst);
     }
 
     /// Continues after the last entry, because records that had later queue offsets were rolled
@@ -169,13 +182,23 @@ impl Queue {
         self.next.store(next, Ordering::Relaxed);
     }
 
-    pub(super) fn loading(&self) -> MutexGuard<'_, ()> {
+    pub(super) fn loading(&self) -> MutexGuard<'_, Option<Box<Deferred>>> {
         lock(&self.loading)
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, QueueState> {
         lock(&self.state)
     }
+}
+
+/// The entries that recovery has found for a queue that is not loaded yet.
+#[derive(Debug)]
+pub(super) struct Deferred {
+    /// Recovery has read the log from this offset on.
+    pub from: u64,
+    /// The queue offset of the first entry.
+    pub first: u64,
+    pub slots: Vec<Slot>,
 }
 
 /// The extension files of a queue.
@@ -199,6 +222,7 @@ impl QueueState {
         }
         self.tail.push_back(slot);
         self.physical_end = slot.end();
+        self.has_grown = true;
     }
 
     /// Returns the entry at `index` of a queue that ends at `max`, if it is only in memory.
@@ -214,6 +238,13 @@ impl QueueState {
     pub(super) fn clear_tail(&mut self) {
         self.tail.clear();
         self.unwritten = 0;
+        self.has_grown = false;
+    }
+
+    /// Frees the memory of the entries that are in the files.
+    pub(super) fn free_written(&mut self) {
+        self.tail.drain(..self.tail.len() - self.unwritten);
+        self.tail.shrink_to_fit();
     }
 
     /// Forgets dirty bytes before `at`, because their files were deleted.
@@ -224,7 +255,6 @@ impl QueueState {
     }
 
     pub(super) fn mark_dirty(&mut self, written: Range<u64>) {
-        self.idle = false;
         merge(&mut self.dirty, written);
     }
 }

@@ -7,7 +7,6 @@ use skua_protocol::QueueId;
 use skua_protocol::by_name::mix;
 
 use super::{Queue, Queues};
-use crate::disk::DiskResult;
 
 /// Number of queues that can be found. The name of a queue decides its only possible place.
 const SLOTS: usize = 512;
@@ -21,19 +20,19 @@ pub(crate) struct RecentQueues {
 }
 
 impl RecentQueues {
-    /// Like [`Queues::get`], but returns an index for this cache. The index is valid until
-    /// [`trim`](Self::trim).
-    pub(crate) fn get(&mut self, queues: &Queues, topic: &str, id: QueueId) -> DiskResult<usize> {
+    /// Returns the index of a queue in this cache, which is valid until [`trim`](Self::trim). The
+    /// queue may not be loaded yet.
+    pub(crate) fn get(&mut self, queues: &Queues, topic: &str, id: QueueId) -> usize {
         if self.slots.is_empty() {
             self.slots.resize(SLOTS, 0);
         }
         let slot = &mut self.slots[(mix(0, topic) as usize).wrapping_add(id.0 as usize) % SLOTS];
         let is_wanted = |it: &Arc<Queue>| it.id() == id && it.topic() == topic && !it.is_deleted();
         if !self.queues.get(*slot).is_some_and(is_wanted) {
-            self.queues.push(queues.get(topic, id)?);
+            self.queues.push(queues.known(topic, id));
             *slot = self.queues.len() - 1;
         }
-        Ok(*slot)
+        *slot
     }
 
     /// Empties the cache if most of its queues have lost their place.

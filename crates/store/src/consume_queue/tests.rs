@@ -119,19 +119,15 @@ fn a_topic_that_was_deleted_and_begun_anew_loses_the_entries_of_its_old_life() {
 }
 
 #[test]
-fn cooling_frees_the_entries_in_memory_of_idle_queues_only() {
+fn a_checkpoint_frees_the_written_entries_in_memory() {
     let queues = queues(&SimDisk::new(1));
     let queue = queues.get("TopicA", QUEUE).expect("readable");
-    let in_memory = |index: u64| index >= queue.max() - queue.state().tail.len() as u64;
     queues.put(&queue, 0, &[slot(0), slot(10)]).expect("nothing fails");
-    queues.flush(0).expect("nothing fails");
-    queues.free_idle_entries();
-    assert!(in_memory(1), "written since the last look");
-    queues.free_idle_entries();
-    assert!(!in_memory(1));
-    assert_eq!(entries(&queues, 0, 9).len(), 2);
+    queues.flush_all().expect("nothing fails");
     queues.put(&queue, 2, &[slot(20)]).expect("nothing fails");
-    assert!(in_memory(2));
+    queues.finish_checkpoint().expect("nothing fails");
+    assert_eq!(queue.state().tail, [slot(20)]);
+    assert_eq!(entries(&queues, 0, 9).len(), 3);
 }
 
 #[test]
@@ -172,7 +168,8 @@ fn entries_wait_in_memory_for_the_flush_or_for_as_many_as_are_kept() {
         queues.put(&queue, range.start, &slots).expect("nothing fails");
     };
     put(0..1);
-    assert_eq!(written(&disk, 0), 1, "the first of a file makes it");
+    assert_eq!(disk.list(Path::new("/store/consumequeue")).expect("readable"), []);
+    queues.flush(9).expect("nothing fails");
     put(1..3);
     assert_eq!(written(&disk, 0), 1);
     assert_eq!(entries(&queues, 0, 9).len(), 3, "some in the file, some in memory");
@@ -182,7 +179,7 @@ fn entries_wait_in_memory_for_the_flush_or_for_as_many_as_are_kept() {
     queues.flush(9).expect("nothing fails");
     assert_eq!(written(&disk, 0), 5, "too few pages to be synced are written all the same");
     put(5..6);
-    assert_eq!((written(&disk, 0), written(&disk, 100)), (5, 1));
+    assert_eq!((written(&disk, 0), written(&disk, 100)), (5, 0));
     put(6..7);
     queues.continue_queue_at(&queue, 8).expect("nothing fails");
     assert_eq!(written(&disk, 100), 3, "what came before the gap, and a blank");
@@ -194,6 +191,7 @@ fn the_first_offset_follows_the_log_into_what_is_in_memory_alone() {
     let queues = queues_of_log(&disk, 0);
     let queue = queues.get("TopicA", QUEUE).expect("readable");
     queues.put(&queue, 0, &[slot(0)]).expect("nothing fails");
+    queues.flush(0).expect("nothing fails");
     queues.put(&queue, 1, &[slot(10), slot(20)]).expect("nothing fails");
     queues.log.start_at(20, 0);
     disk.set_faults(Faults { no_space: true, ..Faults::default() });

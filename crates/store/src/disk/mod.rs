@@ -17,7 +17,7 @@ use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
 pub use real::{RealDisk, physical_memory};
-pub use sim::{Crash, Faults, SimDisk, Stall};
+pub use sim::{Crash, DiskWork, Faults, SimDisk, Stall};
 pub(crate) use window::WindowSlice;
 pub use window::{Window, WindowReader, WindowWriter};
 
@@ -232,6 +232,12 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
 
     /// Lists a directory, sorted by name. The list is empty if the directory does not exist.
     fn list(&self, dir: &Path) -> DiskResult<Vec<Listed>>;
+
+    /// Returns the names of up to `most` directories in `dir`, sorted. Reads no further entries.
+    fn some_dirs(&self, dir: &Path, most: usize) -> DiskResult<Vec<String>> {
+        let dirs = self.list(dir)?.into_iter().filter(|entry| entry.is_dir);
+        Ok(dirs.take(most).map(|entry| entry.name).collect())
+    }
 
     /// Deletes a file. A missing file is not an error.
     fn remove(&self, path: &Path) -> DiskResult<()>;

@@ -12,6 +12,7 @@ use std::time::UNIX_EPOCH;
 
 use memmap2::MmapOptions;
 use rustix::fs::{FallocateFlags, FlockOperation};
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
@@ -155,6 +156,25 @@ impl Disk for RealDisk {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(e) => Err(DiskError::new("list", dir, e)),
         }
+    }
+
+    fn some_dirs(&self, dir: &Path, most: usize) -> DiskResult<Vec<String>> {
+        let mut names = Vec::new();
+        let mut list = || -> io::Result<()> {
+            for entry in std::fs::read_dir(dir)? {
+                let entry = entry?;
+                if names.len() >= most {
+                    break;
+                }
+                if entry.file_type()?.is_dir() {
+                    names.extend(entry.file_name().into_string());
+                }
+            }
+            Ok(())
+        };
+        found(list()).map_err(|e| DiskError::new("list", dir, e))?;
+        names.sort();
+        Ok(names)
     }
 
     fn remove(&self, path: &Path) -> DiskResult<()> {
@@ -384,7 +404,10 @@ impl DiskFile for RealFile {
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> DiskResult<()> {
-        self.file.read_exact_at(into, offset).map_err(|e| self.error("read", e))
+        // Only a read that really needs the disk makes a worker give its tasks away.
+        self.read_cached(into, offset).or_else(|_| {
+            block_in_place(|| self.file.read_exact_at(into, offset)).map_err(|e| self.error("read", e))
+        })
     }
 
     fn read_cached(&self, into: &mut [u8], offset: u64) -> DiskResult<()> {

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::Millis;
+use skua_protocol::blocking::assert_may_wait;
 use skua_protocol::sync::{lock, yield_thread};
 
 use super::{
@@ -57,6 +58,17 @@ pub struct Stall {
     pub below: PathBuf,
     /// True if a sync saves its data first. It then lacks what is written while it waits.
     pub saves_first: bool,
+}
+
+/// What a disk has been asked to do. Tests compare this at two sizes of a store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskWork {
+    /// All calls, also those that sync.
+    pub calls: u64,
+    pub syncs: u64,
+    /// Entries of directories that were listed.
+    pub listed: u64,
+    pub written_bytes: u64,
 }
 
 /// The simulated disk. Clones share their content.
@@ -116,6 +128,11 @@ impl SimDisk {
         lock(&self.state).cold = cold;
     }
 
+    /// Returns the work of this disk since the last call.
+    pub fn take_work(&self) -> DiskWork {
+        std::mem::take(&mut lock(&self.state).work)
+    }
+
     pub fn is_down(&self) -> bool {
         lock(&self.state).down
     }
@@ -157,13 +174,20 @@ impl SimDisk {
         path: &Path,
         run: impl FnOnce(&mut State) -> io::Result<T>,
     ) -> DiskResult<T> {
+        // The kernel has the names of recent files in memory, but a folder may need the disk.
+        if !matches!(call, "open" | "ask the space of") {
+            assert_may_wait(format_args!("the disk to {call} {}", path.display()));
+        }
         let mut state = lock(&self.state);
         let boot = state.boot;
+        state.work.calls += 1;
         state.alive(boot).and_then(|()| run(&mut state)).map_err(|e| DiskError::new(call, path, e))
     }
 
     /// Runs a sync of `path`, and waits before or after it while there is a [`Stall`].
     fn stalling<T>(&self, path: &Path, sync: impl FnOnce() -> T) -> T {
+        lock(&self.state).work.syncs += 1;
+        assert_may_wait(format_args!("a sync of {}", path.display()));
         let saves_first = || {
             let state = lock(&self.state);
             let stall = state.stall.as_ref().filter(|stall| path.starts_with(&stall.below));
@@ -286,7 +310,26 @@ impl Disk for SimDisk {
                 let entry = Listed { name: name.to_owned(), len, is_dir, modified };
                 listed.insert(name.to_owned(), entry);
             }
+            state.work.listed += listed.len() as u64;
             Ok(listed.into_values().collect())
+        })
+    }
+
+    fn some_dirs(&self, dir: &Path, most: usize) -> DiskResult<Vec<String>> {
+        self.run("list", dir, |state| {
+            let mut names: Vec<String> = Vec::new();
+            for (path, _) in names_below(&state.names, dir) {
+                let mut parts = path.strip_prefix(dir).into_iter().flatten();
+                let Some((name, _)) = parts.next().zip(parts.next()) else { continue };
+                if names.len() >= most {
+                    break;
+                }
+                if names.last().is_none_or(|last| name != &**last) {
+                    names.extend(name.to_str().map(str::to_owned));
+                }
+            }
+            state.work.listed += names.len() as u64;
+            Ok(names)
         })
     }
 

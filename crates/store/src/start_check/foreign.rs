@@ -117,6 +117,10 @@ fn rocksdbs(root: &Path, disk: &dyn Disk) -> DiskResult<Vec<Obstacle>> {
             continue;
         }
         let path: PathBuf = root.join(folder);
+        // The folder of the queues may have a million entries.
+        if !disk.exists(&path.join("CURRENT")) {
+            continue;
+        }
         let files = list_folder(&path, disk)?;
         if !files.iter().any(|file| file.name == "CURRENT" && !file.is_dir) {
             continue;

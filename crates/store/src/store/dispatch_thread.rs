@@ -2,6 +2,7 @@
 //! of a connection.
 
 use std::sync::MutexGuard;
+use std::sync::atomic::Ordering;
 use std::task::Context;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use skua_protocol::Millis;
 use skua_protocol::sync::{lock, try_lock};
 
 use super::{LONG_SLEEP, Store};
-use crate::disk::{DiskError, DiskResult};
+use crate::disk::{DiskError, DiskResult, Wait};
 use crate::dispatch::{Arrival, DispatchError, Dispatcher, Stop};
 use crate::error::ReadError;
 use crate::record_check::Trust;
@@ -24,13 +25,15 @@ impl Store {
     /// Dispatches some of the new records; returns how many. Returns 0 if there are none or the
     /// disk fails. A disk error stops all writes of the store, unless the disk is only full.
     pub fn dispatch(&self) -> usize {
-        self.dispatch_round(lock(&self.dispatcher)).unwrap_or(0)
+        self.dispatch_round(lock(&self.dispatcher), Wait::ForDisk).unwrap_or(0)
     }
 
     /// Dispatches new records on the caller's thread, because waking the dispatch thread for a few
-    /// records costs more. The dispatch thread does the rest if it is already at work or if there
-    /// are many records.
+    /// records costs more. The dispatch thread does the rest if it is already at work, if there
+    /// are many records, or if a queue must be loaded or one of its files opened.
     pub fn dispatch_here(&self) {
+        let has_thread = self.has_dispatch_thread.load(Ordering::Relaxed);
+        let wait = if has_thread { Wait::Never } else { Wait::ForDisk };
         self.end.try_write();
         self.end.tell_round();
         self.wake_flush_for_append();
@@ -40,7 +43,7 @@ impl Store {
             }
             // The thread that holds the lock checks for new records again before it sleeps.
             let Some(dispatcher) = try_lock(&self.dispatcher) else { return };
-            if self.dispatch_round(dispatcher).is_err() {
+            if self.dispatch_round(dispatcher, wait).is_err() {
                 break;
             }
         }
@@ -49,7 +52,11 @@ impl Store {
         }
     }
 
-    fn dispatch_round(&self, mut dispatcher: MutexGuard<'_, Dispatcher>) -> DiskResult<usize> {
+    fn dispatch_round(
+        &self,
+        mut dispatcher: MutexGuard<'_, Dispatcher>,
+        wait: Wait,
+    ) -> DiskResult<usize> {
         let end = self.end.visible();
         if dispatcher.position >= end {
             return Ok(0);
@@ -64,7 +71,7 @@ impl Store {
                 tell(arrivals);
             }
         };
-        let round = dispatcher.round(&self.log, &self.queues, end, Trust::Own, &tell);
+        let round = dispatcher.round(&self.log, &self.queues, end, Trust::Own, wait, &tell);
         let cause = match round {
             Ok((count, Stop::Done)) => {
                 let (to, time) = (dispatcher.position, dispatcher.timestamp);
@@ -76,6 +83,10 @@ impl Store {
                 }
                 self.index_wanted.wake();
                 return Ok(count);
+            }
+            Ok((_, Stop::NeedsDisk)) => {
+                let cause = std::io::ErrorKind::WouldBlock;
+                return Err(DiskError::new("follow", self.log.dir(), cause));
             }
             Ok((_, Stop::NoRecord(reason))) => {
                 let reason = reason.map_or_else(|| "nothing".to_owned(), |why| why.to_string());
@@ -106,15 +117,16 @@ impl Store {
         }
         let end = self.end.visible();
         while self.dispatched().0 < end {
-            self.dispatch_round(lock(&self.dispatcher))?;
+            self.dispatch_round(lock(&self.dispatcher), Wait::ForDisk)?;
         }
         Ok(())
     }
 
     pub(super) fn dispatch_step(&self, context: &Context<'_>) -> Duration {
+        self.has_dispatch_thread.store(true, Ordering::Relaxed);
         let (wanted, is_closing) = (&self.end.dispatch_wanted, || self.is_closing());
         let ready = || self.is_closing() || self.dispatched().0 < self.end.visible();
-        match self.dispatch_round(lock(&self.dispatcher)) {
+        match self.dispatch_round(lock(&self.dispatcher), Wait::ForDisk) {
             Ok(0) => wanted.sleep(context, LONG_SLEEP, ready),
             Ok(_) => Duration::ZERO,
             Err(cause) if cause.is_temporary() => {

@@ -1,7 +1,7 @@
 //! The flush thread, the checkpoint thread, and the end of all writes after a disk error.
 //!
 //! The flush thread syncs only the commit log, because it has a deadline. The checkpoint thread
-//! syncs the queues, which can take a minute if there are many.
+//! syncs the queues, which takes seconds if there are many.
 
 use std::sync::atomic::Ordering;
 use std::task::Context;
@@ -43,13 +43,9 @@ impl Store {
             (clock.due(now, dispatched, dirty_queues), clock.next())
         };
         let result = match work.filter(|_| self.failure().is_none()) {
-            Some(CheckpointWork::Checkpoint) => {
-                let result = self.flush_all();
-                self.queues.free_idle_entries();
-                result
-            }
+            Some(CheckpointWork::Checkpoint) => self.flush_all(),
             Some(CheckpointWork::Queues { least_pages }) => {
-                let _checkpoint = lock(&self.checkpoint);
+                let _flushing = lock(&self.flushing_queues);
                 self.queues.flush(least_pages)
             }
             None => Ok(()),
@@ -110,23 +106,21 @@ impl Store {
         })
     }
 
-    /// Flushes the log, then the entries of many queues by one sync of their file system.
-    pub(super) fn flush_many_queues(&self) -> DiskResult<()> {
-        let flushed = self.end.flush().and_then(|()| self.queues.flush_at_once());
-        flushed.inspect_err(|cause| {
-            if !cause.is_temporary() {
-                self.fail(cause.clone());
-            }
-        })
+    /// Returns the offset at which a recovery would begin. All earlier queue entries are durable.
+    pub(super) fn checkpointed(&self) -> u64 {
+        lock(&self.checkpoint).own.map_or(0, |marks| marks.dispatched)
     }
 
     fn save(&self) -> DiskResult<()> {
-        let mut checkpoint = lock(&self.checkpoint);
+        let _flushing = lock(&self.flushing_queues);
         let (dispatched, logics_timestamp) = *lock(&self.dispatched);
         let index = self.prepare_index()?;
+        self.end.flush()?;
+        self.queues.flush_all()?;
+        // The queues may have taken long. Meanwhile the log may have grown, or lost its end.
+        let mut checkpoint = lock(&self.checkpoint);
         let (end, physic_timestamp, ()) = self.log.with_appends_locked(|_| ());
         self.end.flush()?;
-        self.queues.flush(0)?;
         let before = checkpoint.own.map(|own| own.index).unwrap_or_default();
         let (index, full_until) = self.save_index(index, before)?;
         let marks = Marks { dispatched, flushed: end, index };
@@ -145,7 +139,8 @@ impl Store {
         };
         self.checkpoint_file.write(&*self.disk, &next)?;
         *checkpoint = next;
-        if let Err(cause) = self.queues.save_bounds() {
+        drop(checkpoint);
+        if let Err(cause) = self.queues.finish_checkpoint() {
             tracing::warn!(%cause, "the bounds of the queues are not saved");
         }
         if self.disk_failed.swap(false, Ordering::SeqCst) {
@@ -196,7 +191,7 @@ mod tests {
             store.flushed_offset() >= end
         };
         let all_are_flushed = std::thread::scope(|scope| {
-            let flushing_queues = lock(&store.checkpoint);
+            let flushing_queues = lock(&store.flushing_queues);
             scope.spawn(|| store.run(Worker::Flush, clock));
             scope.spawn(|| store.run(Worker::Checkpoint, clock));
             let all_are_flushed = (0..10).all(is_flushed);

@@ -8,11 +8,12 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use skua_protocol::properties::Properties;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, QueueOffset};
 
 use super::Store;
-use crate::commit_log::{Block, GAP_MAX, LOOK_GAP_MAX, worth_blocks};
+use crate::commit_log::{Block, PropertyRun, worth_blocks};
 use crate::consume_queue::tags_code;
 use crate::consume_queue::{Entry, Queue};
 use crate::disk::{DiskError, DiskResult, Wait};
@@ -256,14 +257,13 @@ impl Store {
             last_looked_at: None,
         };
         let mut chunk = Vec::with_capacity(wanted);
-        let mut look =
-            Look { how: Fetch { by_blocks: false, last: None, wait }, record: Vec::new() };
+        let mut look = Look { is_dense: false, run: None, wait, buffer: Vec::new() };
         'chunks: while selected.next < end {
             let count = wanted.min((end - selected.next) as usize);
             self.whole_entries(queue, selected.next, count, wait, &mut chunk)?;
             let (Some(first), Some(last)) = (chunk.first(), chunk.last()) else { break };
             let (first, last) = (first.physical_offset.0, last.physical_offset.0);
-            look.how.by_blocks = worth_blocks(first, last, chunk.len(), LOOK_GAP_MAX);
+            look.is_dense = worth_blocks(first, last, chunk.len());
             for entry in &mut chunk {
                 let physical_offset = entry.physical_offset.0;
                 let in_memory = log_end.saturating_sub(physical_offset) <= self.memory_bytes();
@@ -352,8 +352,7 @@ impl Store {
         let mut body = Vec::with_capacity((selected.bytes as usize).min(BODY_LEN_USUAL));
         let last = selected.entries.last().map_or(first, |entry| entry.physical_offset.0);
         let count = selected.entries.chunk_by(together).count();
-        let mut fetch =
-            Fetch { by_blocks: worth_blocks(first, last, count, GAP_MAX), last: None, wait };
+        let mut fetch = Fetch { by_blocks: worth_blocks(first, last, count), last: None, wait };
         for run in selected.entries.chunk_by(together) {
             if self.fetch(run, &mut fetch, &mut body)? {
                 read.count += keep_records(queue, run, &mut body, &mut wrong);
@@ -405,19 +404,24 @@ impl Store {
     ) -> DiskResult<bool> {
         let Some(keep_record) = &mut keep.more.record else { return Ok(true) };
         let (at, size) = (entry.physical_offset.0, entry.size as usize);
+        if let Some(properties) = look.run.as_ref().and_then(|run| run.get(at, entry.size)) {
+            return Ok(keep_record(properties));
+        }
         let hot = self.log.hot_bytes(at, size);
+        if hot.is_none() && look.is_dense {
+            look.run = self.log.property_run(at, look.wait, &mut look.buffer);
+            match look.run.as_ref().and_then(|run| run.get(at, entry.size)) {
+                Some(properties) => return Ok(keep_record(properties)),
+                // The next runs may be damaged as well, or not in the page cache.
+                None => look.is_dense = false,
+            }
+        }
         let bytes = match &hot {
             Some(bytes) => bytes,
             None => {
-                look.record.clear();
-                let Fetch { by_blocks, last, wait } = &mut look.how;
-                let read = if *by_blocks {
-                    self.log.read_by_blocks(at, size, *wait, last, &mut look.record)
-                } else {
-                    self.log.read_into(at, size, *wait, &mut look.record)
-                };
-                match read {
-                    Ok(()) => look.record.as_slice(),
+                look.buffer.clear();
+                match self.log.read_into(at, size, look.wait, &mut look.buffer) {
+                    Ok(()) => look.buffer.as_slice(),
                     Err(ReadError::Disk(cause)) if cause.would_block() || cause.is_temporary() => {
                         return Err(cause);
                     }
@@ -425,7 +429,7 @@ impl Store {
                 }
             }
         };
-        Ok(Record::parse(bytes).map_or(true, |record| keep_record(&record)))
+        Ok(Record::parse(bytes).map_or(true, |record| keep_record(record.properties())))
     }
 
     fn tags_code_of_record(&self, entry: &Entry) -> Option<i64> {
@@ -453,14 +457,17 @@ struct Fetch {
     wait: Wait,
 }
 
-/// State for filters that need the record: how to read it, and its bytes.
+/// State for filters that need the properties of records.
 struct Look {
-    how: Fetch,
-    record: Vec<u8>,
+    /// The records are so near to each other that whole runs are read.
+    is_dense: bool,
+    run: Option<Arc<PropertyRun>>,
+    wait: Wait,
+    buffer: Vec<u8>,
 }
 
-/// A filter on the whole record. Returns true to accept the message.
-pub type RecordFilter<'a> = &'a mut dyn FnMut(&Record<'_>) -> bool;
+/// A filter on the properties of a record. Returns true to accept the message.
+pub type RecordFilter<'a> = &'a mut dyn FnMut(Properties<'_>) -> bool;
 
 /// A filter on the store time and the bit map that are stored beside the queue entry. Returns false
 /// if the message cannot match.

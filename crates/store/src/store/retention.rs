@@ -1,5 +1,6 @@
 //! Deletes expired files on the files thread.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -55,6 +56,12 @@ pub(crate) struct Retention {
     needed_from: OnceLock<NeededFrom>,
     /// See [`Store::keep_from`].
     kept_from: AtomicU64,
+    disk_use: Mutex<DiskUse>,
+    /// An operator has asked to delete log files.
+    is_log_asked: AtomicBool,
+    /// An operator has asked to search all queues for expired files.
+    is_search_asked: AtomicBool,
+    /// Locked while files are deleted, so only the files thread uses it.
     progress: Mutex<Progress>,
 }
 
@@ -77,10 +84,13 @@ struct Progress {
     queues_wanted: bool,
     /// Queues whose first offset must still be updated.
     queues: Vec<Arc<Queue>>,
-    topics: Vec<String>,
+    /// Topics that may have expired files.
+    topics: BTreeSet<Arc<str>>,
+    /// All folders were searched for expired files. Once in a run is enough, because the search
+    /// loads each queue that has several files.
+    has_searched: bool,
     next_queue_file: Millis,
     forecast: Forecast,
-    disk_use: DiskUse,
     next_space_warning: Millis,
     next_failure_warning: Millis,
 }
@@ -94,10 +104,10 @@ impl Retention {
             asked: 0,
             queues_wanted: false,
             queues: Vec::new(),
-            topics: Vec::new(),
+            topics: BTreeSet::new(),
+            has_searched: false,
             next_queue_file: now,
             forecast: Forecast::default(),
-            disk_use: DiskUse::default(),
             next_space_warning: now,
             next_failure_warning: now,
         };
@@ -107,6 +117,9 @@ impl Retention {
             lacks_space: AtomicBool::new(false),
             needed_from: OnceLock::new(),
             kept_from: AtomicU64::new(u64::MAX),
+            disk_use: Mutex::default(),
+            is_log_asked: AtomicBool::new(false),
+            is_search_asked: AtomicBool::new(false),
             progress: Mutex::new(progress),
         }
     }
@@ -147,7 +160,7 @@ impl Store {
 
     /// Returns the disk usage at the last check, about a second ago.
     pub fn disk_use(&self) -> DiskUse {
-        lock(&self.retention.progress).disk_use
+        *lock(&self.retention.disk_use)
     }
 
     /// Returns true if messages are refused because the disk is full, or will be when the last log
@@ -159,10 +172,7 @@ impl Store {
     /// Starts to delete expired log files now, whatever the hour (Java:
     /// `executeDeleteFilesManually`). Does not wait for the end.
     pub fn delete_expired(&self) {
-        let mut progress = lock(&self.retention.progress);
-        progress.asked = ASKED_ROUNDS;
-        progress.next_round = Millis(0);
-        drop(progress);
+        self.retention.is_log_asked.store(true, Ordering::SeqCst);
         self.log.files_wanted.wake();
     }
 
@@ -170,7 +180,7 @@ impl Store {
     /// automatically after a log file is deleted; this call checks all queues again. Does not wait
     /// for the end.
     pub fn delete_expired_queue_files(&self) {
-        lock(&self.retention.progress).queues_wanted = true;
+        self.retention.is_search_asked.store(true, Ordering::SeqCst);
         self.log.files_wanted.wake();
     }
 
@@ -178,6 +188,12 @@ impl Store {
     pub(crate) fn retention_due(&self, now: Millis) -> Millis {
         let mut progress = lock(&self.retention.progress);
         let progress = &mut *progress;
+        if self.retention.is_log_asked.swap(false, Ordering::SeqCst) {
+            (progress.asked, progress.next_round) = (ASKED_ROUNDS, Millis(0));
+        }
+        if self.retention.is_search_asked.swap(false, Ordering::SeqCst) {
+            (progress.queues_wanted, progress.has_searched) = (true, false);
+        }
         let rules = self.retention.rules.load_full();
         let space = self.fuller_space(rules.forcible_percent);
         let used_percent = space.map(|space| space.used_percent());
@@ -191,7 +207,7 @@ impl Store {
         self.retention.lacks_space.store(lacks_space, Ordering::Relaxed);
         progress.forecast.note(now, self.log.appended());
         let until_refused = space.map_or(0, |space| space.available_until(rules.refuse_percent));
-        progress.disk_use = DiskUse {
+        *lock(&self.retention.disk_use) = DiskUse {
             used_percent,
             full: verdict.full,
             bytes_per_second: progress.forecast.bytes_per_second(),
@@ -223,6 +239,7 @@ impl Store {
             Ok(Some(at)) => next = next.min(at),
             Ok(None) => {}
             Err(cause) => {
+                progress.has_searched = false;
                 if now >= progress.next_failure_warning {
                     tracing::warn!(%cause, "expired files of consume queues cannot be deleted");
                     progress.next_failure_warning = now.plus(WARNING_MS);
@@ -264,8 +281,7 @@ impl Store {
         }
         // Deleted records cannot be dispatched again after a crash, so their queue entries must be
         // durable.
-        let durable = lock(&self.checkpoint).own.map_or(0, |marks| marks.dispatched);
-        if file.end > durable.min(self.flushed_offset().0) {
+        if file.end > self.checkpointed().min(self.flushed_offset().0) {
             self.flush_all()?;
         } else if kept_from != u64::MAX {
             // The newer state must be durable before the older one is deleted.
@@ -315,17 +331,18 @@ impl Store {
         verdict: Verdict,
         now: Millis,
     ) {
-        let used = progress.disk_use.used_percent.unwrap_or(0);
+        let disk_use = self.disk_use();
+        let used = disk_use.used_percent.unwrap_or(0);
         if used <= rules.max_used_percent || now < progress.next_space_warning {
             return;
         }
         progress.next_space_warning = now.plus(WARNING_MS);
-        let forecast = match progress.disk_use.seconds_left {
+        let forecast = match disk_use.seconds_left {
             _ if verdict.full.is_some() => "messages are refused".to_owned(),
             Some(seconds) => format!(
                 "messages will be refused in about {} minutes, at {} KiB per second",
                 seconds / 60,
-                progress.disk_use.bytes_per_second / 1024
+                disk_use.bytes_per_second / 1024
             ),
             None => "the log does not grow at the moment".to_owned(),
         };
@@ -347,12 +364,16 @@ impl Store {
     ) -> DiskResult<Option<Millis>> {
         if progress.queues_wanted && progress.queues.is_empty() {
             progress.queues_wanted = false;
-            progress.queues = self.queues.known_queues();
-            progress.topics = self.queues.topic_dirs()?;
+            progress.queues = self.queues.expired_queues();
+            if !std::mem::replace(&mut progress.has_searched, true) {
+                progress.topics.extend(self.queues.topics("")?);
+            }
         }
         for _ in 0..QUEUES_AT_ONCE {
             let Some(queue) = progress.queues.pop() else { break };
-            self.queues.correct_min(&queue)?;
+            if self.queues.correct_min(&queue)? {
+                progress.topics.insert(queue.topic().into());
+            }
         }
         if !progress.queues.is_empty() {
             return Ok(Some(now));
@@ -364,10 +385,9 @@ impl Store {
             return Ok(Some(progress.next_queue_file));
         }
         for _ in 0..TOPICS_AT_ONCE {
-            let Some(topic) = progress.topics.pop() else { return Ok(None) };
-            let durable = lock(&self.checkpoint).own.map_or(0, |marks| marks.dispatched);
-            if self.queues.delete_expired_file(&topic, durable)? {
-                progress.topics.push(topic);
+            let Some(topic) = progress.topics.pop_last() else { return Ok(None) };
+            if self.queues.delete_expired_file(&topic, self.checkpointed())? {
+                progress.topics.insert(topic);
                 progress.next_queue_file = now.plus(rules.queue_pause_ms as i64);
                 return Ok(Some(progress.next_queue_file));
             }

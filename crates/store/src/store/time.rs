@@ -82,6 +82,18 @@ impl Store {
         told(self.stored(&queue, offset.0)).flatten()
     }
 
+    /// Returns the store time of the newest message in the first `queues` queues of a topic. Reads
+    /// only that message and its queue from the disk.
+    pub fn newest_store_time(&self, topic: &str, queues: u32) -> Option<Millis> {
+        let end = |id: &QueueId| match self.queues.unused_bounds(topic, *id) {
+            Some(saved) => Some(saved.end),
+            None => Some(told(self.queues.find(topic, *id))?.physical_end()),
+        };
+        let newest = (0..queues).map(QueueId).max_by_key(end)?;
+        let last = self.max_offset(topic, newest)?.0.checked_sub(1)?;
+        self.store_time(topic, newest, QueueOffset(last))
+    }
+
     /// Returns the queue offset of the first message whose record is at `at` or after it in the
     /// log; the end of the queue if there is none. Reads the disk.
     pub fn offset_by_position(

@@ -124,6 +124,17 @@ impl Store {
         self.timer.as_ref().map(Timer::metrics)
     }
 
+    /// Returns the topics whose numbers of waiting messages have changed since the last call, with
+    /// these numbers.
+    pub fn take_changed_timer_counts(&self) -> Vec<(String, i64)> {
+        self.timer.as_ref().map(Timer::take_changed_counts).unwrap_or_default()
+    }
+
+    /// Takes over the counts of the master's timer for some topics.
+    pub fn follow_timer_counts(&self, counts: &[(String, i64)], now: Millis) {
+        self.timer.iter().for_each(|timer| timer.follow_counts(counts, now));
+    }
+
     /// Removes the count of waiting messages of a deleted topic.
     pub fn forget_timer_metrics(&self, topic: &str) {
         if let Some(timer) = &self.timer {

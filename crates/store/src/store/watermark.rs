@@ -210,6 +210,7 @@ impl Store {
         if !at.0.is_multiple_of(self.log.file_size()) {
             return Err(ReplicateError::NoFileStart(at.0));
         }
+        let _flushing_queues = lock(&self.flushing_queues);
         let mut dispatcher = lock(&self.dispatcher);
         let mut checkpoint = lock(&self.checkpoint);
         let end = self.log.appended();
@@ -224,6 +225,8 @@ impl Store {
             self.queues.delete_all().map_err(failed)?;
             self.disk.sync_dir(&self.options.root).map_err(failed)?;
         }
+        // These entries are only in the log so far.
+        self.queues.load_deferred().map_err(no_space_or(&failed))?;
         if let Some(own) = &mut checkpoint.own {
             // Otherwise the next start would report the missing records as damage.
             (own.flushed, own.dispatched) = (0, 0);
@@ -247,7 +250,7 @@ impl Store {
             let queue = self.queues.get(topic, *queue_id).map_err(no_space_or(&failed))?;
             self.queues.continue_queue_at(&queue, next.0).map_err(no_space_or(&failed))?;
         }
-        self.queues.flush(0).map_err(failed)?;
+        self.queues.flush_all().map_err(failed)?;
         Ok(())
     }
 
@@ -263,12 +266,12 @@ impl Store {
     /// If one of them is confirmed or dispatched, because somebody may have read it.
     pub fn truncate_to(&self, to: PhysicalOffset) -> Result<(), ReplicateError> {
         let to = to.0;
-        // The locks keep dispatch, checkpoints and flushes from running in the meantime.
-        let dispatcher = lock(&self.dispatcher);
-        let mut checkpoint = lock(&self.checkpoint);
         if to >= self.log.appended() {
             return Ok(());
         }
+        // The locks keep dispatch, the end of a checkpoint and flushes from running in the meantime.
+        let dispatcher = lock(&self.dispatcher);
+        let mut checkpoint = lock(&self.checkpoint);
         assert!(
             self.watermark.is_on() && to >= self.watermark.confirmed() && to >= dispatcher.position,
             "truncation to {to}, but confirmed are {} and dispatched {}",

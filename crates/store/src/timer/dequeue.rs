@@ -8,6 +8,10 @@
 //! This needs little memory, however many messages the slot has: one position per piece, one piece,
 //! and the keys of at most [`KEYS_MAX`] messages to delete. If there are more keys, they are split
 //! into parts, and the chain is read once for each part.
+//!
+//! In a large slot, topics with few messages go first, so that a burst does not delay them. Each
+//! size class of topics costs one more reading. A later slot still waits, because the saved progress
+//! is one time, and the next master would repeat what was delivered ahead of it.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -50,6 +54,10 @@ pub(super) struct SlotWork {
     pieces: Vec<i64>,
     units: u64,
     deletes: u64,
+    /// Units by the hash of their topic.
+    sizes: HashMap<i32, u64>,
+    /// The size class of the topics that are delivered now.
+    class: u32,
     /// The part of the keys that is in `keys`, and the number of parts.
     part: u64,
     parts: u64,
@@ -120,6 +128,8 @@ impl SlotWork {
             pieces: Vec::new(),
             units: 0,
             deletes: 0,
+            sizes: HashMap::new(),
+            class: 0,
             part: 0,
             parts: 1,
             keys: Keys::default(),
@@ -159,6 +169,7 @@ impl SlotWork {
                 self.pieces.push(at);
             }
             self.units += 1;
+            *self.sizes.entry(unit.topic_hash).or_default() += 1;
             self.deletes += u64::from(unit.deletes());
             at = unit.before;
         }
@@ -166,8 +177,24 @@ impl SlotWork {
         Ok(())
     }
 
+    /// Returns the first size class from `from` on that has a topic.
+    fn class_from(&self, from: u32) -> Option<u32> {
+        self.sizes.values().copied().map(size_class).filter(|class| *class >= from).min()
+    }
+
+    /// Begins the next size class, or the next part.
+    fn end_class(&mut self) {
+        if let Some(next) = self.class_from(self.class + 1) {
+            (self.class, self.left) = (next, self.pieces.len());
+        } else {
+            self.part += 1;
+            self.begin_part();
+        }
+    }
+
     fn begin_part(&mut self) {
         self.keys.set.clear();
+        self.class = self.class_from(0).unwrap_or(0);
         self.left = self.pieces.len();
         self.phase = if self.part == self.parts {
             Phase::Done
@@ -202,6 +229,11 @@ impl SlotWork {
     fn is_mine(&self, key: Option<&str>) -> bool {
         self.parts == 1 || key.map_or(0, |key| self.keys.part(key, self.parts)) == self.part
     }
+}
+
+/// Topics of up to one piece have class 0. Each further class is 16 times as large.
+fn size_class(units: u64) -> u32 {
+    units.div_ceil(PIECE).next_power_of_two().ilog2().div_ceil(4)
 }
 
 impl Timer {
@@ -320,10 +352,18 @@ impl Timer {
         messages: &dyn Messages,
         now: Millis,
     ) -> DiskResult<()> {
-        if slot.piece.is_empty() && !slot.load(&mut work.log, &self.options)? {
-            slot.part += 1;
-            slot.begin_part();
-            return Ok(());
+        if slot.piece.is_empty() {
+            // An error may leave a part of the piece, so it is filtered in any case.
+            let loaded = slot.load(&mut work.log, &self.options);
+            let SlotWork { piece, sizes, class, .. } = slot;
+            // A unit that was damaged after it was counted goes with the first class.
+            let size =
+                |unit: &TimerUnit| sizes.get(&unit.topic_hash).or_else(|| sizes.values().min());
+            piece.retain(|unit| size(unit).is_some_and(|size| size_class(*size) == *class));
+            if !loaded? {
+                slot.end_class();
+                return Ok(());
+            }
         }
         for _ in 0..DELIVERIES {
             let Some(unit) = slot.piece.last().copied() else { return Ok(()) };

@@ -1,6 +1,6 @@
 //! Counts waiting messages by topic (`config/timermetrics`), and how fast they come and go.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use skua_protocol::body::{DataVersion, TimerMetric, TimerMetrics};
 use skua_protocol::{Millis, json};
@@ -10,12 +10,17 @@ use crate::disk::DiskResult;
 
 /// Name of the file under `config/`.
 const FILE: &str = "timermetrics";
+/// With up to this many topics, each flush saves the changed counts.
+const FEW_TOPICS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Metrics {
     topics: HashMap<String, TimerMetric>,
     version: DataVersion,
-    is_changed: bool,
+    /// The number of changes that the file does not have.
+    unsaved: usize,
+    /// Topics whose counts the broker has not taken yet.
+    changed: HashSet<String>,
     pub enqueued: Rate,
     pub dequeued: Rate,
 }
@@ -33,7 +38,7 @@ impl Metrics {
         };
         let mut metrics = Self::default();
         metrics.replace(stored);
-        metrics.is_changed = false;
+        metrics.unsaved = 0;
         Ok(metrics)
     }
 
@@ -41,7 +46,7 @@ impl Metrics {
     pub fn replace(&mut self, told: TimerMetrics) {
         self.version = told.data_version;
         self.topics = told.timing_count.into_iter().collect();
-        self.is_changed = true;
+        self.unsaved = usize::MAX;
     }
 
     pub fn add(&mut self, topic: &str, change: i64, now: Millis) {
@@ -52,14 +57,41 @@ impl Metrics {
             Some(metric) => metric,
             None => self.topics.entry(topic.to_owned()).or_default(),
         };
-        metric.count += change;
+        metric.count = metric.count.saturating_add(change);
         metric.time_stamp = now.0;
         self.version.bump(now);
-        self.is_changed = true;
+        self.note_changed(topic);
+    }
+
+    pub fn set(&mut self, topic: &str, count: i64, now: Millis) {
+        if count == 0 {
+            self.forget(topic);
+        } else {
+            self.add(topic, count.saturating_sub(self.count(topic)), now);
+        }
     }
 
     pub fn forget(&mut self, topic: &str) {
-        self.is_changed |= self.topics.remove(topic).is_some();
+        if self.topics.remove(topic).is_some() {
+            self.note_changed(topic);
+        }
+    }
+
+    fn count(&self, topic: &str) -> i64 {
+        self.topics.get(topic).map_or(0, |metric| metric.count)
+    }
+
+    fn note_changed(&mut self, topic: &str) {
+        self.unsaved = self.unsaved.saturating_add(1);
+        if !self.changed.contains(topic) {
+            self.changed.insert(topic.to_owned());
+        }
+    }
+
+    /// Returns the counts that have changed since the last call.
+    pub fn take_changed(&mut self) -> Vec<(String, i64)> {
+        let changed = std::mem::take(&mut self.changed).into_iter();
+        changed.map(|topic| (self.count(&topic), topic)).map(|(count, it)| (it, count)).collect()
     }
 
     pub fn table(&self) -> TimerMetrics {
@@ -69,14 +101,23 @@ impl Metrics {
         }
     }
 
-    /// Returns the content for the file if it changed since the last call.
-    pub fn take_changed(&mut self) -> Option<Vec<u8>> {
-        std::mem::take(&mut self.is_changed).then(|| json::to_vec(&self.table()))
+    /// Makes the next flush save all changes.
+    pub fn save_soon(&mut self) {
+        self.unsaved = self.unsaved.saturating_mul(usize::MAX);
+    }
+
+    /// Returns the table if the file must be written. A large table waits for about as many changes
+    /// as it has topics. A start after a crash takes the counts from the broker's log.
+    pub fn take_unsaved(&mut self) -> Option<TimerMetrics> {
+        (self.unsaved > self.topics.len().saturating_sub(FEW_TOPICS)).then(|| {
+            self.unsaved = 0;
+            self.table()
+        })
     }
 }
 
-pub(super) fn save(files: &ConfigFiles, content: &[u8]) -> DiskResult<()> {
-    files.write(FILE, content)
+pub(super) fn save(files: &ConfigFiles, table: &TimerMetrics) -> DiskResult<()> {
+    files.write(FILE, &json::to_vec(table))
 }
 
 /// Number of events in the last full second.

@@ -220,7 +220,8 @@ impl Timer {
     pub(crate) fn step(&self, messages: &dyn Messages, now: Millis) -> DiskResult<Step> {
         let mut work = lock(&self.work);
         let work = &mut *work;
-        if work.is_damaged {
+        // An intact slot is finished first, because the rebuild would repeat its deliveries.
+        if work.is_damaged && work.slot.is_none() {
             self.rebuild(work, messages, now)?;
         }
         // Later times are from before the clock was set back.
@@ -228,7 +229,9 @@ impl Timer {
         work.retry_at = work.retry_at.filter(|at| *at <= now.plus(RETRY_AFTER_MS));
         let is_much = work.unflushed_units >= UNFLUSHED_UNITS_MAX
             || lock(&self.shared).wheel.changed() >= CHANGED_SLOTS_MAX;
-        if is_much || work.flush_at.is_some_and(|at| at <= now) {
+        // A flush takes several syncs, so it waits a while for the deliveries that are due.
+        let delay = if self.has_due_slot(work, now) { self.options.flush_interval_ms } else { 0 };
+        if is_much || work.flush_at.is_some_and(|at| at.plus(delay) <= now) {
             self.flush(work, messages, now)?;
         }
         if let Some(at) = work.retry_at.filter(|at| *at > now) {
@@ -240,7 +243,7 @@ impl Timer {
         let delivered = self.deliver(work, messages, now)?;
         let enqueued = is_open && !work.is_damaged && self.enqueue(work, messages, now)?;
         work.log.write()?;
-        if work.is_damaged {
+        if work.is_damaged && work.slot.is_none() {
             // The pause keeps a disk that loses every write from causing a busy loop.
             return Ok(Step::Refused(now.plus(self.retry_after())));
         }
@@ -259,6 +262,16 @@ impl Timer {
             shared.wheel.next_unread(shared.read).filter(|_| shared.delivers && !shared.is_paused);
         let due = next.map(|tick| self.options.due(tick));
         Ok(Step::Idle(due.into_iter().chain(work.flush_at).min()))
+    }
+
+    /// Returns true if a slot is due, and nothing has refused its messages.
+    fn has_due_slot(&self, work: &Work, now: Millis) -> bool {
+        let shared = lock(&self.shared);
+        let is_over = |tick| tick < self.options.tick(now.0);
+        work.retry_at.is_none()
+            && shared.delivers
+            && !shared.is_paused
+            && (work.slot.is_some() || shared.wheel.next_unread(shared.read).is_some_and(is_over))
     }
 
     /// Returns true if messages wait to be moved to the wheel.
@@ -302,7 +315,7 @@ impl Timer {
                 shared.wheel.saved(changed);
             }
             let is_changed = checkpoint != shared.saved || changed.is_some();
-            (is_changed, shared.metrics.take_changed())
+            (is_changed, shared.metrics.take_unsaved())
         };
         if is_changed {
             checkpoint.version.bump(now);
@@ -312,8 +325,8 @@ impl Timer {
             checkpoint.write(&*work.checkpoint_file)?;
             lock(&self.shared).saved = checkpoint;
         }
-        if let Some(content) = metrics {
-            metrics::save(&self.config_files, &content)?;
+        if let Some(table) = metrics {
+            metrics::save(&self.config_files, &table)?;
         }
         work.log.delete_expired(messages.min_physical_offset())?;
         (work.unflushed_units, work.flush_at) = (0, None);
@@ -363,7 +376,9 @@ impl Timer {
 
     /// Flushes when the store closes.
     pub(crate) fn close(&self, messages: &dyn Messages, now: Millis) -> DiskResult<()> {
-        self.flush(&mut lock(&self.work), messages, now)
+        let mut work = lock(&self.work);
+        lock(&self.shared).metrics.save_soon();
+        self.flush(&mut work, messages, now)
     }
 
     /// Returns the state for slaves.
@@ -423,6 +438,15 @@ impl Timer {
 
     pub(crate) fn metrics(&self) -> skua_protocol::body::TimerMetrics {
         lock(&self.shared).metrics.table()
+    }
+
+    pub(crate) fn take_changed_counts(&self) -> Vec<(String, i64)> {
+        lock(&self.shared).metrics.take_changed()
+    }
+
+    pub(crate) fn follow_counts(&self, counts: &[(String, i64)], now: Millis) {
+        let mut shared = lock(&self.shared);
+        counts.iter().for_each(|(topic, count)| shared.metrics.set(topic, *count, now));
     }
 
     pub(crate) fn forget_metrics(&self, topic: &str) {

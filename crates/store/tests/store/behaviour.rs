@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crate::common::{NOW, dispatch_all, entries, message, messages, open, small_options};
+use skua_protocol::properties::Properties;
 use skua_protocol::record::{NewRecord, Peek, Record, next};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::Worker;
@@ -532,21 +533,24 @@ fn a_record_is_read_where_it_was_written_and_nothing_else_is_taken_for_one() {
     }
 }
 
-/// Dense records are read in blocks, scattered ones one by one. Both give the same result.
+/// Dense records are read in runs, scattered ones one by one. Both give the same result.
 #[test]
 fn of_many_records_those_come_that_are_wanted() {
     let disk = SimDisk::new(1);
     let mut options = small_options();
     options.commit_log_file_size = FileSize::Exactly(1 << 20);
     let store = Store::open(options.clone(), Arc::new(disk.clone()), NOW).expect("opens");
-    let filler = vec![b'x'; 6000];
-    for number in 0..300_u32 {
-        let body = format!("{number:03}");
-        store.append(&message("Dense", 0, body.as_bytes()), NOW).expect("stored");
-    }
-    for number in 0..100_u32 {
-        let body = format!("{number:03}");
-        store.append(&message("Scattered", 0, body.as_bytes()), NOW).expect("stored");
+    let filler = vec![b'x'; 18_000];
+    let append = |topic, number: u32| {
+        let (body, properties) = (format!("{number:03}"), format!("n\x01{number}\x02"));
+        let record = message(topic, 0, body.as_bytes());
+        store
+            .append(&NewRecord { properties: properties.as_bytes(), ..record }, NOW)
+            .expect("stored");
+    };
+    (0..300).for_each(|number| append("Dense", number));
+    for number in 0..100 {
+        append("Scattered", number);
         store.append(&message("Between", 0, &filler), NOW).expect("stored");
     }
     dispatch_all(&store);
@@ -557,10 +561,7 @@ fn of_many_records_those_come_that_are_wanted() {
     for (topic, count) in [("Dense", 300), ("Scattered", 100)] {
         let (mut seen, mut from) = (Vec::new(), 0);
         while from < count {
-            let mut wanted = |record: &Record<'_>| {
-                let last = record.body()[2];
-                last == b'7'
-            };
+            let mut wanted = |it: Properties<'_>| it.get("n").is_some_and(|n| n.ends_with('7'));
             let more = MoreFilters { bits: None, record: Some(&mut wanted) };
             let limits = ReadLimits { max_messages: 32 };
             let read = store.read_filtered(topic, QUEUE, from, limits, &mut |_| true, more);

@@ -245,10 +245,10 @@ fn options(seed: u64) -> StoreOptions {
     };
     let batch_topics = vec![BATCH_TOPIC.to_owned()];
     let consume_queue_ext = seed % 2 == 1;
-    // When the store closes, it syncs either the queues' file system or their files.
+    // A checkpoint syncs either the queues' file system or their files.
     let sync_at_once_from =
         if seed.is_multiple_of(3) { usize::MAX } else { 1 + (seed % 5) as usize };
-    let small = if has_windows(seed) {
+    let mut small = if has_windows(seed) {
         StoreOptions {
             commit_log_file_size: FileSize::Exactly(300_000),
             hot_windows: 1,
@@ -257,6 +257,8 @@ fn options(seed: u64) -> StoreOptions {
     } else {
         small_options()
     };
+    // With more queues than this, recovery leaves some to their first use.
+    small.flush.few_queues = [0, 2, 6, 256, 256][(seed / 2 % 5) as usize];
     StoreOptions {
         retention,
         batch_topics,
@@ -355,6 +357,10 @@ fn run(seed: u64) -> u64 {
             disk.reboot(crash.unwrap_or(Crash::Process));
         }
         let store = open(&disk, seed, model.now);
+        if random.one_in(4) {
+            // A checkpoint may come before the first use of the queues.
+            store.checkpoint_due(Millis(model.now + 60_000));
+        }
         dispatch_all(&store);
         model.check(&store, crash);
         deleted = store.min_physical_offset().0;

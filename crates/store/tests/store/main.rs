@@ -16,5 +16,6 @@ mod multi_dispatch;
 mod replica;
 mod retention;
 mod roll;
+mod scale;
 mod timers;
 mod watermark;

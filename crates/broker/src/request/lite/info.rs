@@ -65,9 +65,7 @@ fn groups_of_parents(broker: &Broker) -> BTreeMap<String, std::collections::BTre
 
 pub fn broker_info(call: &Call<'_>, _: Command) -> Answer {
     let broker = call.broker;
-    let queues = broker.store.queue_list()?;
-    let mut topics: Vec<&String> = queues.iter().map(|queue| &queue.topic).collect();
-    topics.dedup();
+    let topics = broker.store.topics("")?;
     let parents = broker.tables.topics.snapshot().topic_config_table.into_keys();
     let parents = parents.filter_map(|name| broker.tables.topics.get(&name));
     let parents = parents.filter(|topic| lite::is_parent(topic));
@@ -75,7 +73,7 @@ pub fn broker_info(call: &Call<'_>, _: Command) -> Answer {
         broker.lite.read(|clients| (clients.subscriptions(), clients.clients_with_events()));
     let body = BrokerLiteInfo {
         cq_table_size: number(topics.len()),
-        current_lmq_num: number(queues.iter().filter(|queue| is_lmq(&queue.topic)).count()),
+        current_lmq_num: number(topics.iter().filter(|topic| is_lmq(topic)).count()),
         event_map_size: number(events),
         group_meta: groups_of_parents(broker),
         lite_subscription_count: number(subscriptions),
@@ -95,12 +93,12 @@ pub fn parent_info(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let GetParentTopicInfo { topic } = request.header()?;
     let found = parent(broker, &topic)?;
-    let queues = broker.store.queue_list()?;
-    let lites = queues.iter().filter(|queue| lite::parent_of(&queue.topic) == Some(&topic));
+    let queues = broker.store.topics(names::LMQ_PREFIX)?;
+    let lites = queues.iter().filter(|queue| lite::parent_of(queue) == Some(&topic));
     let body = ParentTopicInfo {
         groups: groups_of_parents(broker).remove(&*topic),
         lite_topic_count: number(lites.count()),
-        lmq_num: number(queues.iter().filter(|queue| is_lmq(&queue.topic)).count()),
+        lmq_num: number(queues.len()),
         topic: topic.to_string(),
         ttl: lite::expiration(&found),
     };

@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
 use skua_protocol::memory::ANSWER_LEN_ENOUGH;
 use skua_protocol::names::RETRY_PREFIX;
-use skua_protocol::properties::{self, PropertiesEditor};
+use skua_protocol::properties::{self, Properties, PropertiesEditor};
 use skua_protocol::record::{NewRecord, Record, stamp};
 use skua_protocol::request::PopMessageResponse;
 use skua_protocol::{
@@ -236,8 +236,7 @@ fn from_queue(
     let read_at = |offset| {
         let filter = &pop.filter;
         let keep = &mut |entry: &Entry| filter.takes(entry.tags_code);
-        let mut record = |record: &Record<'_>| {
-            let properties = record.properties();
+        let mut record = |properties: Properties<'_>| {
             (!is_retry || is_retried_for(group, properties))
                 && !(is_shared && is_retried_for_other(group, name, properties))
                 && filter.takes_record(properties)

@@ -27,6 +27,7 @@ impl SimFile {
         run: impl FnOnce(&mut State) -> io::Result<T>,
     ) -> DiskResult<T> {
         let mut state = lock(&self.disk.state);
+        state.work.calls += 1;
         let result = state.alive(self.boot).and_then(|()| run(&mut state));
         result.map_err(|e| DiskError::new(call, &self.path, e))
     }
@@ -84,10 +85,11 @@ impl DiskFile for SimFile {
             // Comparing whole blocks is many times as fast.
             let zeros = rest.chunks(512).take_while(|block| *block == [0; 512]).count() * 512;
             let first = (zeros..rest.len()).find(|&at| rest[at] != 0);
-            Ok(first
-                .map(|first| from + first as u64..from + rest.len() as u64)
-                .into_iter()
-                .collect())
+            let data = first.map(|first| {
+                let zeros = rest.rchunks(512).take_while(|block| *block == [0; 512]).count() * 512;
+                from + first as u64..from + (rest.len() - zeros) as u64
+            });
+            Ok(data.into_iter().collect())
         })
     }
 

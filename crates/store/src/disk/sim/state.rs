@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use skua_protocol::Millis;
 
-use super::{Crash, Faults, Stall};
+use super::{Crash, DiskWork, Faults, Stall};
 
 /// A disk writes a sector as a whole or not at all.
 const SECTOR: u64 = 512;
@@ -34,6 +34,7 @@ pub(super) struct State {
     pub locks: HashSet<PathBuf>,
     /// No data counts as cached for reads that must not wait.
     pub cold: bool,
+    pub work: DiskWork,
 }
 
 #[derive(Clone, Debug)]
@@ -141,6 +142,7 @@ impl State {
             now: Millis(0),
             locks: HashSet::new(),
             cold: false,
+            work: DiskWork::default(),
         }
     }
 
@@ -196,6 +198,7 @@ impl State {
 
     /// Writes bytes to the page cache. In a crash, only the first ones.
     pub(super) fn store(&mut self, inode: usize, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.work.written_bytes += bytes.len() as u64;
         if self.crashes_now() {
             let kept = self.below(bytes.len() as u64 + 1) as usize;
             self.inodes[inode].write(&bytes[..kept], offset);

@@ -157,7 +157,7 @@ impl Store {
                 messages: 1,
             };
             let takes = (keep.entry)(&entry)
-                && keep.more.record.as_mut().is_none_or(|takes| takes(&record));
+                && keep.more.record.as_mut().is_none_or(|takes| takes(record.properties()));
             if takes {
                 body.extend_from_slice(&bytes);
                 read.count += 1;

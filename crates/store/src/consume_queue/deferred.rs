@@ -1,0 +1,89 @@
+//! Entries that recovery has found for queues which it does not load.
+//!
+//! Loading a queue takes a dozen system calls, and a start after a crash may find records of
+//! 200,000 queues. So recovery loads only the first queues, which show whether many queue files are
+//! lost. The entries of the other queues wait in memory until the queue is used, or until the next
+//! checkpoint needs them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use skua_protocol::sync::lock;
+
+use super::queue::Deferred;
+use super::{Queue, Queues, Slot};
+use crate::disk::DiskResult;
+
+/// The most entries that wait, about 100 MB. Recovery loads the queues of further entries.
+const ENTRIES_MAX: usize = 4 << 20;
+
+/// The queues whose entries wait.
+#[derive(Debug, Default)]
+pub(super) struct Deferral {
+    /// The number of queues that recovery still loads at once.
+    loads: usize,
+    /// The number of further entries that may wait.
+    room: usize,
+    /// Some of these may be loaded by now.
+    pub queues: Vec<Arc<Queue>>,
+}
+
+impl Queues {
+    /// Makes recovery load only `loads` queues, or all queues with `None`.
+    pub(crate) fn defer_after(&self, loads: Option<usize>) {
+        let mut deferral = lock(&self.deferral);
+        deferral.loads = loads.unwrap_or(0);
+        deferral.room = if loads.is_some() && !self.extends { ENTRIES_MAX } else { 0 };
+    }
+
+    /// Keeps new entries of a queue for its load, and returns true. Otherwise loads the queue.
+    pub(crate) fn defer_or_load(
+        &self,
+        queue: &Arc<Queue>,
+        first: u64,
+        slots: &[Slot],
+    ) -> DiskResult<bool> {
+        if queue.is_loaded() {
+            return Ok(false);
+        }
+        if self.recovering.load(Ordering::Relaxed) && self.defer(queue, first, slots) {
+            return Ok(true);
+        }
+        self.load(queue).map(|()| false)
+    }
+
+    fn defer(&self, queue: &Arc<Queue>, first: u64, slots: &[Slot]) -> bool {
+        let mut deferred = queue.loading();
+        let mut deferral = lock(&self.deferral);
+        if deferral.loads > 0 {
+            deferral.loads -= 1;
+            return false;
+        }
+        let follows = deferred.as_ref().is_none_or(|it| it.first + it.slots.len() as u64 == first);
+        if !follows || queue.is_batch() || slots.len() > deferral.room {
+            return false;
+        }
+        deferral.room -= slots.len();
+        let deferred = deferred.get_or_insert_with(|| {
+            deferral.queues.push(Arc::clone(queue));
+            self.names.insert(&queue.topic);
+            let from = self.trusted.load(Ordering::SeqCst);
+            Box::new(Deferred { from, first, slots: Vec::new() })
+        });
+        deferred.slots.extend_from_slice(slots);
+        queue.state().physical_end = slots.last().map_or(0, Slot::end);
+        true
+    }
+
+    /// Loads all queues whose entries wait. A checkpoint must do this first.
+    pub(crate) fn load_deferred(&self) -> DiskResult<()> {
+        loop {
+            // The queue stays in the list meanwhile, so that a second caller waits for it, too.
+            let Some(queue) = lock(&self.deferral).queues.last().cloned() else { return Ok(()) };
+            if !queue.is_deleted() {
+                self.load(&queue).or_else(|cause| queue.is_deleted().then_some(()).ok_or(cause))?;
+            }
+            lock(&self.deferral).queues.pop_if(|last| Arc::ptr_eq(last, &queue));
+        }
+    }
+}
