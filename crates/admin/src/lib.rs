@@ -21,6 +21,7 @@ pub mod produce;
 pub mod raft;
 mod static_topic;
 mod stored;
+mod sums;
 pub mod switch;
 mod terminal;
 pub mod text;

@@ -551,6 +551,10 @@ requests! {
     Vouch = 770005, "SKUA_VOUCH", Broker, Reads, Known;
     /// Skua only: the audit log. It shows users and rules, so it needs the right to read them.
     GetChanges = 770006, "SKUA_GET_CHANGES", Broker, Reads, Users(&[Get]);
+    /// Skua only: a page of groups with their lags and clients.
+    GetGroupSums = 770007, "SKUA_GET_GROUP_SUMS", Broker, Reads, Cluster(&[Get]);
+    /// Skua only: a page of topics with their numbers of messages.
+    GetTopicSums = 770008, "SKUA_GET_TOPIC_SUMS", Broker, Reads, Cluster(&[Get]);
     /// Skua only: bytes of the commit log, for a damaged copy. They hold all topics, so the sender
     /// needs the right with which it could give itself all other rights.
     ReadLog = 770010, "SKUA_READ_LOG", Broker, Reads, Users(&[Update]), FromBrokers;

@@ -118,12 +118,13 @@ pub fn split_addresses(list: &str) -> Vec<String> {
 impl Cluster {
     /// `name_servers` may be empty if only brokers are called, by address.
     pub fn new(name_servers: Vec<String>, timeout: Duration) -> Self {
-        let client = Client::new(OPTIONS.get().cloned().unwrap_or_default());
-        Self { client, name_servers, timeout, rehearsal: None }
+        Self::with(OPTIONS.get().cloned().unwrap_or_default(), name_servers, timeout)
     }
 
     /// A cluster that is called with these options in place of those of [`connect_with`].
-    pub fn with(options: ClientOptions, name_servers: Vec<String>, timeout: Duration) -> Self {
+    pub fn with(mut options: ClientOptions, name_servers: Vec<String>, timeout: Duration) -> Self {
+        // A whole table of topics or groups can be longer than the frames that servers accept.
+        options.limits.frame_len_max = json::TEXT_LEN_MAX;
         Self { client: Client::new(options), name_servers, timeout, rehearsal: None }
     }
 

@@ -1,5 +1,5 @@
-//! Counts the messages of all topics and groups. It uses only RocketMQ's own requests, so it works
-//! with Java's brokers too.
+//! Counts the messages of all topics and groups. If a broker does not tell its [`sums`] in pages,
+//! each topic and group needs its own requests.
 
 pub mod subscriptions;
 
@@ -12,8 +12,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{
-    BrokerConsumeStats, Connection, ConsumeStats, ConsumerConnection, SubscriptionGroupConfig,
-    SubscriptionGroupTable, TopicConfig, TopicConfigSerializeWrapper, TopicStats,
+    BrokerConsumeStats, Connection, ConsumerConnection, GroupSums, SubscriptionGroupConfig,
+    SubscriptionGroupTable, TopicConfig, TopicConfigSerializeWrapper, TopicProgress, TopicStats,
+    TopicSums,
 };
 use skua_protocol::names::{self, SYSTEM_GROUPS, SystemTopics};
 use skua_protocol::request::{
@@ -25,8 +26,7 @@ use super::history::{HOUR_MS, History, Rate, add};
 use super::{is_denied, leading};
 use crate::client::{self, Cluster, several};
 use crate::failure::Failure;
-use crate::offsets::{self, between};
-use crate::time;
+use crate::{offsets, sums, time};
 
 /// The growth of a lag is an average over this time.
 const GROWTH_MS: i64 = 300_000;
@@ -138,17 +138,20 @@ fn key(name: impl Hash) -> u64 {
 }
 
 pub fn kind(config: &TopicConfig) -> &str {
-    let usual = if config.order { "FIFO" } else { "NORMAL" };
-    config.attributes.get("message.type").map_or(usual, String::as_str)
+    kind_of(config.attributes.get("message.type"), config.order)
 }
 
-/// The answers of one broker. `None` stands for a refusal.
+fn kind_of(message_type: Option<&String>, is_ordered: bool) -> &str {
+    message_type.map_or(if is_ordered { "FIFO" } else { "NORMAL" }, String::as_str)
+}
+
+/// The answers of one broker.
 struct Part {
     addr: String,
-    topics: Vec<(TopicConfig, Option<TopicStats>, i64)>,
-    groups: Vec<(SubscriptionGroupConfig, Option<Vec<ConsumeStats>>, Option<ConsumerConnection>)>,
-    /// When the groups had these offsets.
-    time: i64,
+    /// Each with the time of its offsets; `None` if they were refused.
+    topics: Vec<(TopicSums, Option<i64>)>,
+    /// Each with the time of its offsets, too.
+    groups: Vec<(GroupSums, Option<i64>)>,
 }
 
 #[derive(Default)]
@@ -189,6 +192,23 @@ impl Asking<'_> {
     }
 
     async fn part(&self) -> Option<Part> {
+        fn dated<T>(rows: Vec<T>, time: i64) -> Vec<(T, Option<i64>)> {
+            rows.into_iter().map(|row| (row, Some(time))).collect()
+        }
+        let (cluster, addr, time) = (self.cluster, self.addr, time::now().0);
+        let key = key((addr, "pages"));
+        if !self.denied.borrow().contains_key(&key) {
+            if let Some(groups) = sums::group_pages(cluster, addr).await.ok()? {
+                let (groups, time) = (dated(groups, time), time::now().0);
+                let topics = dated(sums::topic_pages(cluster, addr).await.ok()??, time);
+                return Some(Part { addr: addr.to_owned(), topics, groups });
+            }
+            self.denied.borrow_mut().insert(key, time);
+        }
+        self.part_by_names().await
+    }
+
+    async fn part_by_names(&self) -> Option<Part> {
         let topics: TopicConfigSerializeWrapper =
             self.ask("", GetAllTopicConfig::default()).await?;
         let groups: SubscriptionGroupTable =
@@ -210,18 +230,23 @@ impl Asking<'_> {
                     stats = self.ask(&name, header).await.map(|stats| vec![stats]);
                 }
                 let header = GetConsumerConnectionList { consumer_group: group() };
-                (config, stats, self.ask(&name, header).await)
+                let clients: Option<ConsumerConnection> = self.ask(&name, header).await;
+                let mut sums = sums::of_group(&name, stats.iter().flatten());
+                sums.clients = clients.map(|clients| clients.connection_set);
+                sums.set_config(&config);
+                (sums, stats.map(|_| time))
             }
         }))
         .await;
         let topics =
             several(topics.topic_config_table.into_iter().map(|(name, config)| async move {
-                let stats =
+                let stats: Option<TopicStats> =
                     self.ask(&name, GetTopicStatsInfo { topic: name.as_str().into() }).await;
-                (config, stats, time::now().0)
+                let time = stats.as_ref().map(|_| time::now().0);
+                (sums::of_topic(&config, &stats.unwrap_or_default()), time)
             }))
             .await;
-        (!self.silent.get()).then_some(Part { addr: self.addr.to_owned(), topics, groups, time })
+        (!self.silent.get()).then_some(Part { addr: self.addr.to_owned(), topics, groups })
     }
 }
 
@@ -263,47 +288,37 @@ impl Metrics {
         system: &SystemTopics,
         mut rate: impl FnMut(&str, &str, i64, i64) -> Option<f64>,
     ) {
-        for (config, stats, time) in part.topics {
-            let name = &config.topic_name;
+        for (sums, time) in part.topics {
+            let name = &sums.topic;
             let topic = self.topics.entry(name.clone()).or_default();
-            kind(&config).clone_into(&mut topic.kind);
+            kind_of(sums.message_type.as_ref(), sums.order).clone_into(&mut topic.kind);
             topic.system |= system.contains(name) || names::is_of_group(name);
-            topic.queues += config.read_queue_nums.get();
-            let Some(stats) = stats else { continue };
-            let mut end = 0_i64;
-            for queue in stats.offset_table.values() {
-                end = end.saturating_add(queue.max_offset);
-                add(&mut topic.kept, Some(between(queue.min_offset, queue.max_offset) as f64));
-                topic.last = topic.last.max(queue.last_update_timestamp);
-            }
-            add(&mut topic.sent, rate(name, "", end, time));
+            topic.queues += sums.read_queues;
+            let Some(time) = time else { continue };
+            add(&mut topic.kept, Some(sums.kept as f64));
+            topic.last = topic.last.max(sums.last);
+            add(&mut topic.sent, rate(name, "", sums.end, time));
             add(&mut topic.consumed, topic.sent.map(|_| 0.0));
         }
-        for (config, stats, clients) in part.groups {
-            let name = config.group_name.clone();
+        for (sums, time) in part.groups {
+            let name = &sums.group;
             let group = self.groups.entry(name.clone()).or_default();
-            group.system = SYSTEM_GROUPS.contains(&&*name) || names::is_system_group(&name);
-            group.config = config;
-            if let Some(clients) = clients {
-                if clients.connection_set.len() > group.connected.len() {
+            group.system = SYSTEM_GROUPS.contains(&&**name) || names::is_system_group(name);
+            group.config = sums.config();
+            if let Some(clients) = sums.clients {
+                if clients.len() > group.connected.len() {
                     group.broker.clone_from(&part.addr);
                 }
-                let clients = clients.connection_set.into_iter();
+                let clients = clients.into_iter();
                 group.connected.extend(clients.map(|client| (client.client_id.clone(), client)));
                 group.clients = Some(group.connected.len());
             }
-            let Some(stats) = stats else { continue };
+            let Some(time) = time else { continue };
             add(&mut group.lag, Some(0.0));
-            let mut sums = BTreeMap::<&str, (i64, i64)>::new();
-            for (queue, at) in stats.iter().flat_map(|stats| &stats.offset_table) {
-                let (lag, done) = sums.entry(&queue.topic).or_default();
-                *lag = lag.saturating_add(offsets::lag(at));
-                *done = done.saturating_add(at.consumer_offset);
-            }
             // If nobody reads, only a reset moves offsets.
-            let idle = group.clients == Some(0) && stats.iter().all(|of| of.consume_tps == 0.0);
-            for (topic, (lag, done)) in sums {
-                let rate = if idle { Some(0.0) } else { rate(topic, &name, done, part.time) };
+            let idle = group.clients == Some(0) && sums.per_second == 0.0;
+            for &TopicProgress { ref topic, lag, committed } in &sums.topics {
+                let rate = if idle { Some(0.0) } else { rate(topic, name, committed, time) };
                 let own = group.topics.entry(topic.to_owned()).or_default();
                 own.0 = own.0.saturating_add(lag);
                 add(&mut own.1, rate);

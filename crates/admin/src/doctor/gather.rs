@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use skua_protocol::body::{
-    AclInfo, BrokerConsumeStats, BrokerReplicasInfo, ClusterInfo, PolicyEntryInfo,
-    TopicConfigSerializeWrapper, TopicList, UserInfo,
+    AclInfo, BrokerReplicasInfo, ClusterInfo, PolicyEntryInfo, TopicConfigSerializeWrapper,
+    TopicList, UserInfo,
 };
 use skua_protocol::names::{
     DLQ_PREFIX, RETRY_PREFIX, SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER,
@@ -15,8 +15,7 @@ use skua_protocol::names::{
 use skua_protocol::request::{
     AuthListAcl, AuthListUser, ControllerGetMetadataInfo, ControllerGetMetadataInfoResponse,
     ControllerGetSyncStateData, GetAllTopicListFromNameServer, GetBrokerClusterInfo,
-    GetBrokerConsumeStats, GetBrokerHaStatus, GetControllerConfig, GetSystemTopicListFromBroker,
-    RaftControl,
+    GetBrokerHaStatus, GetControllerConfig, GetSystemTopicListFromBroker, RaftControl,
 };
 use skua_protocol::{Command, json};
 use skua_remoting::{Client, ClientOptions};
@@ -28,7 +27,7 @@ use super::facts::{
 };
 use crate::client::{self, Cluster};
 use crate::failure::{Failure, Role};
-use crate::offsets;
+use crate::sums;
 use crate::time;
 
 /// Pause between two measurements of the end of a log.
@@ -193,7 +192,7 @@ async fn broker(cluster: &Cluster, key: &BrokerKey, addr: &str) -> Result<Answer
     let table = cluster.topics(addr).await.unwrap_or_default();
     answer.topics = topics(cluster, key, addr, &table).await.unwrap_or_default();
     if key.id == 0 {
-        answer.groups = groups(cluster, addr, &table).await.unwrap_or_default();
+        answer.groups = groups(cluster, addr).await.unwrap_or_default();
     }
     // RocketMQ's brokers do not tell this setting. Without access control they refuse the request.
     if answer.setting("authenticationEnabled") != Some("false") {
@@ -268,29 +267,20 @@ fn rule(subject: &str, mut entry: PolicyEntryInfo) -> String {
 }
 
 /// The groups that have consumed from this broker. Consumers are counted only for groups with lag.
-async fn groups(
-    cluster: &Cluster,
-    addr: &str,
-    topics: &TopicConfigSerializeWrapper,
-) -> Result<Vec<Group>, Failure> {
-    let request = Command::request(&GetBrokerConsumeStats { is_order: false });
-    let answer = cluster.call_within(addr, request, TABLE_TIME).await?;
-    let stats: BrokerConsumeStats = answer.accepted(Role::Broker)?.json()?;
-    let mut lags: BTreeMap<String, i64> = BTreeMap::new();
-    for (group, mut tables) in stats.consume_stats_list.into_iter().flatten() {
-        if !offsets::has_read_queues(&tables, topics) {
-            let own = cluster.progress(&[addr.to_owned()], &group, None).await;
-            tables = own.map_or(tables, |own| vec![own]);
-        }
-        let queues = tables.iter().flat_map(|table| table.offset_table.values());
-        *lags.entry(group).or_default() += queues.map(offsets::lag).sum::<i64>();
-    }
-    let mut groups: Vec<Group> =
-        lags.into_iter().map(|(name, lag)| Group { name, lag, consumers: None }).collect();
-    groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
-    for group in groups.iter_mut().take(GROUPS_MAX).take_while(|group| group.lag > 0) {
-        let clients = cluster.consumers(addr, &group.name).await;
-        group.consumers = clients.ok().map(|clients| clients.connection_set.len());
+async fn groups(cluster: &Cluster, addr: &str) -> Result<Vec<Group>, Failure> {
+    let mut all = sums::groups(cluster, addr, TABLE_TIME).await?;
+    all.sort_by_cached_key(|sums| std::cmp::Reverse(sums.lag()));
+    let mut groups = Vec::new();
+    for sums in all {
+        let lag = sums.lag();
+        let consumers = match sums.clients {
+            _ if lag == 0 || groups.len() >= GROUPS_MAX => None,
+            Some(clients) => Some(clients.len()),
+            None => {
+                cluster.consumers(addr, &sums.group).await.ok().map(|it| it.connection_set.len())
+            }
+        };
+        groups.push(Group { name: sums.group, lag, consumers });
     }
     Ok(groups)
 }

@@ -56,9 +56,11 @@ async fn consumers(tool: &Tool, brokers: &[BrokerData], group: &str) -> Option<C
 async fn list(tool: &Tool, brokers: &[BrokerData], filter: &Filter) {
     let (groups, brokers) = tool.groups(brokers, filter).await;
     let all = several(groups.iter().map(|of| consumers(tool, &brokers, &of.group))).await;
-    let counts = all.into_iter().map(|all| all.map_or(0, |all| all.connection_set.len()));
     let (mut values, mut rows) = (Vec::new(), Vec::new());
-    for (of, count) in groups.iter().zip(counts) {
+    for (of, asked) in groups.iter().zip(all) {
+        let asked = asked.iter().flat_map(|all| &all.connection_set);
+        let count =
+            of.clients.len() + asked.filter(|it| !of.clients.contains(&it.client_id)).count();
         let mut value = json!(of);
         value["consumerCount"] = count.into();
         values.push(value);

@@ -8,19 +8,17 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{
-    BrokerConsumeStats, BrokerData, ConsumeStats, RouteData, SubscriptionGroupConfig,
-    SubscriptionGroupTable, TopicConfig, TopicConfigSerializeWrapper, TopicStats,
+    BrokerData, ConsumeStats, GroupSums, RouteData, SubscriptionGroupConfig,
+    SubscriptionGroupTable, TopicConfig, TopicSums,
 };
 use skua_protocol::names::{SystemTopics, check_topic, is_of_group, is_system_group};
-use skua_protocol::request::{
-    GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetBrokerConsumeStats, Request,
-};
+use skua_protocol::request::{GetAllSubscriptionGroupConfig, Request};
 
 use super::{Tool, is_found};
 use crate::client::{self, AT_ONCE, route};
 use crate::commands::topic::all_topics;
 use crate::failure::Failure;
-use crate::offsets::{has_read_queues, lag};
+use crate::sums;
 
 pub const MESSAGE_TYPE: &str = "message.type";
 
@@ -65,7 +63,11 @@ pub fn unknown<'a>(kind: &str, name: &str, known: impl Iterator<Item = &'a Strin
 }
 
 pub fn message_type(config: &TopicConfig) -> String {
-    config.attributes.get(MESSAGE_TYPE).map_or("normal".to_owned(), |kind| kind.to_lowercase())
+    kind(config.attributes.get(MESSAGE_TYPE))
+}
+
+fn kind(message_type: Option<&String>) -> String {
+    message_type.map_or("normal".to_owned(), |kind| kind.to_lowercase())
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -85,17 +87,14 @@ pub struct TopicSummary {
 }
 
 impl TopicSummary {
-    pub fn add(&mut self, config: &TopicConfig, stats: &TopicStats) {
-        self.topic.clone_from(&config.topic_name);
-        self.kind = message_type(config);
-        self.queue_count += i64::from(config.read_queue_nums.get());
-        self.in_per_second += stats.topic_put_tps;
-        for (queue, of) in &stats.offset_table {
-            self.messages += of.max_offset - of.min_offset;
-            *self.ends.entry(queue.broker_name.clone()).or_default() += of.max_offset;
-            let last = Some(of.last_update_timestamp).filter(|at| *at > 0);
-            self.last_message_at = self.last_message_at.max(last);
-        }
+    pub fn add(&mut self, broker: &str, sums: TopicSums) {
+        self.topic = sums.topic;
+        self.kind = kind(sums.message_type.as_ref());
+        self.queue_count += i64::from(sums.read_queues);
+        self.in_per_second += sums.per_second;
+        self.messages += sums.kept;
+        self.ends.insert(broker.to_owned(), sums.end);
+        self.last_message_at = self.last_message_at.max(Some(sums.last).filter(|at| *at > 0));
     }
 }
 
@@ -109,22 +108,28 @@ pub struct GroupSummary {
     /// The sum of the committed offsets, by broker and topic.
     #[serde(skip)]
     pub committed: BTreeMap<String, i64>,
+    /// The ids of its clients at the brokers that have told them.
+    #[serde(skip)]
+    pub clients: BTreeSet<String>,
 }
 
 impl GroupSummary {
     pub fn of<'a>(group: &str, all: impl IntoIterator<Item = &'a ConsumeStats>) -> Self {
         let mut sum = Self { group: group.to_owned(), ..Self::default() };
-        for stats in all {
-            sum.out_per_second += stats.consume_tps;
-            for (queue, of) in &stats.offset_table {
-                sum.lag += lag(of);
-                let key = format!("{} {}", queue.broker_name, queue.topic);
-                *sum.committed.entry(key).or_default() += of.consumer_offset;
-                sum.topics.insert(queue.topic.clone());
+        sum.add("", sums::of_group(group, all));
+        sum
+    }
+
+    fn add(&mut self, broker: &str, sums: GroupSums) {
+        self.lag = self.lag.saturating_add(sums.lag());
+        self.out_per_second += sums.per_second;
+        self.clients.extend(sums.clients.into_iter().flatten().map(|client| client.client_id));
+        for progress in sums.topics {
+            self.committed.insert(format!("{broker} {}", progress.topic), progress.committed);
+            if !is_of_group(&progress.topic) {
+                self.topics.insert(progress.topic);
             }
         }
-        sum.topics.retain(|topic| !is_of_group(topic));
-        sum
     }
 }
 
@@ -182,53 +187,67 @@ impl Tool {
     /// Topics by name.
     pub async fn topics(&self, brokers: &[BrokerData], filter: &Filter) -> Vec<TopicSummary> {
         let mut topics = BTreeMap::<String, TopicSummary>::new();
-        let tables: Vec<(_, TopicConfigSerializeWrapper)> =
-            self.ask_all(brokers, &GetAllTopicConfig::default()).await;
-        for (broker, table) in tables {
-            let (system, mut configs) = (system_topics(broker), table.topic_config_table);
-            configs
-                .retain(|name, _| filter.shows(name, system.contains(name) || is_of_group(name)));
-            let asked = stream::iter(configs).map(|(name, config)| async move {
-                let stats = self.cluster.topic_stats(addr(broker), &name).await;
-                (name, config, stats)
-            });
-            let mut asked = asked.buffer_unordered(AT_ONCE);
-            while let Some((name, config, answer)) = asked.next().await {
-                let is_gone = matches!(answer, Err(Failure::Call { .. }));
-                match self.or_gap(answer) {
-                    Some(stats) => topics.entry(name).or_default().add(&config, &stats),
-                    None if is_gone => break,
-                    None => {}
-                }
+        let all = client::all(brokers.iter().map(|broker| self.topics_at(broker, filter))).await;
+        for (broker, of_broker) in brokers.iter().zip(all) {
+            for sums in self.or_gap(of_broker).unwrap_or_default() {
+                topics.entry(sums.topic.clone()).or_default().add(&broker.broker_name, sums);
             }
         }
         topics.into_values().collect()
     }
 
-    /// Groups, the largest lag first, and the brokers that have answered.
+    async fn topics_at(
+        &self,
+        broker: &BrokerData,
+        filter: &Filter,
+    ) -> Result<Vec<TopicSums>, Failure> {
+        let (addr, system) = (addr(broker), system_topics(broker));
+        let shows = |name: &str| filter.shows(name, system.contains(name) || is_of_group(name));
+        if let Some(mut topics) = sums::topic_pages(&self.cluster, addr).await? {
+            topics.retain(|sums| shows(&sums.topic));
+            return Ok(topics);
+        }
+        let mut configs = self.cluster.topics(addr).await?.topic_config_table;
+        configs.retain(|name, _| shows(name));
+        let asked = stream::iter(configs).map(|(name, config)| async move {
+            Ok(sums::of_topic(&config, &self.cluster.topic_stats(addr, &name).await?))
+        });
+        let (mut asked, mut topics) = (asked.buffer_unordered(AT_ONCE), Vec::new());
+        while let Some(answer) = asked.next().await {
+            let is_gone = matches!(answer, Err(Failure::Call { .. }));
+            topics.extend(self.or_gap(answer));
+            if is_gone {
+                break;
+            }
+        }
+        Ok(topics)
+    }
+
+    /// Groups, the largest lag first, and the brokers that have answered without their clients.
     pub async fn groups(
         &self,
         brokers: &[BrokerData],
         filter: &Filter,
     ) -> (Vec<GroupSummary>, Vec<BrokerData>) {
-        let (mut stats, mut answering) = (BTreeMap::<String, Vec<_>>::new(), Vec::new());
-        let header = GetBrokerConsumeStats { is_order: false };
-        for (broker, all) in self.ask_all::<BrokerConsumeStats>(brokers, &header).await {
-            answering.push(broker.clone());
-            let topics = self.or_gap(self.cluster.topics(addr(broker)).await).unwrap_or_default();
-            for (group, mut more) in all.consume_stats_list.into_iter().flatten() {
-                if !has_read_queues(&more, &topics) {
-                    let own = self.cluster.progress(&[addr(broker).to_owned()], &group, None).await;
-                    more = self.or_gap(own).map_or(more, |own| vec![own]);
-                }
-                stats.entry(group).or_default().extend(more);
+        let (mut groups, mut without_clients) = (BTreeMap::new(), Vec::new());
+        let ask = |broker| sums::groups(&self.cluster, addr(broker), self.cluster.timeout());
+        for (broker, answer) in brokers.iter().zip(client::all(brokers.iter().map(ask)).await) {
+            let mut all = self.or_gap(answer).unwrap_or_default();
+            all.retain(|sums| filter.shows(&sums.group, is_system_group(&sums.group)));
+            if all.iter().any(|sums| sums.clients.is_none()) {
+                without_clients.push(broker.clone());
+            }
+            for sums in all {
+                let new = |group: &String| GroupSummary { group: group.clone(), ..<_>::default() };
+                groups
+                    .entry(sums.group.clone())
+                    .or_insert_with_key(new)
+                    .add(&broker.broker_name, sums);
             }
         }
-        stats.retain(|group, _| filter.shows(group, is_system_group(group)));
-        let mut groups: Vec<_> =
-            stats.iter().map(|(name, of)| GroupSummary::of(name, of)).collect();
+        let mut groups: Vec<_> = groups.into_values().collect();
         groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
-        (groups, answering)
+        (groups, without_clients)
     }
 
     /// Reads the whole table, because the request for one group creates an unknown group.

@@ -176,7 +176,9 @@ async fn parts<'a>(tool: &Tool, brokers: &'a [BrokerData], topic: &str) -> Vec<P
 
 fn summary(parts: &[Part<'_>]) -> TopicSummary {
     let mut sum = TopicSummary::default();
-    parts.iter().for_each(|part| sum.add(&part.config, &part.stats));
+    for part in parts {
+        sum.add(&part.broker.broker_name, crate::sums::of_topic(&part.config, &part.stats));
+    }
     sum
 }
 

@@ -18,6 +18,7 @@ use crate::pop::PopState;
 use crate::role::RoleState;
 use crate::stats::{DELAY_SECONDS, Distribution, MESSAGE_BYTES, TRANSACTION_SECONDS};
 use crate::tables::Tables;
+use crate::topic_table::Topic;
 
 /// Most lags whose age is looked up, the largest first. Each look-up reads the log.
 const AGES_MAX: usize = 100;
@@ -149,10 +150,11 @@ impl Broker {
                 Some(now.since(stored).max(0))
             });
         }
-        let (sent, handed_out) = traffic(&self.tables, &self.system_topics);
+        let topics = self.tables.topics.all();
+        let (sent, handed_out) = traffic(&topics, &self.system_topics);
         BrokerMetrics {
-            topics: self.tables.topics.all().len(),
-            groups: self.tables.groups.snapshot().subscription_group_table.len(),
+            topics: topics.len(),
+            groups: self.tables.groups.count(),
             permission: self.settings().broker.broker_permission,
             connections: connections(&self.producers, &self.consumers),
             parked_pulls: self.waiting.pulls.parked(),
@@ -164,12 +166,12 @@ impl Broker {
             commits_dropped: self.tables.offsets.dropped(),
             send_latency_ms: self.counters.put_latency.within(0.99),
             transactions: transaction_metrics(
-                &self.tables,
+                &topics,
                 self.transactions.open_by_topic(&self.transaction_context()),
             ),
-            delays: (self.tables.topics.all().iter())
-                .map(|of| (of.config.topic_name.clone(), of.stats.delays.read(&DELAY_SECONDS)))
+            delays: (topics.iter().map(|of| (of, of.stats.delays.read(&DELAY_SECONDS))))
                 .filter(|(_, delays)| delays.count() > 0)
+                .map(|(of, delays)| (of.config.topic_name.clone(), delays))
                 .collect(),
             revivals: revive_metrics(&self.pop, &self.store, &self.role, now),
             reserved_ms: first_store_time(&self.store).map(|first| now.since(first).max(0)),
@@ -202,9 +204,12 @@ fn first_store_time(store: &Store) -> Option<Millis> {
     Some(Record::parse(&first).ok()?.store_timestamp())
 }
 
-fn transaction_metrics(tables: &Tables, mut open: BTreeMap<String, u64>) -> Vec<TopicTransactions> {
+fn transaction_metrics(
+    topics: &[Arc<Topic>],
+    mut open: BTreeMap<String, u64>,
+) -> Vec<TopicTransactions> {
     let mut all = Vec::new();
-    for topic in tables.topics.all() {
+    for topic in topics {
         let open = open.remove(&topic.config.topic_name).unwrap_or(0);
         let commits = topic.stats.commits.read(&TRANSACTION_SECONDS);
         let rollbacks = topic.stats.rollbacks.load(Ordering::Relaxed);
@@ -241,10 +246,10 @@ fn revive_metrics(
 }
 
 /// The messages that each topic got, and the messages that groups got from it.
-fn traffic(tables: &Tables, system_topics: &SystemTopics) -> (Vec<Sent>, Vec<HandedOut>) {
+fn traffic(topics: &[Arc<Topic>], system_topics: &SystemTopics) -> (Vec<Sent>, Vec<HandedOut>) {
     let (mut sent, mut handed_out) = (Vec::new(), Vec::new());
     let read = |pair: &[AtomicU64; 2]| pair.each_ref().map(|of| of.load(Ordering::Relaxed));
-    for topic in tables.topics.all() {
+    for topic in topics {
         let name = &topic.config.topic_name;
         let of = &topic.stats;
         if of.put_nums.is_used() {
@@ -295,14 +300,18 @@ fn lag(tables: &Tables, store: &Store, pop: &PopState, topic: &str, group: &str)
     let (mut furthest, mut most_ready) = (0, 0);
     for (queue, committed) in tables.offsets.committed_queues(group, topic) {
         let key = GroupQueue { topic, group, queue };
-        let pulled = tables.offsets.pulled(key).unwrap_or(0);
         if pop.pending() > 0 {
             // A pop moves the offset at once, before the messages are acknowledged.
             lag.messages += pop.in_flight(key) as u64;
         }
         let Ok(queue) = u32::try_from(queue) else { continue };
-        let max = store.max_offset(topic, QueueId(queue)).map_or(0, |max| max.0);
-        let min = store.min_offset(topic, QueueId(queue)).map_or(0, |min| min.0);
+        let max = store.end_for_sums(topic, QueueId(queue));
+        // Most queues have no lag, and need no further look-ups.
+        if u64::try_from(committed).unwrap_or(0) >= max {
+            continue;
+        }
+        let pulled = tables.offsets.pulled(key).unwrap_or(0);
+        let min = store.start_for_sums(topic, QueueId(queue));
         let wanted = u64::try_from(committed).unwrap_or(0).max(min);
         let behind = max.saturating_sub(wanted);
         lag.messages += behind;

@@ -36,6 +36,7 @@ mod send_back;
 mod starts;
 mod static_topic;
 mod stats;
+mod sums;
 mod table;
 mod timer;
 mod to_client;

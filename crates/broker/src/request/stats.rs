@@ -77,14 +77,7 @@ pub fn consume(call: &Call<'_>, request: Command) -> Answer {
             Some(topic) if !topic.trim().is_empty() => [topic.to_owned()].into(),
             _ => broker.tables.offsets.topics_of(group),
         };
-        if let Some(connected) = broker.consumers.get(group)
-            && !connected.subscriptions.is_empty()
-        {
-            topics.retain(|topic| {
-                connected.subscriptions.contains_key(topic.as_str())
-                    || broker.clients().subscription_data(group, topic, now).is_some()
-            });
-        }
+        keep_subscribed(broker, group, &mut topics, now);
         topics
     } else {
         listed
@@ -94,6 +87,18 @@ pub fn consume(call: &Call<'_>, request: Command) -> Answer {
         add_consumed(broker, group, &topic, topic.config.read_queue_nums.get(), &mut stats);
     }
     Ok(Command::success().with_body(stats.to_json()))
+}
+
+/// Removes the topics that a connected group does not subscribe to.
+pub fn keep_subscribed(broker: &Broker, group: &str, topics: &mut BTreeSet<String>, now: Millis) {
+    if let Some(connected) = broker.consumers.get(group)
+        && !connected.subscriptions.is_empty()
+    {
+        topics.retain(|topic| {
+            connected.subscriptions.contains_key(topic.as_str())
+                || broker.clients().subscription_data(group, topic, now).is_some()
+        });
+    }
 }
 
 /// Adds the group's progress in the first `queues` queues of a topic.

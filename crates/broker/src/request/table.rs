@@ -9,7 +9,7 @@ use super::call::{Answer, Call, Served, reply};
 use super::row::{About, Agrees, LogicalQueue, Row, Runs, ServedBy, Share};
 use super::{
     ack, assignment, auth, clean, client, config, group, ha, lite, lock, maintenance, notification,
-    offset, pop, pull, query, recall, runtime, send, send_back, static_topic, stats, timer,
+    offset, pop, pull, query, recall, runtime, send, send_back, static_topic, stats, sums, timer,
     to_client, topic, transaction,
 };
 use crate::broker::Broker;
@@ -199,6 +199,8 @@ table! {
     GetTopicStatsInfo => stats::topic, Blocking, Anyone, Nothing, Counted;
     GetConsumeStats => stats::consume, Blocking, Anyone, Nothing, Counted;
     GetBrokerConsumeStats => stats::consume_all, Blocking, Anyone, Nothing, Counted;
+    GetGroupSums => sums::groups, Blocking, Anyone, Nothing, Counted;
+    GetTopicSums => sums::topics, Blocking, Anyone, Nothing, Counted;
     QueryConsumeTimeSpan => stats::time_span, Blocking, Anyone, Nothing, Counted;
     ViewBrokerStatsData => stats::view, Here, Anyone, Nothing, Counted;
 

@@ -19,6 +19,7 @@ mod route;
 mod running;
 mod static_topic;
 mod stats;
+mod sums;
 mod topic;
 mod version;
 
@@ -36,6 +37,7 @@ pub use route::*;
 pub use running::*;
 pub use static_topic::*;
 pub use stats::*;
+pub use sums::*;
 pub use topic::*;
 pub use version::*;
 

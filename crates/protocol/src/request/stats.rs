@@ -1,4 +1,4 @@
-//! Statistics and state: 28, 202, 208, 303, 315, 317.
+//! Statistics and state: 28, 202, 208, 303, 315, 317, 770007, 770008.
 
 use bytestring::ByteString;
 
@@ -27,6 +27,18 @@ headers! {
     /// [`crate::body::BrokerConsumeStats`].
     request GetBrokerConsumeStats => () {
         is_order: bool,
+    }
+
+    /// Skua only. The answer's body is a [`crate::body::Page`] of [`crate::body::GroupSums`].
+    request GetGroupSums => () {
+        /// The page begins after this name.
+        after: Option<ByteString>,
+    }
+
+    /// Skua only. The answer's body is a [`crate::body::Page`] of [`crate::body::TopicSums`].
+    request GetTopicSums => () {
+        /// The page begins after this name.
+        after: Option<ByteString>,
     }
 
     /// Java: `QueryConsumeTimeSpanRequestHeader`; the answer's body is

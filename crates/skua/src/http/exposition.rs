@@ -28,6 +28,9 @@ pub struct Family {
     help: &'static str,
     kind: MetricType,
     samples: Vec<(Labels, Value)>,
+    /// A further value must be larger than this, because [`SAMPLES_MAX`] others are at least as large.
+    floor: Option<f64>,
+    left_out: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -49,7 +52,7 @@ impl Value {
 impl Family {
     pub fn of(metric: Metric) -> Self {
         let Metric { name, with_unit, help, kind } = metric;
-        Self { name, with_unit, help, kind, samples: Vec::new() }
+        Self { name, with_unit, help, kind, samples: Vec::new(), floor: None, left_out: 0 }
     }
 
     /// Adds one value. If there are more than [`SAMPLES_MAX`], the page has only the largest.
@@ -83,18 +86,24 @@ impl Family {
     }
 
     fn push<const N: usize>(&mut self, labels: [(&'static str, &str); N], value: Value) {
+        if self.floor.is_some_and(|floor| value.size() <= floor) {
+            self.left_out += 1;
+            return;
+        }
         let labels = labels.map(|(name, value)| (name, value.to_owned())).to_vec();
         self.samples.push((labels, value));
+        if self.samples.len() >= 2 * SAMPLES_MAX {
+            self.keep_largest();
+        }
     }
 
-    fn bound(&mut self) -> usize {
-        if self.samples.len() <= SAMPLES_MAX {
-            return 0;
+    fn keep_largest(&mut self) {
+        if self.samples.len() > SAMPLES_MAX {
+            self.samples.sort_by(|a, b| b.1.size().total_cmp(&a.1.size()));
+            self.left_out += self.samples.len() - SAMPLES_MAX;
+            self.samples.truncate(SAMPLES_MAX);
+            self.floor = self.samples.last().map(|(_, value)| value.size());
         }
-        self.samples.sort_by(|a, b| b.1.size().total_cmp(&a.1.size()));
-        let left_out = self.samples.len() - SAMPLES_MAX;
-        self.samples.truncate(SAMPLES_MAX);
-        left_out
     }
 }
 
@@ -141,15 +150,18 @@ pub fn page(families: Vec<Family>) -> String {
     let mut together: Vec<Family> = Vec::new();
     for family in families {
         match together.iter_mut().find(|known| known.name == family.name) {
-            Some(known) => known.samples.extend(family.samples),
+            Some(known) => {
+                known.samples.extend(family.samples);
+                known.left_out += family.left_out;
+            }
             None => together.push(family),
         }
     }
     let mut left_out = Family::of(metric::METRICS_LEFT_OUT);
     for family in &mut together {
-        let count = family.bound();
-        if count > 0 {
-            left_out.add([("metric", family.name)], count);
+        family.keep_largest();
+        if family.left_out > 0 {
+            left_out.add([("metric", family.name)], family.left_out);
         }
     }
     together.push(left_out);
@@ -206,6 +218,15 @@ mod tests {
              times_count{method=\"Ack\"} 3\ntimes_bucket{le=\"1.0\",method=\"Ack\"} 2\n\
              times_bucket{le=\"3.0\",method=\"Ack\"} 2\ntimes_bucket{le=\"+Inf\",method=\"Ack\"} 3\n# EOF\n"
         );
+    }
+
+    #[test]
+    fn values_that_cannot_be_on_the_page_get_no_labels() {
+        for count in [3 * SAMPLES_MAX, 30 * SAMPLES_MAX] {
+            let mut lag = gauge("lag", "Lag");
+            (0..count).for_each(|_| lag.add([("topic", "T")], 0_u64));
+            assert_eq!((lag.samples.len(), lag.left_out), (SAMPLES_MAX, count - SAMPLES_MAX));
+        }
     }
 
     #[test]

@@ -107,6 +107,35 @@ impl ConsoleScene {
 const OWN: &str = "X-Skua-Console: 1\r\n";
 
 #[test]
+fn lists_need_no_request_for_each_name() {
+    use skua_interop::{Broker, Kind, Namesrv, wire};
+    let scene = crate::common::scene();
+    let namesrv = Namesrv::start(&scene, Kind::Skua);
+    let broker = Broker::start(&scene, Kind::Skua, "a", &namesrv.addr);
+    let requests = || {
+        let (_, page) = wire::http(&broker.addr, "/metrics").expect("a page");
+        let name = r#"skua_requests_total{port="broker"} "#;
+        page.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok()).expect("a count")
+    };
+    let create = |code, list: &str, key: &str| {
+        let rows: Vec<_> = (0..300)
+            .map(|nth| json!({ key: format!("n{nth}"), "readQueueNums": 1, "writeQueueNums": 1 }))
+            .collect();
+        let answer =
+            wire::call(&broker.addr, code, json!({}), json!({ list: rows }).to_string().as_bytes());
+        assert_eq!(answer.expect("an answer").0["code"], 0);
+    };
+    create(18, "topicConfigList", "topicName");
+    create(225, "groupConfigList", "groupName");
+    let before = requests();
+    for kind in ["group", "topic"] {
+        let listed = skua().args([kind, "list", "-n", &namesrv.addr]).output().expect("ran");
+        assert!(String::from_utf8_lossy(&listed.stdout).contains("n299"), "{listed:?}");
+    }
+    assert!(requests() - before < 10.0);
+}
+
+#[test]
 fn the_console_shows_a_cluster_finds_messages_and_makes_changes() {
     let place = ConsoleScene::start("");
     place.wait(None);

@@ -275,14 +275,14 @@ fn waiting(test: &TestBroker, peer: &Arc<TestPeer>) -> Waiting {
 #[test]
 fn a_pop_of_large_messages_does_not_read_all_queues() {
     let test = TestBroker::new();
-    test.create_topic(TopicConfig::new("T", 4, 6));
-    for queue in 0..4 {
-        test.send("T", queue, "", &"x".repeat(600_000));
+    test.create_topic(TopicConfig::new("T", 12, 6));
+    for queue in 0..12 {
+        ok(&test.send("T", queue, "", &"x".repeat(200_000)));
     }
-    for rest in [2, 0] {
-        let answer = test.request(&request(32));
-        assert_eq!((popped(&answer).len(), header(&answer).rest_num), (2, rest));
-    }
+    let first = test.request(&request(32));
+    assert_eq!((popped(&first).len(), header(&first).rest_num), (6, 6));
+    let others = (0..6).map(|_| popped(&test.request(&request(32))).len());
+    assert_eq!(others.sum::<usize>(), 6);
 }
 
 #[test]

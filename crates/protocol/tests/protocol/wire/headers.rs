@@ -44,7 +44,7 @@ fn all_headers() -> Vec<Headers> {
         DeleteKvConfig, DeleteSubscriptionGroup, DeleteTopicInBroker, DeleteTopicInNamesrv,
         DeleteSubscriptionGroupList, DeleteTopicInBrokerList,
         EndTransaction, ExchangeBrokerHaInfo, ExportRocksDbConfigToJson, GetAllConsumerOffset,
-        GetAllDelayOffset, GetEndedQueues, GetEscaped,
+        GetAllDelayOffset, GetEndedQueues, GetEscaped, GetGroupSums, GetTopicSums,
         GetAllMessageRequestMode, GetAllProducerInfo,
         GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetAllTopicListFromNameServer,
         GetBrokerClusterInfo, GetBrokerConfig, GetBrokerConsumeStats, GetBrokerEpochCache,

@@ -1,0 +1,155 @@
+//! Pages of groups and topics with sums over their queues (770007 and 770008). Lists would otherwise
+//! need one request for each name.
+
+use std::sync::Arc;
+
+use serde::Serialize;
+use skua_protocol::body::{GroupSums, Page, TopicProgress, TopicSums};
+use skua_protocol::request::{GetGroupSums, GetTopicSums};
+use skua_protocol::{Command, Millis, QueueId, json};
+
+use super::call::{Answer, Call};
+use super::stats::keep_subscribed;
+use crate::broker::Broker;
+use crate::group_queue::GroupQueue;
+use crate::topic_table::Topic;
+
+/// A page ends after this many rows, queues and clients. So it fits into a frame, and it comes in
+/// time even if all its queues must be loaded.
+const ITEMS_MAX: usize = if cfg!(test) { 20 } else { 8192 };
+
+pub fn groups(call: &Call<'_>, request: Command) -> Answer {
+    let GetGroupSums { after } = request.header()?;
+    let names = call.broker.tables.groups.names();
+    let row = |name: &Arc<str>| of_group(call.broker, name, call.now);
+    Ok(page(&names, |name| name, after.as_deref(), row))
+}
+
+pub fn topics(call: &Call<'_>, request: Command) -> Answer {
+    let GetTopicSums { after } = request.header()?;
+    let topics = call.broker.tables.topics.all();
+    let row = |topic: &Arc<Topic>| of_topic(call.broker, topic);
+    Ok(page(&topics, |topic| &topic.config.topic_name, after.as_deref(), row))
+}
+
+/// `all` is sorted by name. `row` also returns the number of its queues and clients.
+fn page<T, R: Serialize>(
+    all: &[T],
+    name: impl Fn(&T) -> &str,
+    after: Option<&str>,
+    row: impl Fn(&T) -> (R, usize),
+) -> Command {
+    let first = all.partition_point(|one| Some(name(one)) <= after);
+    let (mut page, mut items) = (Page { next: None, rows: Vec::new() }, 0);
+    for one in &all[first..] {
+        let (row, more) = row(one);
+        page.rows.push(row);
+        items += 1 + more;
+        if items >= ITEMS_MAX {
+            page.next = Some(name(one).to_owned());
+            break;
+        }
+    }
+    Command::success().with_body(json::to_vec(&page))
+}
+
+fn end_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
+    broker.store.end_for_sums(topic, QueueId(queue as u32)) as i64
+}
+
+fn of_group(broker: &Broker, group: &str, now: Millis) -> (GroupSums, usize) {
+    let members = broker.consumers.get(group).map(|it| it.members.clone()).unwrap_or_default();
+    let clients = Some(members.iter().map(|member| member.connection()).collect());
+    let mut sums = GroupSums { clients, group: group.to_owned(), ..GroupSums::default() };
+    if let Some(config) = broker.tables.groups.get(group) {
+        sums.set_config(&config);
+    }
+    // Settings can have 64 KiB.
+    let config_len = sums.config.as_ref().map_or(0, |config| json::to_vec(config).len());
+    let mut items = members.len() + config_len / 256;
+    let mut names = broker.tables.offsets.topics_of(group);
+    keep_subscribed(broker, group, &mut names, now);
+    for name in names {
+        let Some(topic) = broker.tables.topics.get(&name) else { continue };
+        if let Some(counted) = topic.stats.find_group(group) {
+            sums.per_second += counted.get_nums.per_second();
+        }
+        let mut progress = TopicProgress::default();
+        for queue in 0..topic.config.read_queue_nums.get() {
+            let committed =
+                broker.tables.offsets.committed(GroupQueue { topic: &name, group, queue });
+            progress.add(committed.unwrap_or(0).max(0), end_of(broker, &name, queue));
+            items += 1;
+        }
+        sums.topics.push(TopicProgress { topic: name, ..progress });
+    }
+    (sums, items)
+}
+
+fn of_topic(broker: &Broker, topic: &Topic) -> (TopicSums, usize) {
+    let (config, mut sums) = (&topic.config, TopicSums::new(&topic.config));
+    let (name, queues) = (&config.topic_name, sums.read_queues.max(config.write_queue_nums.get()));
+    for queue in 0..queues {
+        let min = broker.store.start_for_sums(name, QueueId(queue as u32));
+        sums.add(min as i64, end_of(broker, name, queue));
+    }
+    if sums.kept > 0 {
+        sums.last = broker.store.newest_store_time(name, queues as u32).map_or(0, |time| time.0);
+    }
+    sums.per_second = topic.stats.put_nums.per_second();
+    (sums, queues as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::de::DeserializeOwned;
+    use skua_protocol::body::{SubscriptionData, TopicConfig};
+
+    use super::*;
+    use crate::test_broker::TestBroker;
+
+    /// The rows of all pages, and the number of pages.
+    fn all<T: DeserializeOwned>(ask: impl Fn(Option<String>) -> Command) -> (Vec<T>, usize) {
+        let (mut rows, mut pages, mut after) = (Vec::new(), 0, None);
+        while pages == 0 || after.is_some() {
+            let page: Page<T> = json::from_slice(&ask(after).body).expect("a page");
+            rows.extend(page.rows);
+            (pages, after) = (pages + 1, page.next);
+        }
+        (rows, pages)
+    }
+
+    #[test]
+    fn the_pages_have_each_name_once_with_its_sums() {
+        let mut test = TestBroker::new();
+        for nth in 0..12 {
+            let (topic, group) = (&format!("T{nth}"), &format!("g{nth}"));
+            test.create_topic(TopicConfig::new(topic, 4, 6));
+            test.beat(&test.peer, group, vec![SubscriptionData::by_tags(topic, "*", Millis(1))]);
+            test.broker.tables.offsets.commit(GroupQueue { topic, group, queue: 3 }, 1, test.now);
+        }
+        for queue in [3, 3, 0, 2] {
+            test.pass(10);
+            test.send("T7", queue, "", "x");
+        }
+
+        let ask =
+            |after: Option<String>| test.request(&GetGroupSums { after: after.map(Into::into) });
+        let (groups, pages) = all::<GroupSums>(ask);
+        let names: Vec<Arc<str>> = groups.iter().map(|of| of.group.as_str().into()).collect();
+        assert!(pages > 3 && names == test.broker.tables.groups.names(), "{pages}: {names:?}");
+        let group = groups.iter().find(|of| of.group == "g7").expect("listed");
+        assert_eq!(group.topics, [TopicProgress { committed: 1, lag: 3, topic: "T7".into() }]);
+        assert_eq!(group.clients.as_ref().map(Vec::len), Some(1));
+        assert_eq!(group.config, None);
+        assert_eq!(Some(group.config().into()), test.broker.tables.groups.get("g7"));
+
+        let ask =
+            |after: Option<String>| test.request(&GetTopicSums { after: after.map(Into::into) });
+        let (topics, pages) = all::<TopicSums>(ask);
+        assert!(pages > 3 && topics.is_sorted_by(|a, b| a.topic < b.topic));
+        assert_eq!(topics.len(), test.broker.tables.topics.count());
+        let topic = topics.iter().find(|of| of.topic == "T7").expect("listed");
+        assert_eq!((topic.end, topic.kept, topic.read_queues, topic.last), (4, 4, 4, test.now.0));
+    }
+}
