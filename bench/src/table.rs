@@ -42,6 +42,9 @@ fn comparison(metrics: &Metrics, text: &mut String) {
         line(text, &[name.to_owned(), java, skua, floor, ratio]);
     }
     let rule = match behind(metrics).as_slice() {
+        [] if metrics.rows.iter().all(|row| row.competitor != Java) => {
+            "Java did not run.".to_owned()
+        }
         [] => "In no row is Skua behind Java.".to_owned(),
         rows => format!("**Skua is behind Java in: {}.**", rows.join("; ")),
     };

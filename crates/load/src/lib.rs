@@ -13,6 +13,7 @@ mod frames;
 mod grpc;
 pub mod installation;
 pub mod memory;
+mod message;
 pub mod meter;
 mod moment;
 mod namesrv;

@@ -14,13 +14,12 @@ use crate::args::Produce;
 use crate::connection::Connection;
 use crate::drive::{self, Jobs, Share, Step};
 use crate::frames::{Answer, Template, digits, hex};
+use crate::message::{BORN_MARK, is_stored, payload};
 use crate::report::{Report, Tally};
 use crate::target::Target;
 use crate::{BenchError, moment};
 
 const GROUP: &str = "skua_bench";
-/// Placeholder of the time of sending, in milliseconds.
-pub const BORN_MARK: &str = "1699999999999";
 /// Placeholder of the end of a unique id: time and counter.
 const UNIQUE_MARK: &str = "FEDCBA987654";
 /// The same within a batch, where four hex digits with the message's number follow.
@@ -157,17 +156,6 @@ fn commit(args: &Produce) -> Result<Template, BenchError> {
     Ok(Template::new(request, &OFFSET_MARKS)?)
 }
 
-/// Printable bytes without early repetition. If there is room, they begin with [`moment::MARK`].
-pub fn payload(size: usize) -> Vec<u8> {
-    let mut state = 1;
-    let letter = |_| b' ' + ((crate::numbers::random(&mut state) >> 33) % 95) as u8;
-    let mut body: Vec<u8> = (0..size).map(letter).collect();
-    if let Some(start) = body.get_mut(..moment::MARK.len()) {
-        start.copy_from_slice(moment::MARK.as_bytes());
-    }
-    body
-}
-
 /// The requests for one queue.
 struct Requests {
     marked: Template,
@@ -260,12 +248,4 @@ impl Jobs for Sends {
         self.committing[slot as usize] = true;
         Step::Continue
     }
-}
-
-/// True for the codes of a stored message, whether it is flushed and replicated in time or not.
-pub fn is_stored(code: i32) -> bool {
-    use ResponseCode::{FlushDiskTimeout, FlushSlaveTimeout, SlaveNotAvailable, Success};
-    [Success, FlushDiskTimeout, SlaveNotAvailable, FlushSlaveTimeout]
-        .iter()
-        .any(|stored| code == *stored as i32)
 }

@@ -11,9 +11,10 @@ use super::shape::Shape;
 use crate::connection::Connection;
 use crate::drive::{self, Jobs, Share, Step};
 use crate::frames::{Answer, Template, TemplateError, digits, hex};
+use crate::message::{BORN_MARK, payload};
 use crate::numbers::{parse_seconds, seconds};
 use crate::report::{Report, Tally};
-use crate::{BenchError, Pace, moment, produce};
+use crate::{BenchError, Pace, moment};
 
 const BODY_LEN: usize = 1024;
 const CONNECTIONS: u32 = 4;
@@ -43,7 +44,7 @@ pub struct Messages(Vec<Template>);
 
 impl Messages {
     pub fn new() -> Result<Self, TemplateError> {
-        let (born, unique) = (produce::BORN_MARK, "FEDCBA9876543210");
+        let (born, unique) = (BORN_MARK, "FEDCBA9876543210");
         let properties = format!("UNIQ_KEY\u{1}7F00000100005B0A{unique}\u{2}WAIT\u{1}true\u{2}");
         let template = |queue| {
             let send = request(
@@ -64,14 +65,14 @@ impl Messages {
                 ],
             );
             let marks = [&TOPIC_MARK.to_string(), born, unique, moment::MARK];
-            Template::new(send.with_body(produce::payload(BODY_LEN)), &marks)
+            Template::new(send.with_body(payload(BODY_LEN)), &marks)
         };
         (0..Shape::QUEUES).map(template).collect::<Result<_, _>>().map(Self)
     }
 
     /// Appends a send to the queue with the id `turn` modulo the number of queues.
     pub fn write(&self, slot: u32, topic: u32, turn: u32, due: i128, out: &mut Vec<u8>) {
-        let (mut born, mut unique) = ([0; produce::BORN_MARK.len()], [0; 16]);
+        let (mut born, mut unique) = ([0; BORN_MARK.len()], [0; 16]);
         let mut time = [0; moment::MARK.len()];
         digits((due / 1_000_000) as u64, &mut born);
         hex((due as u64) << 8 | u64::from(turn % 256), &mut unique);

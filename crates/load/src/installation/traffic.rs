@@ -25,12 +25,13 @@ use super::exporter::Exporter;
 use super::sends::Messages;
 use super::shape::Shape;
 use crate::frames::Answer;
+use crate::message::is_stored;
 use crate::meter::Latency;
 use crate::numbers::{parse_seconds, seconds};
 use crate::report::Watch;
 use crate::schedule::Schedule;
 use crate::usage::prefer_thread;
-use crate::{BenchError, moment, produce};
+use crate::{BenchError, moment};
 
 /// Clients that connect at the same time.
 const CONNECTING: usize = 64;
@@ -266,7 +267,7 @@ impl Clients {
                     client.flush().await?;
                     let take = |answer: &Answer<'_>| {
                         let Some(message) = unanswered.remove(&answer.slot()) else { return };
-                        if !produce::is_stored(answer.code) {
+                        if !is_stored(answer.code) {
                             clients.refused.update(|count| count + 1);
                             send_later(&again, message);
                         }

@@ -1,0 +1,27 @@
+//! What all loads that send have in common: placeholders, bodies and the codes of answers.
+
+use skua_protocol::ResponseCode;
+
+use crate::moment;
+
+/// Placeholder of the time of sending, in milliseconds.
+pub const BORN_MARK: &str = "1699999999999";
+
+/// Printable bytes without early repetition. If there is room, they begin with [`moment::MARK`].
+pub fn payload(size: usize) -> Vec<u8> {
+    let mut state = 1;
+    let letter = |_| b' ' + ((crate::numbers::random(&mut state) >> 33) % 95) as u8;
+    let mut body: Vec<u8> = (0..size).map(letter).collect();
+    if let Some(start) = body.get_mut(..moment::MARK.len()) {
+        start.copy_from_slice(moment::MARK.as_bytes());
+    }
+    body
+}
+
+/// True for the codes of a stored message, whether it is flushed and replicated in time or not.
+pub fn is_stored(code: i32) -> bool {
+    use ResponseCode::{FlushDiskTimeout, FlushSlaveTimeout, SlaveNotAvailable, Success};
+    [Success, FlushDiskTimeout, SlaveNotAvailable, FlushSlaveTimeout]
+        .iter()
+        .any(|stored| code == *stored as i32)
+}
