@@ -80,11 +80,13 @@ fn a_follower_that_has_forwarded_an_offset_of_the_new_topic_hides_the_old_messag
 fn old_messages_stay_away_from_a_follower_whose_disk_was_full() {
     let (leader, mut follower) = members();
     let at = follower.store.appended();
-    send(&leader, 0, "old");
+    for _ in 0..257 {
+        send(&leader, 0, "old");
+    }
     create_again(&leader);
     let bytes = leader.store.log_bytes(at, (leader.store.confirmed().0 - at.0) as usize);
     follower.store.append_copy(at, &bytes.expect("its log")).expect("the disk has space");
-    // The queue of table changes has its file, but the topic's queue has none.
+    // The topic's queue needs a file, because it has too many entries to keep them in memory.
     follower.disk.set_faults(Faults { no_space: true, ..Faults::default() });
     agree(&follower.store);
     follower.run_after(1);
