@@ -5,6 +5,7 @@
 //! a picture. See `bench/README.md`.
 
 mod args;
+mod cleanup;
 mod floor;
 mod generator;
 mod large;
@@ -58,6 +59,7 @@ fn ground(args: &Args) -> io::Result<PathBuf> {
     fs::create_dir_all(&args.out)?;
     let ground = args.ground();
     if ground.exists() {
+        cleanup::remove_queues(&ground);
         fs::remove_dir_all(&ground)?;
     }
     fs::create_dir(&ground)?;

@@ -11,6 +11,7 @@ use skua_load::installation::Shape;
 use skua_load::usage::cpu_seconds;
 
 use crate::args::Args;
+use crate::cleanup::remove_queues;
 use crate::generator::{self, Sends, number};
 use crate::metrics::Metrics;
 use crate::servers::{Echo, Group};
@@ -60,6 +61,15 @@ pub struct Site {
     pub floor: Echo,
     /// True when the open pops exist.
     pub has_pops: bool,
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        for broker in &mut self.group.brokers {
+            broker.process.kill();
+            remove_queues(&broker.store());
+        }
+    }
 }
 
 impl Site {
