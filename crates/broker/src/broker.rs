@@ -50,6 +50,7 @@ use crate::identity::Identity;
 use crate::limits::Limits;
 use crate::lite::Lite;
 use crate::pop::PopState;
+use crate::registration::WholeBody;
 use crate::replica_set::ReplicaSetRules;
 use crate::role::{Role, RoleState, role_at_start};
 use crate::runtime::BrokerRuntime;
@@ -66,6 +67,8 @@ use queues::RoundRobin;
 use slave::SlaveState;
 use transactions::Transactions;
 
+#[cfg(test)]
+pub(crate) use lite_topics::LiteDeleter;
 pub use options::{BrokerOptions, OpenError};
 
 pub struct Broker {
@@ -105,6 +108,7 @@ pub struct Broker {
     /// they find.
     pub(crate) authorizer: Arc<Authorizer>,
     pub(crate) address_warnings: AddressWarnings,
+    whole_registration: WholeBody,
 }
 
 impl Broker {
@@ -221,9 +225,10 @@ impl Broker {
             pop,
             lite: Lite::new(now),
             transactions,
-            counters: Counters::default(),
+            counters: Counters::new(now),
             authorizer,
             address_warnings: AddressWarnings::default(),
+            whole_registration: WholeBody::default(),
             settings: LiveSettings::new(settings, now),
         };
         let is_from_log = broker.agreement().open_tables();
@@ -258,7 +263,7 @@ impl Broker {
             broker.take_over_state(None, succession, now)?;
             broker.durability().update_high_watermark();
         } else {
-            broker.pops().recover_pops(broker.store.recovered().was_killed, now);
+            broker.pops().begin_recovery(false);
         }
         Ok(Arc::new(broker))
     }

@@ -2,14 +2,14 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use skua_protocol::Millis;
 use skua_protocol::sync::{Wait, Wakers, lock};
 
-use crate::runtime::BrokerRuntime;
+use crate::runtime::{BrokerRuntime, TimedWork};
 
 /// The earlier deadline; `None` if neither exists.
 pub(crate) fn earlier(a: Option<Millis>, b: Option<Millis>) -> Option<Millis> {
@@ -28,7 +28,7 @@ pub(crate) fn is_due(at: Millis, interval_ms: i64, now: Millis) -> bool {
 
 /// Sets a time that most requests leave as it is. A write would take the memory away from the
 /// caches of all other processors.
-pub(crate) fn store_if_changed(time: &AtomicI64, now: Millis) {
+fn store_if_changed(time: &AtomicI64, now: Millis) {
     if time.load(Ordering::Relaxed) != now.0 {
         time.store(now.0, Ordering::Relaxed);
     }
@@ -37,42 +37,31 @@ pub(crate) fn store_if_changed(time: &AtomicI64, now: Millis) {
 pub struct Clock {
     pub started: Millis,
     latest: AtomicI64,
-    /// When the timed work runs next, as far as the caller knows.
-    pub next_run: Alarm,
+    /// When each kind of timed work runs next, as far as the caller knows.
+    pub next_runs: [Alarm; TimedWork::ALL.len()],
     /// When consumer offsets are written next.
     pub save_offsets: Alarm,
     /// When table changes are written to the log, or read from it.
     pub log_tables: Alarm,
     /// When the files of topics and groups are written next.
     pub export_tables: Alarm,
-    /// The next sample of the counters; [`NO_TICK`] if none is due.
-    pub next_tick: AtomicU64,
-    /// The time of sample 0. It moves back with the clock.
-    pub ticks_from: AtomicI64,
-    pub last_counted: AtomicI64,
     pub deadlines: Arc<Deadlines>,
-    /// Held while timed work runs.
-    pub running: Mutex<()>,
+    /// Held while that kind of timed work runs.
+    running: [Mutex<()>; TimedWork::ALL.len()],
     runtime: Arc<dyn BrokerRuntime>,
 }
-
-/// No sample is due.
-pub const NO_TICK: u64 = u64::MAX;
 
 impl Clock {
     pub fn new(runtime: Arc<dyn BrokerRuntime>, now: Millis) -> Self {
         Self {
             started: now,
             latest: AtomicI64::new(now.0),
-            next_run: Alarm::off(),
+            next_runs: TimedWork::ALL.map(|_| Alarm::off()),
             save_offsets: Alarm::off(),
             log_tables: Alarm::off(),
             export_tables: Alarm::off(),
-            next_tick: AtomicU64::new(NO_TICK),
-            ticks_from: AtomicI64::new(now.0),
-            last_counted: AtomicI64::new(now.0),
             deadlines: Arc::default(),
-            running: Mutex::default(),
+            running: Default::default(),
             runtime,
         }
     }
@@ -93,11 +82,21 @@ impl Clock {
         now
     }
 
-    /// Runs the timed work at `at` or earlier.
-    pub fn wake_at(&self, at: Millis) {
-        if self.next_run.set(at) {
-            self.runtime.wake(at);
+    /// Runs `work` at `at` or earlier.
+    pub fn wake_at(&self, work: TimedWork, at: Millis) {
+        if self.next_runs[work as usize].set(at) {
+            self.runtime.wake(work, at);
         }
+    }
+
+    /// Runs all timed work at once, because the role has changed.
+    pub fn wake_all(&self, now: Millis) {
+        TimedWork::ALL.into_iter().for_each(|work| self.runtime.wake(work, now));
+    }
+
+    /// Waits until `work` does not run, and keeps it from running.
+    pub fn hold(&self, work: TimedWork) -> MutexGuard<'_, ()> {
+        lock(&self.running[work as usize])
     }
 
     /// See [`BrokerRuntime::monotonic`].
@@ -105,17 +104,17 @@ impl Clock {
         self.runtime.monotonic(now)
     }
 
-    /// Like [`wake_at`](Self::wake_at), for a time of the monotonic clock.
-    pub fn wake_at_monotonic(&self, at: Millis) {
+    /// Runs [`TimedWork::Timeouts`] at a time of the monotonic clock, or earlier.
+    pub fn wake_for_timeout(&self, at: Millis) {
         let now = self.now();
-        self.wake_at(now.plus(at.since(self.monotonic(now))));
+        self.wake_at(TimedWork::Timeouts, now.plus(at.since(self.monotonic(now))));
     }
 
     /// A future that ends after `ms` milliseconds, even if the wall clock jumps.
     pub fn sleep(&self, ms: i64) -> Sleep {
         let now = self.now();
         let sleep = self.deadlines.sleep_until(self.monotonic(now).plus(ms));
-        self.wake_at(now.plus(ms));
+        self.wake_at(TimedWork::Timeouts, now.plus(ms));
         sleep
     }
 }

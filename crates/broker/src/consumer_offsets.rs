@@ -32,7 +32,7 @@ pub use room::{ANSWER_LEN_MAX, OffsetsFull};
 pub const FILE: &str = "consumerOffset.json";
 /// The file of a broker with light queues, under `config/` (Java: `LmqConsumerOffsetManager`).
 pub const LIGHT_FILE: &str = "lmqConsumerOffset.json";
-const SHARDS: usize = 32;
+const SHARDS: usize = 64;
 /// Stands between topic and group in the keys of the file.
 const SEPARATOR: char = '@';
 
@@ -51,12 +51,15 @@ struct Marks {
     pending: bool,
     /// The offset was set back, and the group's log does not say so yet.
     back: bool,
+    /// The offset is from the log, and nobody has compared it with the end of its queue yet.
+    unchecked: bool,
 }
 
 impl Marks {
     /// Sets the committed offset and returns the old one.
     fn commit(&mut self, offset: i64, journals: bool) -> Option<i64> {
         let before = self.committed.replace(offset);
+        self.unchecked = false;
         self.back |= journals && before.is_some_and(|before| offset < before);
         before
     }
@@ -96,6 +99,10 @@ impl GroupOffsets {
         self.find(queue).is_ok()
     }
 
+    fn has_commits(&self) -> bool {
+        self.queues.iter().any(|marks| marks.committed.is_some())
+    }
+
     fn marks(&self, queue: i32) -> Marks {
         match self.find(queue) {
             Ok(at) => self.queues[at],
@@ -120,6 +127,8 @@ type Shard = HashMap<Box<str>, HashMap<Box<str>, GroupOffsets>>;
 
 pub struct ConsumerOffsets {
     shards: Box<[Mutex<Shard>]>,
+    /// The topics that the shards have for each group. Lock the shard first.
+    topics_by_group: Mutex<HashMap<Box<str>, BTreeSet<Box<str>>>>,
     hasher: RandomState,
     version: Mutex<DataVersion>,
     commits: AtomicU64,
@@ -141,6 +150,7 @@ impl ConsumerOffsets {
     pub fn new(version_step: u64, now: Millis) -> Self {
         Self {
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
+            topics_by_group: Mutex::default(),
             hasher: RandomState::new(),
             version: Mutex::new(DataVersion::new(now)),
             commits: AtomicU64::new(0),
@@ -176,11 +186,11 @@ impl ConsumerOffsets {
                 tracing::warn!(key, "consumer offsets without topic and group are dropped");
                 continue;
             };
-            for (queue, offset) in offsets {
-                self.with_mut(group, topic, |progress| {
+            self.with_mut(group, topic, |progress| {
+                for (queue, offset) in offsets {
                     progress.marks_mut(queue).committed = Some(offset);
-                });
-            }
+                }
+            });
         }
         *lock(&self.version) = file.data_version;
         Ok(true)
@@ -280,6 +290,7 @@ impl ConsumerOffsets {
         let before = groups.get(group).map(|progress| progress.queues.len());
         if before.is_none() {
             groups.insert(group.into(), GroupOffsets::default());
+            lock(&self.topics_by_group).entry(group.into()).or_default().insert(topic.into());
         }
         let progress = groups.get_mut(group).expect("inserted just above");
         let result = f(progress);
@@ -418,11 +429,23 @@ impl ConsumerOffsets {
 
     fn drop_topic(&self, topic: &str) {
         for shard in &self.shards {
-            for (group, progress) in lock(shard).remove(topic).into_iter().flatten() {
-                self.room.remove(topic, &group, &progress);
+            let mut shard = lock(shard);
+            for (group, progress) in shard.remove(topic).into_iter().flatten() {
+                self.forget_pair(topic, &group, &progress);
             }
         }
         self.note_change();
+    }
+
+    /// Call this for each entry that leaves a shard, while the shard is locked.
+    fn forget_pair(&self, topic: &str, group: &str, progress: &GroupOffsets) {
+        self.room.remove(topic, group, progress);
+        let mut topics_by_group = lock(&self.topics_by_group);
+        let topics = topics_by_group.get_mut(group).expect("each entry is in the index");
+        topics.remove(topic);
+        if topics.is_empty() {
+            topics_by_group.remove(group);
+        }
     }
 
     /// Deletes the offsets of a group.
@@ -432,15 +455,23 @@ impl ConsumerOffsets {
     }
 
     fn drop_group(&self, group: &str) {
-        for shard in &self.shards {
-            lock(shard).retain(|topic, groups| {
-                if let Some(progress) = groups.remove(group) {
-                    self.room.remove(topic, group, &progress);
-                }
-                !groups.is_empty()
-            });
+        for topic in self.known_topics(group) {
+            let mut shard = lock(self.shard(group, &topic));
+            let Some(groups) = shard.get_mut(&*topic) else { continue };
+            if let Some(progress) = groups.remove(group) {
+                self.forget_pair(&topic, group, &progress);
+            }
+            if groups.is_empty() {
+                shard.remove(&*topic);
+            }
         }
         self.note_change();
+    }
+
+    /// The topics in which the group has an entry, with or without a committed offset.
+    fn known_topics(&self, group: &str) -> Vec<String> {
+        let topics_by_group = lock(&self.topics_by_group);
+        topics_by_group.get(group).into_iter().flatten().map(|topic| topic.to_string()).collect()
     }
 
     /// All pairs of topic and group that have a committed offset.
@@ -449,7 +480,7 @@ impl ConsumerOffsets {
         for shard in &self.shards {
             for (topic, groups) in lock(shard).iter() {
                 for (group, progress) in groups {
-                    if progress.queues.iter().any(|marks| marks.committed.is_some()) {
+                    if progress.has_commits() {
                         pairs.push((topic.clone(), group.clone()));
                     }
                 }
@@ -458,16 +489,55 @@ impl ConsumerOffsets {
         pairs
     }
 
+    /// Marks all offsets above 0 as unchecked, and gives each of their queues to `visit`, with true if
+    /// the offset is from the log. `visit` is called without a lock.
+    pub fn begin_checks<E>(
+        &self,
+        mut visit: impl FnMut(GroupQueue<&str>, bool) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for (topic, group) in self.committed_pairs() {
+            let queues: Vec<_> = self.with_mut(&group, &topic, |progress| {
+                let ahead = progress.queues.iter_mut().filter(|marks| marks.committed > Some(0));
+                let mark = |marks: &mut Marks| {
+                    marks.unchecked = true;
+                    (marks.queue, marks.logged)
+                };
+                ahead.map(mark).collect()
+            });
+            for (queue, is_logged) in queues {
+                visit(GroupQueue { topic: &topic, group: &group, queue }, is_logged)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets an unchecked offset to `end` if it is greater. Returns true in that case.
+    pub fn check(&self, key: GroupQueue<&str>, end: i64, now: Millis) -> bool {
+        let marks = self.with(key.group, key.topic, |progress| progress.marks(key.queue));
+        let is_wrong = marks.is_some_and(|marks| marks.unchecked && marks.committed > Some(end));
+        if is_wrong {
+            self.commit(key, end, now);
+        }
+        is_wrong
+    }
+
     /// Topics in which the group has a committed offset.
     pub fn topics_of(&self, group: &str) -> BTreeSet<String> {
-        let mine = |(topic, of): (Box<str>, Box<str>)| (*of == *group).then(|| topic.into());
-        self.committed_pairs().into_iter().filter_map(mine).collect()
+        let has_commits =
+            |topic: &String| self.with(group, topic, GroupOffsets::has_commits) == Some(true);
+        self.known_topics(group).into_iter().filter(has_commits).collect()
     }
 
     /// Groups that have a committed offset in the topic.
     pub fn groups_of(&self, topic: &str) -> BTreeSet<String> {
-        let mine = |(of, group): (Box<str>, Box<str>)| (*of == *topic).then(|| group.into());
-        self.committed_pairs().into_iter().filter_map(mine).collect()
+        let mut found = BTreeSet::new();
+        for shard in &self.shards {
+            let shard = lock(shard);
+            let groups = shard.get(topic).into_iter().flatten();
+            let groups = groups.filter(|(_, progress)| progress.has_commits());
+            found.extend(groups.map(|(group, _)| group.to_string()));
+        }
+        found
     }
 }
 

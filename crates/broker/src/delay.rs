@@ -32,6 +32,8 @@ const RETRY_AFTER_MS: i64 = 100;
 const AGREED_AFTER_MS: i64 = 2;
 /// Queue entries in one read.
 const ENTRIES_AT_A_TIME: u32 = 64;
+/// Most deliveries of one level, before other levels and other work get their turn.
+const DELIVERIES_MAX: usize = 1024;
 /// Most reads in one search for steps back, so that a long queue does not hold up other work.
 const SEARCH_READS_MAX: u32 = 256;
 /// The value of `due` for a level without waiting messages.
@@ -211,8 +213,8 @@ impl DelayLevels {
         (deliver_at < before).then_some(Millis(deliver_at))
     }
 
-    /// Delivers all messages that are due, reports each to `delivered`, and saves the progress in
-    /// its interval. Returns when to call this again. Must not run twice at the same time.
+    /// Delivers some of the due messages of each level, and reports each to `delivered`. Returns when
+    /// to call this again. Must not run twice at the same time.
     pub fn run_due(
         &self,
         store: &Store,
@@ -228,7 +230,7 @@ impl DelayLevels {
             let due = level.due.load(Ordering::Acquire);
             next = crate::clock::earlier(next, (due != NEVER).then_some(Millis(due)));
         }
-        crate::clock::earlier(next, self.save_due(now))
+        next
     }
 
     fn deliver(
@@ -242,19 +244,21 @@ impl DelayLevels {
         // Messages that arrive from now on set the time again.
         level.due.store(NEVER, Ordering::Release);
         let mut under_way = lock(&level.under_way);
-        let due = loop {
-            self.settle(store, queue, level, &mut under_way, now);
-            if under_way.is_some() {
-                break now.plus(AGREED_AFTER_MS).0;
-            }
+        self.settle(store, queue, level, &mut under_way, now);
+        let mut due = now.plus(AGREED_AFTER_MS).0;
+        if under_way.is_none() {
             let (epoch, started_at) = (store.epoch(), level.next.load(Ordering::Relaxed));
             let mut next = started_at;
-            let due = self.deliver_all(store, delivered, queue, level, &mut next, now);
-            if next == started_at {
-                break due;
+            let next_due = self.deliver_batch(store, delivered, queue, level, &mut next, now);
+            if next != started_at {
+                *under_way = Some(UnconfirmedDelivery { epoch, end: store.appended(), next });
+                self.settle(store, queue, level, &mut under_way, now);
             }
-            *under_way = Some(UnconfirmedDelivery { epoch, end: store.appended(), next });
-        };
+            let is_agreed = level.next.load(Ordering::Relaxed) == next;
+            if is_agreed {
+                due = next_due;
+            }
+        }
         level.due.fetch_min(due, Ordering::AcqRel);
     }
 
@@ -291,8 +295,8 @@ impl DelayLevels {
         *under_way = None;
     }
 
-    /// Delivers all due messages from `next` on. Returns when the next is due.
-    fn deliver_all(
+    /// Delivers due messages from `next` on. Returns when the next is due.
+    fn deliver_batch(
         &self,
         store: &Store,
         delivered: &dyn Fn(&str, Traffic),
@@ -301,16 +305,20 @@ impl DelayLevels {
         next: &mut i64,
         now: Millis,
     ) -> i64 {
-        loop {
-            let waiting = waiting(store, queue, next);
+        let mut left = DELIVERIES_MAX;
+        while left > 0 {
+            let mut waiting = waiting(store, queue, next);
             if waiting.is_empty() {
                 return NEVER;
             }
+            waiting.truncate(left);
+            left -= waiting.len();
             let due_time = |entry: &Waiting| level.due_time(store, queue, entry, now);
             if let Some(due) = self.deliver_some(store, delivered, &due_time, &waiting, next, now) {
                 return due;
             }
         }
+        now.0
     }
 
     /// Delivers these messages until one is not due. Returns when to go on; `None`: at once.
@@ -363,18 +371,13 @@ impl DelayLevels {
         if !is_due(save_at, lock(&self.saving).interval_ms, now) {
             return Some(save_at);
         }
-        match self.save() {
-            Ok(()) => {
-                lock(&self.saving).save_at = None;
-                None
-            }
-            Err(error) => {
-                tracing::error!(%error, "progress of delayed messages not saved");
-                let mut saving = lock(&self.saving);
-                saving.save_at = Some(now.plus(saving.interval_ms));
-                saving.save_at
-            }
+        // Before the write, because deliveries go on meanwhile.
+        lock(&self.saving).save_at = None;
+        if let Err(error) = self.save() {
+            tracing::error!(%error, "progress of delayed messages not saved");
+            self.note(0, now);
         }
+        lock(&self.saving).save_at
     }
 
     pub fn save(&self) -> Result<(), SaveError> {

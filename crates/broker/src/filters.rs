@@ -102,13 +102,6 @@ impl Filters {
         }
     }
 
-    /// Marks the filters of groups for which `is_there` returns false.
-    pub fn groups_ended(&self, is_there: impl Fn(&str) -> bool, now: Millis) {
-        if let Some(mut table) = self.table() {
-            table.mark_absent_dead(is_there, now);
-        }
-    }
-
     pub fn find(&self, topic: &str, group: &str) -> Option<Found> {
         let table = self.table()?;
         let data = table.get(topic, group)?;
@@ -144,14 +137,18 @@ impl Filters {
         self.table()?.get(topic, group)?.compiled.clone()
     }
 
-    /// Removes filters that were marked more than `span_ms` ago, and writes changes. Returns when
-    /// to call this again.
-    pub fn run_due(&self, span_ms: i64, now: Millis) -> Option<Millis> {
+    /// Calls [`save`](Self::save) if that is due. Returns when to call this again.
+    pub fn run_due(
+        &self,
+        span_ms: i64,
+        has_members: impl Fn(&str) -> bool,
+        now: Millis,
+    ) -> Option<Millis> {
         let due = self.due.load(Ordering::Relaxed);
         if !is_due(Millis(due), SAVE_EVERY_MS, now) {
             return (due != i64::MAX).then_some(Millis(due));
         }
-        if let Err(error) = self.save(span_ms, now) {
+        if let Err(error) = self.save(span_ms, has_members, now) {
             tracing::error!(%error, "filters of consumers not saved");
         }
         let next = self.table().map(|_| now.plus(SAVE_EVERY_MS));
@@ -159,17 +156,24 @@ impl Filters {
         next
     }
 
-    /// Removes filters that were marked more than `span_ms` ago, and writes changes.
-    pub fn save(&self, span_ms: i64, now: Millis) -> Result<(), SaveError> {
+    /// Marks the filters of groups without members as dead, removes those that have been dead for
+    /// `span_ms`, and writes changes.
+    pub fn save(
+        &self,
+        span_ms: i64,
+        has_members: impl Fn(&str) -> bool,
+        now: Millis,
+    ) -> Result<(), SaveError> {
         let _turn = self.file.take_turn();
         let content = {
             let Some(mut table) = self.table() else { return Ok(()) };
+            table.mark_absent_dead(has_members, now);
             table.clean(span_ms, now);
             self.any.store(!table.is_empty(), Ordering::Release);
-            table.encode_if_changed()
+            table.copy_if_changed()
         };
         let Some(content) = content else { return Ok(()) };
-        let saved = self.file.save(|| content);
+        let saved = self.file.save(|| json::to_vec(&content));
         if saved.is_err() {
             let mut table = lock(&self.table);
             table.mark_changed();

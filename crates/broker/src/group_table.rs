@@ -2,11 +2,11 @@
 //!
 //! Readers take no lock. A change is in the log before its request is answered.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use arc_swap::ArcSwap;
 use skua_protocol::body::{DataVersion, SubscriptionGroupConfig, SubscriptionGroupTable};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, TooManyQueues, json, names};
@@ -25,7 +25,8 @@ pub const FORBID_READ: i32 = 1 << 2;
 
 pub struct GroupTable {
     groups: SwapMap<SubscriptionGroupConfig>,
-    forbidden: ArcSwap<Forbidden>,
+    /// For each group, the forbidden operations as bits by topic.
+    forbidden: SwapMap<BTreeMap<String, i32>>,
     /// Locked by every change of groups or forbidden topics.
     version: Mutex<DataVersion>,
     /// Changes for the log of the broker's group. Lock the version first.
@@ -65,7 +66,7 @@ impl GroupTable {
     pub fn open(file: ConfigFile, now: Millis) -> Result<Self, LoadError> {
         let table = Self {
             groups: SwapMap::default(),
-            forbidden: ArcSwap::default(),
+            forbidden: SwapMap::default(),
             version: Mutex::new(DataVersion::new(now)),
             journal: Mutex::default(),
             file,
@@ -80,7 +81,7 @@ impl GroupTable {
                 table.groups.insert(&name, Arc::new(config));
             }
             *lock(&table.version) = file.data_version;
-            table.forbidden.store(Arc::new(file.forbidden_table));
+            table.add_forbidden(file.forbidden_table);
         }
         Ok(table)
     }
@@ -208,9 +209,7 @@ impl GroupTable {
     pub fn remove(&self, group: &str, now: Millis) {
         {
             let mut version = lock(&self.version);
-            self.change_forbidden(|forbidden| {
-                forbidden.remove(group);
-            });
+            self.forbidden.remove(group);
             // The other members may not know yet that the group does not exist.
             self.note(group);
             if self.groups.remove(group).is_none() {
@@ -222,31 +221,45 @@ impl GroupTable {
     }
 
     pub fn may_read(&self, group: &str, topic: &str) -> bool {
-        let forbidden = self.forbidden.load();
-        let bits = forbidden.get(group).and_then(|topics| topics.get(topic));
+        let bits = self.forbidden.get(group).and_then(|topics| topics.get(topic).copied());
         bits.is_none_or(|bits| bits & FORBID_READ == 0)
     }
 
-    /// The caller must hold the lock of the version.
-    fn change_forbidden(&self, change: impl FnOnce(&mut Forbidden)) {
-        let mut forbidden = Forbidden::clone(&self.forbidden.load());
-        change(&mut forbidden);
-        self.forbidden.store(Arc::new(forbidden));
+    fn add_forbidden(&self, forbidden: Forbidden) {
+        for (group, topics) in forbidden {
+            self.forbidden.insert(&group, Arc::new(topics));
+        }
+    }
+
+    fn forbidden_to<'a>(&self, groups: impl IntoIterator<Item = &'a String>) -> Forbidden {
+        let topics = |group: &String| Some((group.clone(), (*self.forbidden.get(group)?).clone()));
+        groups.into_iter().filter_map(topics).collect()
+    }
+
+    /// Removes the entries of all groups that `new` does not have, and sets the others.
+    fn replace_forbidden(&self, new: Forbidden) {
+        for group in self.forbidden.names().iter().filter(|group| !new.contains_key(*group)) {
+            self.forbidden.remove(group);
+        }
+        self.add_forbidden(new);
     }
 
     /// Allows or forbids a group to read a topic.
     pub fn set_readable(&self, group: &str, topic: &str, readable: bool, now: Millis) {
         {
             let mut version = lock(&self.version);
-            self.change_forbidden(|forbidden| {
-                let topics = forbidden.entry(group.to_owned()).or_default();
-                if readable {
-                    topics.remove(topic);
-                } else {
-                    topics.insert(topic.to_owned(), FORBID_READ);
-                }
-                forbidden.retain(|_, topics| !topics.is_empty());
-            });
+            let mut topics =
+                self.forbidden.get(group).map(Arc::unwrap_or_clone).unwrap_or_default();
+            if readable {
+                topics.remove(topic);
+            } else {
+                topics.insert(topic.to_owned(), FORBID_READ);
+            }
+            if topics.is_empty() {
+                self.forbidden.remove(group);
+            } else {
+                self.forbidden.insert(group, Arc::new(topics));
+            }
             version.bump(now);
             self.note(group);
         }
@@ -266,7 +279,7 @@ impl GroupTable {
         };
         groups.len() == self.groups.len()
             && groups.iter().all(has)
-            && **self.forbidden.load() == table.forbidden_table
+            && self.forbidden_to(&self.forbidden.names()) == table.forbidden_table
     }
 
     /// Makes this table equal to the master's.
@@ -286,23 +299,40 @@ impl GroupTable {
                 self.groups.insert(&name, Arc::new(config));
             }
             *version = table.data_version;
-            self.forbidden.store(Arc::new(table.forbidden_table));
+            self.replace_forbidden(table.forbidden_table);
         }
         self.file.note_change();
     }
 
-    /// The content of the file, and of the answer to request 201.
+    pub fn version(&self) -> DataVersion {
+        *lock(&self.version)
+    }
+
+    /// The content of the file.
     pub fn snapshot(&self) -> SubscriptionGroupTable {
-        let data_version = *lock(&self.version);
-        let forbidden_table = Forbidden::clone(&self.forbidden.load());
-        let groups = self.groups.entries().into_iter();
-        SubscriptionGroupTable {
-            data_version,
-            forbidden_table,
-            subscription_group_table: groups
-                .map(|(name, config)| (name.to_string(), SubscriptionGroupConfig::clone(&config)))
-                .collect(),
-        }
+        self.page(self.version(), None)
+    }
+
+    /// The groups at these positions in the order of the names, for the answer to request 201.
+    /// `None`: the whole table.
+    pub fn page(
+        &self,
+        data_version: DataVersion,
+        range: Option<Range<usize>>,
+    ) -> SubscriptionGroupTable {
+        let groups = self.groups.page(range.clone().unwrap_or(0..usize::MAX)).into_iter();
+        let groups: BTreeMap<_, _> =
+            groups.map(|(name, config)| (name.to_string(), (*config).clone())).collect();
+        let forbidden_table = match range {
+            Some(_) => self.forbidden_to(groups.keys()),
+            None => self.forbidden_to(&self.forbidden.names()),
+        };
+        SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table: groups }
+    }
+
+    /// Visits all groups, in any order.
+    pub fn for_each(&self, visit: impl FnMut(&Arc<SubscriptionGroupConfig>)) {
+        self.groups.for_each(visit);
     }
 
     /// See [`ConfigFile::export`].
@@ -327,7 +357,7 @@ impl LoggedTable for GroupTable {
 
     fn entry_names(&self) -> Vec<String> {
         // Something can be forbidden to a group that does not exist.
-        self.groups.names().into_iter().chain(self.forbidden.load().keys().cloned()).collect()
+        self.groups.names().into_iter().chain(self.forbidden.names()).collect()
     }
 
     fn note_entry(&self, name: &str) {
@@ -342,10 +372,7 @@ impl LoggedTable for GroupTable {
         let version = lock(&self.version);
         let config = |name: &str| self.groups.get(name).map(|config| (*config).clone());
         change.groups = lock(&self.journal).take(*version, CONFIGS_MAX, config);
-        let forbidden = self.forbidden.load();
-        let names = change.groups.iter().flat_map(|groups| groups.entries.keys());
-        change.forbidden =
-            names.filter_map(|name| Some((name.clone(), forbidden.get(name)?.clone()))).collect();
+        change.forbidden = self.forbidden_to(change.groups.iter().flat_map(|it| it.entries.keys()));
     }
 
     fn put_back(&self, change: &mut Change) {
@@ -360,10 +387,15 @@ impl LoggedTable for GroupTable {
             for name in logged.unknown(|| self.groups.names()) {
                 self.groups.remove(&name);
             }
-            self.change_forbidden(|forbidden| {
-                forbidden.retain(|name, _| !logged.is_whole && !logged.entries.contains_key(name));
-                forbidden.append(&mut change.forbidden);
-            });
+            let forbidden = std::mem::take(&mut change.forbidden);
+            if logged.is_whole {
+                self.replace_forbidden(forbidden);
+            } else {
+                for group in logged.entries.keys().filter(|group| !forbidden.contains_key(*group)) {
+                    self.forbidden.remove(group);
+                }
+                self.add_forbidden(forbidden);
+            }
             for (name, config) in logged.entries {
                 let config =
                     config.map(|it| SubscriptionGroupConfig { group_name: name.clone(), ..it });

@@ -77,7 +77,7 @@ pub use replica_deletions::ReplicaDeletions;
 pub use replica_set::{Quorum, ReplicaSetRules};
 pub use request::{GROUP_ORIGIN, NOT_TAKEN, is_consuming, is_long_poll};
 pub use role::{Changed, LeadError, Leadership, MasterAddresses, Role, Succession};
-pub use runtime::{BrokerRuntime, CallFailed};
+pub use runtime::{BrokerRuntime, CallFailed, TimedWork};
 pub use stats::Distribution;
 pub use store_options::{Machine, store_options};
 pub use topic_table::note_new_topics;

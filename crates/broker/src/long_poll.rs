@@ -5,7 +5,7 @@
 //! parking, and [`take`](LongPolls::take) the pull back if there is a message, because a message
 //! that was stored before the parking was also announced before.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex};
@@ -79,8 +79,7 @@ struct Shard<W> {
     topics: HashMap<Arc<str>, HashMap<QueueId, Vec<Parked<W>>>>,
     /// The queue of each ticket, by deadline.
     tickets: BTreeMap<Ticket, TopicQueue<Arc<str>>>,
-    /// The number of parked pulls of each connection.
-    connections: HashMap<ConnectionId, usize>,
+    connections: TicketsByConnection<Ticket>,
     next_id: u64,
 }
 
@@ -97,7 +96,7 @@ impl<W> Shard<W> {
         let Some(parked) = queues.get_mut(&queue) else { return };
         for gone in parked.extract_if(.., leaves) {
             self.tickets.remove(&gone.ticket);
-            leave(&mut self.connections, gone.by.connection);
+            self.connections.remove(gone.by.connection, gone.ticket);
             out.push(gone.wanted);
         }
         if parked.is_empty() {
@@ -109,13 +108,25 @@ impl<W> Shard<W> {
     }
 }
 
-/// Counts one pull less for the connection.
-pub(crate) fn leave(connections: &mut HashMap<ConnectionId, usize>, connection: ConnectionId) {
-    if let Some(count) = connections.get_mut(&connection) {
-        *count -= 1;
-        if *count == 0 {
-            connections.remove(&connection);
-        }
+/// Finds the waiting requests of a connection. `None` is in no entry, and sorts before all tickets.
+pub(crate) struct TicketsByConnection<T>(BTreeSet<(ConnectionId, Option<T>)>);
+
+impl<T: Copy + Ord> TicketsByConnection<T> {
+    pub fn new() -> Self {
+        Self(BTreeSet::new())
+    }
+
+    pub fn insert(&mut self, connection: ConnectionId, ticket: T) {
+        self.0.insert((connection, Some(ticket)));
+    }
+
+    pub fn remove(&mut self, connection: ConnectionId, ticket: T) {
+        self.0.remove(&(connection, Some(ticket)));
+    }
+
+    pub fn of(&self, connection: ConnectionId) -> Vec<T> {
+        let own = self.0.range((connection, None)..).take_while(|(of, _)| *of == connection);
+        own.filter_map(|(_, ticket)| *ticket).collect()
     }
 }
 
@@ -133,7 +144,7 @@ impl<W: LongPoll> LongPolls<W> {
             Mutex::new(Shard {
                 topics: HashMap::new(),
                 tickets: BTreeMap::new(),
-                connections: HashMap::new(),
+                connections: TicketsByConnection::new(),
                 next_id: 0,
             })
         };
@@ -178,7 +189,7 @@ impl<W: LongPoll> LongPolls<W> {
         let name = shard.topics.get_key_value(topic).map(|(name, _)| Arc::clone(name));
         let name = name.unwrap_or_else(|| topic.into());
         shard.tickets.insert(ticket, TopicQueue { topic: Arc::clone(&name), queue });
-        *shard.connections.entry(by.connection).or_default() += 1;
+        shard.connections.insert(by.connection, ticket);
         let parked = Parked { ticket, by, from, wanted };
         shard.topics.entry(name).or_default().entry(queue).or_default().push(parked);
         drop(shard);
@@ -202,7 +213,7 @@ impl<W: LongPoll> LongPolls<W> {
                 shard.topics.remove(&topic);
             }
         }
-        leave(&mut shard.connections, gone.by.connection);
+        shard.connections.remove(gone.by.connection, ticket);
         drop(shard);
         self.parked.fetch_sub(1, Ordering::SeqCst);
         Some(gone.wanted)
@@ -227,7 +238,7 @@ impl<W: LongPoll> LongPolls<W> {
         let Some(largest) = gone.first() else { return false };
         tracing::warn!(refused = gone.len(), holder = %largest.holder, limit = self.parked_max, "too many pulls wait");
         let gone: HashSet<Ticket> = gone.into_iter().map(|part| part.id).collect();
-        self.drain_all(None, |parked| gone.contains(&parked.ticket), Woken::Crowded);
+        self.drain_all(|parked| gone.contains(&parked.ticket), Woken::Crowded);
         true
     }
 
@@ -281,31 +292,26 @@ impl<W: LongPoll> LongPolls<W> {
 
     /// Removes the pulls of a connection that has ended.
     pub fn closed(&self, connection: ConnectionId) {
-        if self.parked.load(Ordering::SeqCst) != 0 {
-            let is_its = |parked: &Parked<W>| parked.by.connection == connection;
-            self.drain_all(Some(connection), is_its, Woken::Closed);
+        if self.parked.load(Ordering::SeqCst) == 0 {
+            return;
+        }
+        for shard in &self.shards {
+            let tickets = lock(shard).connections.of(connection);
+            let pulls = tickets.into_iter().filter_map(|ticket| self.take(ticket));
+            pulls.for_each(|pull| pull.wake(Woken::Closed));
         }
     }
 
     /// Wakes all pulls.
     pub fn shutdown(&self) {
-        self.drain_all(None, |_| true, Woken::Shutdown);
+        self.drain_all(|_| true, Woken::Shutdown);
     }
 
-    /// With `only`, removes only pulls of that connection.
-    fn drain_all(
-        &self,
-        only: Option<ConnectionId>,
-        leaves: impl Fn(&Parked<W>) -> bool,
-        why: Woken,
-    ) {
+    fn drain_all(&self, leaves: impl Fn(&Parked<W>) -> bool, why: Woken) {
         for shard in &self.shards {
             let mut out = Vec::new();
             {
                 let mut shard = lock(shard);
-                if only.is_some_and(|only| !shard.connections.contains_key(&only)) {
-                    continue;
-                }
                 let keys: Vec<_> = shard
                     .topics
                     .iter()

@@ -48,6 +48,8 @@ pub type Holders = BTreeMap<String, String>;
 #[derive(Default)]
 struct Table {
     groups: HashMap<Box<str>, HashMap<MessageQueue, QueueLock>>,
+    /// The number of all locks.
+    len: usize,
     users: GroupUsers,
     next_sweep: Option<Millis>,
     /// Locks with a new holder, for the group's log.
@@ -88,26 +90,32 @@ impl Table {
         let Some((group, queue)) = parse(name) else { return };
         match client {
             Some(client) => {
-                let queue_lock = QueueLock { client: client.into(), renewed: None };
-                self.groups.entry(group.into()).or_default().insert(queue, queue_lock);
+                self.insert(group, queue, QueueLock { client: client.into(), renewed: None });
             }
-            None => {
-                if let Some(locks) = self.groups.get_mut(group) {
-                    locks.remove(&queue);
-                    if locks.is_empty() {
-                        self.groups.remove(group);
-                    }
-                }
-            }
+            None => self.remove(group, &queue),
+        }
+    }
+
+    fn insert(&mut self, group: &str, queue: MessageQueue, queue_lock: QueueLock) {
+        let before = self.groups.entry(group.into()).or_default().insert(queue, queue_lock);
+        self.len += usize::from(before.is_none());
+    }
+
+    fn remove(&mut self, group: &str, queue: &MessageQueue) {
+        let Some(locks) = self.groups.get_mut(group) else { return };
+        self.len -= usize::from(locks.remove(queue).is_some());
+        if locks.is_empty() {
+            self.groups.remove(group);
         }
     }
 
     fn retain(&mut self, stays: impl Fn(&str, &MessageQueue, &QueueLock) -> bool) {
-        let Self { groups, journal, .. } = self;
+        let Self { groups, len, journal, .. } = self;
         groups.retain(|group, locks| {
             locks.retain(|queue, queue_lock| {
                 let stays = stays(group, queue, queue_lock);
                 if !stays {
+                    *len -= 1;
                     journal.note(&name(group, queue));
                 }
                 stays
@@ -150,7 +158,7 @@ impl QueueLocks {
             return Vec::new();
         }
         let mut table = lock(&self.0);
-        let mut all = table.groups.values().map(HashMap::len).sum::<usize>() as u64;
+        let mut all = table.len as u64;
         table.users.note(user, group, LOCKS_MAX, all + queues.len() as u64);
         let mut own =
             table.users.used_by(user, all, |group| table.groups.get(group).map_or(0, HashMap::len));
@@ -178,7 +186,7 @@ impl QueueLocks {
             if is_new {
                 (all, own) = (all + 1, own + 1);
                 let queue_lock = QueueLock { client: client.into(), renewed: Some(now) };
-                table.groups.entry(group.into()).or_default().insert(queue.clone(), queue_lock);
+                table.insert(group, queue.clone(), queue_lock);
                 table.note(group, &queue);
             }
             taken.push(queue);
@@ -193,12 +201,9 @@ impl QueueLocks {
     pub fn give_back(&self, group: &str, queues: &[MessageQueue], client: &str) {
         let mut table = lock(&self.0);
         for queue in queues {
-            let Some(locks) = table.groups.get_mut(group) else { return };
+            let Some(locks) = table.groups.get(group) else { return };
             if locks.get(queue).is_some_and(|queue_lock| *queue_lock.client == *client) {
-                locks.remove(queue);
-                if locks.is_empty() {
-                    table.groups.remove(group);
-                }
+                table.remove(group, queue);
                 table.note(group, queue);
             }
         }

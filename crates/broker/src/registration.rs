@@ -1,7 +1,7 @@
 //! Writes the broker's registrations at name servers (Java: `BrokerController.registerBrokerAll`).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use skua_protocol::body::{
@@ -13,9 +13,11 @@ use skua_protocol::frame::FRAME_LEN_MAX;
 use skua_protocol::json;
 use skua_protocol::record::body_crc;
 use skua_protocol::request::{RegisterBroker, UnregisterBroker};
+use skua_protocol::sync::lock;
 
 use crate::identity::Identity;
 use crate::static_topics::StaticTopics;
+use crate::tables::Tables;
 use crate::topic_table::Topic;
 
 /// A longer registration is compressed, whatever the configuration says.
@@ -30,17 +32,49 @@ pub struct Registration {
     pub version: DataVersion,
 }
 
-impl Identity {
-    /// Writes a registration of these topics.
-    pub fn registration(
-        &self,
-        broker_id: i64,
-        version: DataVersion,
-        topics: &[Arc<Topic>],
-        static_topics: &StaticTopics,
-        broker_permission: i32,
-        compressed: bool,
-    ) -> Registration {
+/// What a body depends on, beside the entries of the tables.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct BodySource {
+    pub version: DataVersion,
+    /// The permission of the whole broker.
+    pub permission: i32,
+    pub compressed: bool,
+}
+
+/// The encoded topics of a registration.
+#[derive(Clone)]
+pub(crate) struct Body {
+    bytes: Bytes,
+    compressed: bool,
+    crc: i32,
+}
+
+/// Keeps the body with all topics until they change, because each period registers it again.
+#[derive(Default)]
+pub(crate) struct WholeBody(Mutex<Option<(BodyKey, Body)>>);
+
+/// With the numbers of changes of the topics and of the mappings, and the version of the mappings.
+type BodyKey = (BodySource, u64, u64, DataVersion);
+
+impl WholeBody {
+    pub fn get(&self, source: BodySource, tables: &Tables) -> Body {
+        let Tables { topics, static_topics, .. } = tables;
+        let key = (
+            source,
+            topics.entry_changes(),
+            static_topics.entry_changes(),
+            static_topics.version(),
+        );
+        let mut kept = lock(&self.0);
+        kept.take_if(|(of, _)| *of != key);
+        let encode = || (key, Body::encode(source, &topics.all(), static_topics));
+        kept.get_or_insert_with(encode).1.clone()
+    }
+}
+
+impl Body {
+    pub fn encode(source: BodySource, topics: &[Arc<Topic>], static_topics: &StaticTopics) -> Self {
+        let BodySource { version, permission: broker_permission, compressed } = source;
         // If the broker does not permit reading or writing, no topic shows that permission.
         let both = PERM_READ | PERM_WRITE;
         let mask = if broker_permission & both == both { !0 } else { broker_permission };
@@ -74,6 +108,17 @@ impl Identity {
         let plain = plain.filter(|plain| plain.len() <= PLAIN_LEN_MAX);
         let compressed = plain.is_none();
         let body = plain.unwrap_or_else(|| body.encode_compressed(VERSION));
+        Self { crc: body_crc(&body) as i32, bytes: body.into(), compressed }
+    }
+}
+
+impl Identity {
+    pub(crate) fn registration(
+        &self,
+        broker_id: i64,
+        version: DataVersion,
+        body: Body,
+    ) -> Registration {
         let header = RegisterBroker {
             broker_name: self.name.as_str().into(),
             broker_addr: self.address.as_str().into(),
@@ -82,11 +127,11 @@ impl Identity {
             broker_id,
             heartbeat_timeout_millis: None,
             enable_acting_master: Some(false),
-            compressed: Some(compressed),
-            body_crc32: Some(body_crc(&body) as i32),
+            compressed: Some(body.compressed),
+            body_crc32: Some(body.crc),
             zone_name: None,
         };
-        Registration { header, body: body.into(), version }
+        Registration { header, body: body.bytes, version }
     }
 
     /// Request 104, for every name server.

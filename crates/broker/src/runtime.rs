@@ -9,6 +9,40 @@ use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, 
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis};
 
+/// The kinds of a broker's timed work. Each has its own thread, so that it cannot delay the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimedWork {
+    /// Ends waiting requests at their time limits, and sends notices. It never uses the disk.
+    Timeouts,
+    /// Writes the changes of tables to the log, or applies those of the master. A new master also reads
+    /// its open transactions here.
+    Tables,
+    /// Delivers delayed messages, retries of pops and checks of transactions, a few of each at a
+    /// time. It reads and appends, and never waits for a sync.
+    Deliveries,
+    /// Writes files, deletes topics, and removes what has expired.
+    Upkeep,
+}
+
+impl TimedWork {
+    /// Each kind is at the index of its number.
+    pub const ALL: [Self; 4] = [Self::Timeouts, Self::Tables, Self::Deliveries, Self::Upkeep];
+
+    pub fn thread_name(self) -> &'static str {
+        match self {
+            Self::Timeouts => "timeouts",
+            Self::Deliveries => "due",
+            Self::Tables => "tables",
+            Self::Upkeep => "upkeep",
+        }
+    }
+
+    /// Whether clients notice it when this work is late. Such work must not wait for a sync.
+    pub fn has_deadlines(self) -> bool {
+        matches!(self, Self::Timeouts | Self::Deliveries)
+    }
+}
+
 /// Functions of the process that runs the broker.
 pub trait BrokerRuntime: Send + Sync + 'static {
     /// The time, for events that come without one.
@@ -25,9 +59,9 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     /// The topic's route at the name servers; `None` if no name server knows the topic or answers.
     /// May be some seconds old.
     fn route(&self, topic: &str) -> BoxFuture<Option<RouteData>>;
-    /// [`run_due`](crate::Broker::run_due) must be called at `at`, which is earlier than it
-    /// returned.
-    fn wake(&self, at: Millis);
+    /// [`run_due`](crate::Broker::run_due) must be called for `work` at `at`, which is earlier
+    /// than it returned.
+    fn wake(&self, work: TimedWork, at: Millis);
     /// Another broker of the group says where the master is: its address for replication, and for
     /// requests.
     fn master_is_at(&self, ha: &str, address: Option<&str>);

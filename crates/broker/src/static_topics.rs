@@ -130,6 +130,10 @@ impl StaticTopics {
         !self.any.load(Ordering::Acquire)
     }
 
+    pub fn entry_changes(&self) -> u64 {
+        self.mappings.changes()
+    }
+
     pub fn version(&self) -> DataVersion {
         *lock(&self.version)
     }

@@ -1,26 +1,33 @@
 //! A map from names to shared values. Readers take no lock.
 //!
-//! Each shard is an immutable map in an `ArcSwap`. Writers replace the whole shard, under its
-//! mutex. The map is for tables that every request reads and that seldom change.
+//! Each shard is an immutable map in an `ArcSwap`, and a change replaces one shard. The number of
+//! shards grows with the map, so the cost of a change does not. The map is for tables that every
+//! request reads and that seldom change.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use skua_protocol::by_name;
 use skua_protocol::sync::lock;
 
-/// More shards make changes of a large table cheaper, and cost readers nothing.
-const SHARDS: usize = 32;
+/// The number of shards of a small map. It is a power of two, and doubles.
+const SHARDS_MIN: usize = 32;
+/// The most entries of an average shard.
+const SHARD_LEN_MAX: usize = 16;
 
 type Shard<V> = HashMap<Arc<str>, Arc<V>>;
-
-/// The entries of a shard, and the lock for its writers.
-type Slot<V> = (ArcSwap<Shard<V>>, Mutex<()>);
+type Sorted<V> = BTreeMap<Arc<str>, Arc<V>>;
 
 pub struct SwapMap<V> {
-    shards: Box<[Slot<V>]>,
+    shards: ArcSwap<Vec<ArcSwap<Shard<V>>>>,
+    /// The same entries. Each change holds this lock.
+    sorted: Mutex<Sorted<V>>,
+    len: AtomicUsize,
+    changes: AtomicU64,
     /// Random, so that other processes choose other shards.
     seed: u64,
 }
@@ -28,34 +35,36 @@ pub struct SwapMap<V> {
 impl<V> Default for SwapMap<V> {
     fn default() -> Self {
         Self {
-            shards: (0..SHARDS).map(|_| (ArcSwap::default(), Mutex::new(()))).collect(),
+            shards: ArcSwap::from_pointee((0..SHARDS_MIN).map(|_| ArcSwap::default()).collect()),
+            sorted: Mutex::default(),
+            len: AtomicUsize::new(0),
+            changes: AtomicU64::new(0),
             seed: RandomState::new().hash_one(0),
         }
     }
 }
 
 impl<V> SwapMap<V> {
-    fn shard(&self, name: &str) -> &Slot<V> {
-        // The remainder is always less than the number of shards.
-        &self.shards[by_name::mix(self.seed, name) as usize % SHARDS]
+    fn index(&self, name: &str, shards: usize) -> usize {
+        by_name::mix(self.seed, name) as usize & (shards - 1)
+    }
+
+    fn with<T>(&self, name: &str, look: impl FnOnce(Option<&Arc<V>>) -> T) -> T {
+        let shards = self.shards.load();
+        look(by_name::find(&shards[self.index(name, shards.len())].load(), name))
     }
 
     pub fn get(&self, name: &str) -> Option<Arc<V>> {
-        by_name::find(&self.shard(name).0.load(), name).cloned()
+        self.with(name, |value| value.cloned())
     }
 
     pub fn contains(&self, name: &str) -> bool {
-        by_name::find(&self.shard(name).0.load(), name).is_some()
+        self.with(name, |value| value.is_some())
     }
 
     /// Sets the value of `name`, and returns the old one.
     pub fn insert(&self, name: &str, value: Arc<V>) -> Option<Arc<V>> {
-        let (shard, writers) = self.shard(name);
-        let _writing = lock(writers);
-        let mut map = Shard::clone(&shard.load());
-        let old = map.insert(name.into(), value);
-        shard.store(Arc::new(map));
-        old
+        self.set(&mut lock(&self.sorted), name, Some(value))
     }
 
     /// The value of `name`. Creates it with `make` if there is none, and then returns true.
@@ -63,39 +72,66 @@ impl<V> SwapMap<V> {
         if let Some(there) = self.get(name) {
             return (there, false);
         }
-        let (shard, writers) = self.shard(name);
-        let _writing = lock(writers);
-        if let Some(there) = shard.load().get(name) {
+        let mut sorted = lock(&self.sorted);
+        if let Some(there) = sorted.get(name) {
             return (there.clone(), false);
         }
         let made = Arc::new(make());
-        let mut map = Shard::clone(&shard.load());
-        map.insert(name.into(), made.clone());
-        shard.store(Arc::new(map));
+        self.set(&mut sorted, name, Some(made.clone()));
         (made, true)
     }
 
     pub fn remove(&self, name: &str) -> Option<Arc<V>> {
-        let (shard, writers) = self.shard(name);
-        let _writing = lock(writers);
-        if !shard.load().contains_key(name) {
-            return None;
-        }
+        let mut sorted = lock(&self.sorted);
+        sorted.contains_key(name).then(|| self.set(&mut sorted, name, None))?
+    }
+
+    fn set(&self, sorted: &mut Sorted<V>, name: &str, value: Option<Arc<V>>) -> Option<Arc<V>> {
+        let shards = self.shards.load();
+        let shard = &shards[self.index(name, shards.len())];
         let mut map = Shard::clone(&shard.load());
-        let old = map.remove(name);
+        let old = match value {
+            Some(value) => {
+                let name = Arc::<str>::from(name);
+                map.insert(name.clone(), value.clone());
+                sorted.insert(name, value)
+            }
+            None => {
+                map.remove(name);
+                sorted.remove(name)
+            }
+        };
         shard.store(Arc::new(map));
+        if sorted.len() > shards.len() * SHARD_LEN_MAX {
+            self.spread(sorted, shards.len() * 2);
+        }
+        self.len.store(sorted.len(), Ordering::SeqCst);
+        self.changes.fetch_add(1, Ordering::SeqCst);
         old
+    }
+
+    fn spread(&self, sorted: &Sorted<V>, count: usize) {
+        let mut shards = vec![Shard::new(); count];
+        for (name, value) in sorted {
+            shards[self.index(name, count)].insert(name.clone(), value.clone());
+        }
+        self.shards.store(Arc::new(shards.into_iter().map(ArcSwap::from_pointee).collect()));
     }
 
     /// Visits all values, in any order.
     pub fn for_each(&self, mut visit: impl FnMut(&Arc<V>)) {
-        for (shard, _) in &self.shards {
+        for shard in self.shards.load_full().iter() {
             shard.load().values().for_each(&mut visit);
         }
     }
 
     pub fn len(&self) -> usize {
-        self.shards.iter().map(|(shard, _)| shard.load().len()).sum()
+        self.len.load(Ordering::SeqCst)
+    }
+
+    /// The number of changes so far. It counts a change after readers can see it.
+    pub fn changes(&self) -> u64 {
+        self.changes.load(Ordering::SeqCst)
     }
 
     /// All names, sorted.
@@ -105,16 +141,14 @@ impl<V> SwapMap<V> {
 
     /// All entries, sorted by name.
     pub fn entries(&self) -> Vec<(Arc<str>, Arc<V>)> {
-        let mut all: Vec<_> = self
-            .shards
-            .iter()
-            .flat_map(|(shard, _)| {
-                let map = shard.load();
-                map.iter().map(|(name, value)| (name.clone(), value.clone())).collect::<Vec<_>>()
-            })
-            .collect();
-        all.sort_by(|(a, _), (b, _)| a.cmp(b));
-        all
+        self.page(0..usize::MAX)
+    }
+
+    /// The entries at these positions in the order of the names.
+    pub fn page(&self, range: Range<usize>) -> Vec<(Arc<str>, Arc<V>)> {
+        let sorted = lock(&self.sorted);
+        let page = sorted.iter().skip(range.start).take(range.len());
+        page.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 }
 
@@ -133,6 +167,20 @@ mod tests {
         assert_eq!(names, ["a".into(), "b".into()] as [Arc<str>; 2]);
         assert_eq!(map.len(), 2);
         assert!(map.get("c").is_none());
+    }
+
+    #[test]
+    fn a_growing_map_keeps_its_entries() {
+        let map = SwapMap::default();
+        let count = 5 * SHARDS_MIN * SHARD_LEN_MAX;
+        for number in 0..count {
+            map.insert(&format!("{number:05}"), Arc::new(number));
+        }
+        assert!((0..count).all(|number| map.get(&format!("{number:05}")) == Some(number.into())));
+        let mut visited = 0;
+        map.for_each(|_| visited += 1);
+        assert_eq!((visited, map.len()), (count, count));
+        assert_eq!(map.page(7..9).iter().map(|(_, value)| **value).collect::<Vec<_>>(), [7, 8]);
     }
 
     #[test]

@@ -203,6 +203,10 @@ pub struct OffsetChanges {
     /// Not in a record. `offset_table` has all offsets.
     #[serde(skip)]
     pub is_whole: bool,
+    /// Not in a record. The keys that `offset_table` has had for each group. Empty until a group is
+    /// removed.
+    #[serde(skip)]
+    pub keys_by_group: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl OffsetChanges {
@@ -214,11 +218,19 @@ impl OffsetChanges {
                 self.offset_table.remove(&key);
             }
         }
-        for group in next.removed_groups {
-            let end = format!("@{group}");
-            self.offset_table.retain(|key, _| !key.ends_with(&end));
+        if self.keys_by_group.is_empty() && !next.removed_groups.is_empty() {
+            self.offset_table.keys().for_each(|key| index_key(&mut self.keys_by_group, key));
         }
+        for group in next.removed_groups {
+            for key in self.keys_by_group.remove(&group).unwrap_or_default() {
+                self.offset_table.remove(&key);
+            }
+        }
+        let has_index = !self.keys_by_group.is_empty();
         for (key, queues) in next.offset_table {
+            if has_index {
+                index_key(&mut self.keys_by_group, &key);
+            }
             self.offset_table.entry(key).or_default().extend(queues);
         }
     }
@@ -231,6 +243,12 @@ impl OffsetChanges {
         self.removed_topics.is_empty()
             && self.removed_groups.is_empty()
             && self.offset_table.is_empty()
+    }
+}
+
+fn index_key(keys_by_group: &mut BTreeMap<String, BTreeSet<String>>, key: &str) {
+    if let Some((_, group)) = key.split_once('@') {
+        keys_by_group.entry(group.to_owned()).or_default().insert(key.to_owned());
     }
 }
 

@@ -10,6 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use skua_config::{BrokerRole, Environment, FlushDiskType, Properties, Role, Settings};
+use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::body::{
     ConsumerData, HeartbeatData, ProducerData, RouteData, SubscriptionData, TopicConfig,
 };
@@ -27,7 +28,7 @@ use skua_store::{Store, StoreOptions};
 use crate::broker::{Broker, BrokerOptions};
 use crate::delay;
 use crate::oneshot::{Sender, oneshot};
-use crate::runtime::{BrokerRuntime, CallFailed};
+use crate::runtime::{BrokerRuntime, CallFailed, TimedWork};
 use crate::store_options::found_deletions;
 use crate::test_peer::TestPeer;
 
@@ -99,7 +100,7 @@ impl BrokerRuntime for TestRuntime {
         Box::pin(std::future::ready(lock(&self.routes).get(topic).cloned()))
     }
 
-    fn wake(&self, at: Millis) {
+    fn wake(&self, _: TimedWork, at: Millis) {
         self.wake.fetch_min(at.0, Ordering::SeqCst);
     }
 
@@ -274,6 +275,7 @@ impl TestBroker {
         )
         .expect("the tables are readable");
         assert!(arrivals.set(broker.clone()).is_ok());
+        broker.follow_store();
         Self { broker, store, disk, peer: TestPeer::new(1), asked, now, conf: conf.to_owned() }
     }
 
@@ -318,8 +320,9 @@ impl TestBroker {
     /// Lets time pass, and does the work that is due.
     pub fn run_after(&mut self, ms: i64) -> Option<Millis> {
         self.pass(ms);
+        let next = run_all(&self.broker, self.now);
         self.asked.wake.store(i64::MAX, Ordering::SeqCst);
-        self.broker.run_due(self.now)
+        next
     }
 
     /// Does the timer's work. Returns when to call this again.
@@ -358,7 +361,8 @@ impl TestBroker {
     /// The answer, or a future if the request waits.
     pub fn start(&self, peer: &Arc<TestPeer>, request: Command) -> Result<Command, Waiting> {
         let peer: Arc<dyn Peer> = peer.clone();
-        let mut outcome = self.broker.clone().serve(&peer, request, self.now);
+        let serve = || self.broker.clone().serve(&peer, request, self.now);
+        let mut outcome = as_deadline_thread(Some("worker"), serve);
         loop {
             match outcome {
                 Outcome::Reply(answer) => return Ok(answer),
@@ -390,9 +394,8 @@ impl TestBroker {
             self.dispatch();
         }
         tables.save_consumed(&self.store, role, self.now).expect("saved");
-        [&clock.log_tables, &clock.export_tables, &clock.save_offsets, &clock.next_run]
-            .iter()
-            .for_each(|alarm| alarm.clear());
+        let alarms = [&clock.log_tables, &clock.export_tables, &clock.save_offsets];
+        alarms.into_iter().chain(&clock.next_runs).for_each(|alarm| alarm.clear());
         self.asked.wake.store(i64::MAX, Ordering::SeqCst);
     }
 
@@ -481,6 +484,18 @@ impl TestBroker {
 /// Polls a waiting answer once.
 pub fn poll<F: Future + ?Sized>(future: &mut Pin<Box<F>>) -> Poll<F::Output> {
     future.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+}
+
+/// Does each kind of timed work once. Returns the earliest time at which one wants to run again.
+pub fn run_all(broker: &Broker, now: Millis) -> Option<Millis> {
+    let run = |work: TimedWork| {
+        let thread = work.has_deadlines().then(|| work.thread_name());
+        as_deadline_thread(thread, || broker.run_due(work, now))
+    };
+    for work in TimedWork::ALL {
+        run(work);
+    }
+    broker.clock.next_runs.iter().filter_map(|alarm| alarm.at()).min()
 }
 
 /// The answer of a request that has stopped waiting.

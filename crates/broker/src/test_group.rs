@@ -327,7 +327,7 @@ impl TestGroup {
     /// Does the work that is due at a member.
     pub fn due(&mut self, nth: usize) {
         if self.is_up(nth) {
-            self.at(nth).broker.run_due(self.now);
+            crate::test_broker::run_all(&self.at(nth).broker, self.now);
         }
     }
 

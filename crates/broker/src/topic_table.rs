@@ -8,6 +8,7 @@ mod system;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -56,6 +57,8 @@ pub fn note_new_topics<T>(work: impl FnOnce() -> T) -> (T, bool) {
 
 pub struct TopicTable {
     topics: SwapMap<Topic>,
+    /// Those of `topics` that are compacted or have batch queues.
+    special: SwapMap<Topic>,
     changes: Mutex<Changes>,
     /// Some changes are not in the group's log yet.
     has_changes: AtomicBool,
@@ -76,6 +79,8 @@ struct Changes {
     count: u64,
     /// Topics that changed since the last registration.
     unregistered: BTreeSet<String>,
+    /// The next registration must have all topics.
+    are_all_unregistered: bool,
     /// Changes for the log.
     journal: Journal,
     /// System topics that the log does not have, because the configuration has changed.
@@ -101,10 +106,12 @@ impl TopicTable {
     ) -> Result<Self, LoadError> {
         let table = Self {
             topics: SwapMap::default(),
+            special: SwapMap::default(),
             changes: Mutex::new(Changes {
                 version: DataVersion::new(now),
                 count: 0,
                 unregistered: BTreeSet::new(),
+                are_all_unregistered: false,
                 journal: Journal::default(),
                 unlogged: Vec::new(),
             }),
@@ -172,9 +179,14 @@ impl TopicTable {
         self.topics.entries().into_iter().map(|(_, topic)| topic).collect()
     }
 
-    /// Visits all topics, in any order.
-    pub fn for_each(&self, visit: impl FnMut(&Arc<Topic>)) {
-        self.topics.for_each(visit);
+    /// Visits the topics that are compacted or have batch queues.
+    pub fn for_each_special(&self, visit: impl FnMut(&Arc<Topic>)) {
+        self.special.for_each(visit);
+    }
+
+    /// The number of changes of entries since the start, also of those that keep the version.
+    pub fn entry_changes(&self) -> u64 {
+        self.topics.changes()
     }
 
     /// Notes that the answer depends on this topic. The answer then waits until the name servers
@@ -205,6 +217,11 @@ impl TopicTable {
         let stats = self.get(&config.topic_name).map(|topic| topic.stats.clone());
         let name = config.topic_name.clone();
         let topic = Arc::new(Topic { config, stats: stats.unwrap_or_default(), change });
+        if topic.config.has_batch_queues() || topic.config.is_compacted() {
+            self.special.insert(&name, topic.clone());
+        } else {
+            self.special.remove(&name);
+        }
         let old = self.topics.insert(&name, topic.clone());
         if old.iter().chain([&topic]).any(|topic| topic.config.has_batch_queues()) {
             self.must_save.store(true, Ordering::SeqCst);
@@ -215,6 +232,7 @@ impl TopicTable {
     /// Removes a topic without noting a change. Returns false if it does not exist.
     fn drop_topic(&self, name: &str) -> bool {
         let Some(old) = self.topics.remove(name) else { return false };
+        self.special.remove(name);
         self.must_save.fetch_or(old.config.has_batch_queues(), Ordering::SeqCst);
         true
     }
@@ -413,16 +431,17 @@ impl TopicTable {
     /// Makes the next registration include all topics.
     pub fn mark_all_unregistered(&self) {
         USES_NEW.set(true);
-        let names = self.all().into_iter().map(|topic| topic.config.topic_name.clone());
-        let names: BTreeSet<_> = names.collect();
-        lock(&self.changes).unregistered.extend(names);
+        lock(&self.changes).are_all_unregistered = true;
     }
 
-    /// The topics that changed since the last call, and the version of the table.
-    pub fn take_unregistered(&self) -> (DataVersion, Vec<Arc<Topic>>) {
+    /// The version of the table, and the topics that changed since the last call. `None` stands for
+    /// all topics.
+    pub fn take_unregistered(&self) -> (DataVersion, Option<Vec<Arc<Topic>>>) {
         let mut changes = lock(&self.changes);
-        let names = std::mem::take(&mut changes.unregistered);
-        (changes.version, names.iter().filter_map(|name| self.get(name)).collect())
+        let (version, names) = (changes.version, std::mem::take(&mut changes.unregistered));
+        let are_all = std::mem::take(&mut changes.are_all_unregistered);
+        drop(changes);
+        (version, (!are_all).then(|| names.iter().filter_map(|name| self.get(name)).collect()))
     }
 
     fn change(&self, changes: &mut Changes, config: TopicConfig, now: Millis) -> Arc<Topic> {
@@ -444,15 +463,19 @@ impl TopicTable {
         }
     }
 
-    /// The content of the file, and of the answer to request 21.
+    #[cfg(test)]
     pub fn snapshot(&self) -> TopicConfigSerializeWrapper {
-        // Read the version first. A change meanwhile makes the version too old for the table, never
-        // too new.
-        let data_version = self.version();
-        let topics = self.all().into_iter().map(|topic| {
-            let config = topic.config.clone();
-            (config.topic_name.clone(), config)
-        });
+        self.page(self.version(), 0..usize::MAX)
+    }
+
+    /// The topics at these positions in the order of the names, for the answer to request 21.
+    pub fn page(
+        &self,
+        data_version: DataVersion,
+        range: Range<usize>,
+    ) -> TopicConfigSerializeWrapper {
+        let topics = self.topics.page(range).into_iter();
+        let topics = topics.map(|(name, topic)| (name.to_string(), topic.config.clone()));
         TopicConfigSerializeWrapper {
             data_version,
             topic_config_table: topics.collect(),
@@ -479,7 +502,10 @@ impl TopicTable {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let TopicConfigSerializeWrapper { data_version, topic_config_table, .. } = self.snapshot();
+        // Read the version first. A change meanwhile makes the version too old for the table, never
+        // too new.
+        let (data_version, topics) = (self.version(), self.topics.entries());
+        let topic_config_table = topics.iter().map(|(name, it)| (&**name, &it.config)).collect();
         json::to_vec(&TopicsFile { data_version, topic_config_table })
     }
 }
@@ -487,6 +513,10 @@ impl TopicTable {
 /// The topics with batch queues in a `topics.json`. The store needs them before there is a broker.
 /// Empty for a broken file. If that hides such a topic, the broker does not start.
 pub fn batch_topics(content: &[u8]) -> Vec<String> {
+    // Few tables have such a topic, and this search takes far less time than the parser.
+    if !std::str::from_utf8(content).is_ok_and(|text| text.contains("queue.type")) {
+        return Vec::new();
+    }
     let table = json::from_trusted::<TopicConfigSerializeWrapper>(content).unwrap_or_default();
     let topics = table.topic_config_table.into_iter();
     topics.filter(|(_, config)| config.has_batch_queues()).map(|(name, _)| name).collect()
@@ -495,9 +525,9 @@ pub fn batch_topics(content: &[u8]) -> Vec<String> {
 /// `topics.json`, as Java writes it.
 #[derive(serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-struct TopicsFile {
+struct TopicsFile<'a> {
     data_version: DataVersion,
-    topic_config_table: BTreeMap<String, TopicConfig>,
+    topic_config_table: BTreeMap<&'a str, &'a TopicConfig>,
 }
 
 /// Why topics were not changed.

@@ -68,9 +68,9 @@ impl Waiting {
     /// Ends every wait, as if its time were over.
     pub fn wake_all(&self) {
         self.pulls.shutdown();
-        self.pops.shutdown();
-        self.notifications.shutdown();
-        self.lite_pops.shutdown();
+        for polls in [&self.pops, &self.notifications, &self.lite_pops] {
+            polls.wake_all(Woken::Shutdown);
+        }
     }
 
     /// Wakes pops and notifications of a group, because the queue may have a message for them.
@@ -82,13 +82,12 @@ impl Waiting {
         }
     }
 
-    /// Wakes the requests whose time is over, and returns the next limit. Never waits for the disk.
+    /// Wakes the requests whose time is over, and returns the next limit.
     pub fn end_waits(&self, clock: &Clock, now: Millis) -> Option<Millis> {
-        let monotonic = clock.monotonic(now);
-        let mut next = earlier(clock.deadlines.run_due(monotonic), self.pulls.run_due(monotonic));
+        let mut next = earlier(clock.deadlines.run_due(now), self.pulls.run_due(now));
         for polls in [&self.pops, &self.notifications, &self.lite_pops] {
-            next = earlier(next, polls.run_due(monotonic));
+            next = earlier(next, polls.run_due(now));
         }
-        next.map(|at| now.plus(at.since(monotonic)))
+        next
     }
 }

@@ -11,6 +11,7 @@ use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use skua_broker::Broker;
 use skua_config::Settings;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::ReadLog;
 use skua_protocol::sync::lock;
@@ -49,7 +50,7 @@ fn members_file(settings: &Settings) -> PathBuf {
 /// The saved addresses of the other brokers, one in each line. A damaged line still stands for a
 /// member, so that readers wait instead of skipping.
 pub(crate) fn saved_members(runtime: &Runtime, settings: &Settings) -> String {
-    let saved = runtime.disk().read_text(&members_file(settings));
+    let saved = block_in_place(|| runtime.disk().read_text(&members_file(settings)));
     saved.ok().flatten().unwrap_or_default()
 }
 
@@ -167,8 +168,11 @@ impl Copies {
             Some(id) => ReplicaSetId::conflict(id, id_at(client, member, CALL_MS).await?).is_some(),
             None => {
                 let root = Path::new(&own.settings.store.store_path_root_dir);
-                let origin = skua_raft::saved_origin(&**self.runtime.disk(), root)
-                    .context("no intact file in raft/ says which group this member belongs to")?;
+                let origin =
+                    block_in_place(|| skua_raft::saved_origin(&**self.runtime.disk(), root))
+                        .context(
+                            "no intact file in raft/ says which group this member belongs to",
+                        )?;
                 origin_at(client, member, CALL_MS).await? != Some(origin)
             }
         };

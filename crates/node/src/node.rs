@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use skua_broker::{Broker, BrokerOptions, ReplicaSetRules};
+use skua_broker::{Broker, BrokerOptions, ReplicaSetRules, TimedWork};
 use skua_config::{BrokerRole, Settings};
 use skua_ha::Replicas;
 use skua_protocol::Millis;
 use skua_raft::GroupOptions;
 use skua_remoting::ServerCheck;
 use skua_store::{Step, Store, check_start, check_tables};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use crate::acting::Acting;
 use crate::deletion_notices::DeletionNotices;
@@ -71,7 +71,7 @@ pub struct Node {
     replication: Option<Replication>,
     raft: Option<Raft>,
     member: Option<Member>,
-    /// The scrub of the log, the time limits of requests, and the notices of deletions.
+    /// The scrub of the log, and the notices of deletions.
     tasks: Vec<Task>,
     ends_timed_work: Arc<AtomicBool>,
     threads: Vec<Thread>,
@@ -146,7 +146,7 @@ impl Node {
         let outbound = Arc::new(OutboundCalls {
             runtime: runtime.clone(),
             registrations: Arc::default(),
-            due: Default::default(),
+            timed_work: Default::default(),
             routes: Routes::new(runtime.clone(), client.clone(), name_servers.clone()),
             neighbours: Neighbours::new(
                 runtime.clone(),
@@ -234,14 +234,13 @@ impl Node {
         if let Some(raft) = &raft {
             let _ = outbound.group.set(raft.control());
         }
-        let (due_runs, ends_timed_work) = (Arc::<Notify>::default(), Arc::<AtomicBool>::default());
-        let mut tasks = vec![
-            runtime.spawn(copies.scrub(broker.clone(), store.clone())),
-            runtime.spawn(keep_time_limits(runtime.clone(), broker.clone(), due_runs.clone())),
-        ];
+        let ends_timed_work = Arc::<AtomicBool>::default();
+        let mut tasks = vec![runtime.spawn(copies.scrub(broker.clone(), store.clone()))];
         let mut threads = runtime.spawn_workers(&store)?;
-        let due = timed_work(broker.clone(), outbound.clone(), due_runs, ends_timed_work.clone());
-        threads.push(runtime.spawn_thread("due", due)?);
+        for work in TimedWork::ALL {
+            let step = timed_work(work, broker.clone(), outbound.clone(), ends_timed_work.clone());
+            threads.push(runtime.spawn_thread(work.thread_name(), step)?);
+        }
 
         let notices = DeletionNotices::new(
             runtime.clone(),
@@ -371,7 +370,7 @@ impl Node {
         self.broker.shutdown(runtime.now());
         close_ports.await;
         self.ends_timed_work.store(true, Ordering::SeqCst);
-        self.outbound.due.wake();
+        self.outbound.timed_work.iter().for_each(|thread| thread.wake());
         if let Some(replication) = self.replication {
             replication.stop();
         }
@@ -445,31 +444,36 @@ async fn open_store(
     Ok(OpenedStore { store, name_servers, copies, replica_set, may_be_javas })
 }
 
-/// Runs the broker's timed work at each of its deadlines, and when the broker asks for it.
+/// Runs one kind of the broker's timed work at each of its deadlines, and when the broker asks for it.
 fn timed_work(
+    work: TimedWork,
     broker: Arc<Broker>,
     outbound: Arc<OutboundCalls>,
-    runs: Arc<Notify>,
     ends: Arc<AtomicBool>,
 ) -> Step {
     let runtime = outbound.runtime.clone();
     let mut offset_ms = clock_offset_ms(&runtime);
     Box::new(move |context| {
-        let jump_ms =
-            clock_offset_ms(&runtime).map(|now| now - offset_ms.replace(now).unwrap_or(now));
-        if let Some(jump_ms) = jump_ms.filter(|ms| ms.abs() >= JUMP_MIN_MS) {
-            let direction = if jump_ms > 0 { "forward" } else { "back" };
-            tracing::warn!(ms = jump_ms.abs(), "the clock of this machine has jumped {direction}");
+        if work == TimedWork::Deliveries {
+            warn_of_clock_jump(&runtime, &mut offset_ms);
         }
-        outbound.due.register(context.waker());
+        outbound.timed_work[work as usize].register(context.waker());
         if ends.load(Ordering::SeqCst) {
             return None;
         }
-        runs.notify_one();
-        let next = broker.run_due(runtime.now());
+        let next = broker.run_due(work, runtime.now());
         let until = |at: Millis| Duration::from_millis(at.since(runtime.now()).max(0) as u64);
         Some(next.map_or(SLEEP_MAX, until).min(SLEEP_MAX))
     })
+}
+
+/// Compares [`clock_offset_ms`] with its last value, and replaces that.
+fn warn_of_clock_jump(runtime: &Runtime, offset_ms: &mut Option<i64>) {
+    let jump_ms = clock_offset_ms(runtime).map(|now| now - offset_ms.replace(now).unwrap_or(now));
+    if let Some(jump_ms) = jump_ms.filter(|ms| ms.abs() >= JUMP_MIN_MS) {
+        let direction = if jump_ms > 0 { "forward" } else { "back" };
+        tracing::warn!(ms = jump_ms.abs(), "the clock of this machine has jumped {direction}");
+    }
 }
 
 /// The wall clock minus the monotonic clock, which changes only if the wall clock jumps. `None` if the
@@ -478,16 +482,4 @@ fn clock_offset_ms(runtime: &Runtime) -> Option<i64> {
     let (before, now) = (runtime.instant(), runtime.now());
     (runtime.elapsed(before) < Duration::from_millis(10))
         .then(|| now.0 - before.0.as_millis() as i64)
-}
-
-/// Answers requests at their time limit, even while the thread `due` waits for a stalled disk.
-async fn keep_time_limits(runtime: Runtime, broker: Arc<Broker>, due_runs: Arc<Notify>) {
-    const PAUSE: Duration = Duration::from_millis(100);
-    loop {
-        due_runs.notified().await;
-        runtime.sleep(PAUSE).await;
-        while broker.end_waits_while_busy(runtime.now()) {
-            runtime.sleep(PAUSE).await;
-        }
-    }
 }

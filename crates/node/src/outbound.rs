@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::task::AtomicWaker;
-use skua_broker::{BrokerRuntime, CallFailed};
+use skua_broker::{BrokerRuntime, CallFailed, TimedWork};
 use skua_config::Settings;
 use skua_ha::Epochs;
 use skua_protocol::body::RouteData;
@@ -32,8 +32,8 @@ const NO_GROUP: &str = "this broker is in no group that elects its master";
 pub struct OutboundCalls {
     pub runtime: Runtime,
     pub registrations: Arc<Requests>,
-    /// Wakes the thread for the broker's timed work.
-    pub due: AtomicWaker,
+    /// Wakes the thread of each kind of timed work.
+    pub timed_work: [AtomicWaker; TimedWork::ALL.len()],
     pub routes: Arc<Routes>,
     pub neighbours: Arc<Neighbours>,
     pub client: Client,
@@ -129,8 +129,8 @@ impl BrokerRuntime for OutboundCalls {
         Box::pin(async move { routes.of(&topic).await.map(|route| RouteData::clone(&route)) })
     }
 
-    fn wake(&self, _at: Millis) {
-        self.due.wake();
+    fn wake(&self, work: TimedWork, _at: Millis) {
+        self.timed_work[work as usize].wake();
     }
 
     fn call(

@@ -255,18 +255,17 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
         };
         let number = requests.asked.load(Ordering::SeqCst);
         let missed = links.any_wants_all();
+        if timed {
+            last_whole = runtime.instant();
+            whole_due = last_whole + period;
+            retry = (retry * 2).min(period);
+        }
+        let own = broker.clone();
         // A registration with everything includes the pending changes, so all name servers get it.
-        let registration = if timed || missed {
-            if timed {
-                last_whole = runtime.instant();
-                whole_due = last_whole + period;
-                retry = (retry * 2).min(period);
-            }
-            Some(broker.registration())
-        } else {
-            broker.changes()
+        let encode = move |_: &Runtime| {
+            if timed || missed { Some(own.registration()) } else { own.changes() }
         };
-        let registration = registration.map(Arc::new);
+        let registration = runtime.spawn_blocking(encode).await.ok().flatten().map(Arc::new);
         // After the topics, so that no new topic is registered without the deletion of its old one.
         let before = std::mem::replace(&mut announced, ReplicaDeletions(broker).to_announce());
         let deletions = announced.clone().filter(|_| timed || missed || announced != before);

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures_util::future::{AbortHandle, Either, abortable, select};
 use skua_broker::Machine;
 use skua_config::Settings;
-use skua_protocol::request::Request;
 use skua_protocol::memory::MemoryBudget;
+use skua_protocol::request::Request;
 use skua_protocol::service::{BoxFuture, Service};
 use skua_protocol::{Command, Millis};
 use skua_raft::GroupOptions;
@@ -49,8 +49,6 @@ pub trait Executor: Send + Sync {
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
     /// Calls `step` on a thread of its own until it has ended, and then drops it.
     fn spawn_thread(&self, name: &'static str, step: Step) -> io::Result<()>;
-    /// Calls `work` once, and lets other tasks go on while it waits for the disk.
-    fn block_in_place(&self, work: &mut dyn FnMut());
     /// Runs a future to its end while the caller waits. The future must not need other tasks.
     fn block_on(&self, future: Borrowing<'_, ()>) -> io::Result<()>;
 }
@@ -300,13 +298,6 @@ impl Runtime {
             self.spawn_thread(worker.name(), step)
         };
         Worker::ALL.into_iter().map(spawn).collect()
-    }
-
-    /// See [`Executor::block_in_place`].
-    pub fn block_in_place<T>(&self, work: impl FnOnce() -> T) -> T {
-        let (mut work, mut result) = (Some(work), None);
-        self.0.executor.block_in_place(&mut || result = work.take().map(|work| work()));
-        result.expect("an executor calls the work once")
     }
 
     /// See [`Executor::block_on`].

@@ -110,9 +110,14 @@ struct Counts {
 impl Shares {
     /// Returns true if `holder` may take `more` parts of `whole`.
     pub fn has_room(&self, whole: u64, holder: &Holder, more: u64) -> bool {
+        let (taken, own) = self.taken_and_own(holder);
+        more.checked_sub(1).is_none_or(|rest| may_take(whole, taken + rest, own + rest))
+    }
+
+    /// The parts of all holders, and those of `holder`.
+    pub fn taken_and_own(&self, holder: &Holder) -> (u64, u64) {
         let counts = lock(&self.0);
-        let own = counts.by_holder.get(holder).copied().unwrap_or(0);
-        more.checked_sub(1).is_none_or(|rest| may_take(whole, counts.taken + rest, own + rest))
+        (counts.taken, counts.by_holder.get(holder).copied().unwrap_or(0))
     }
 
     /// Counts `amount` for `holder` until the result is dropped.

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{RawNode, StateRole};
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Store;
@@ -284,7 +285,7 @@ impl Group {
             // Some entries could not be written, so this run counts as a crash.
             return Ok(());
         }
-        self.store.flush_now()?;
+        block_in_place(|| self.store.flush_now())?;
         let mut log = self.log.lock();
         log.state.clean = true;
         let (applied, end) = (log.applied, log.index.end_of(log.applied)?);
@@ -520,8 +521,10 @@ impl Group {
         let (term, end) = (log.index.term(index)?, log.index.end_of(index)?);
         let base = crate::index::Base { index, term: term.unwrap_or(0), end: end.unwrap_or(0) };
         log.state.base = base;
-        log.save(true)?;
-        log.index.purge(base)?;
+        // An older base is right as long as the index has its files.
+        let deletes = log.index.has_file_before(base);
+        log.save(deletes)?;
+        block_in_place(|| log.index.purge(base))?;
         Ok(())
     }
 }

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use skua_protocol::blocking::block_in_place;
 use skua_store::Disk;
 use skua_store::disk::{Allocation, DiskError, DiskFile, DiskResult};
 
@@ -82,6 +83,10 @@ impl Index {
         index.find_files()?;
         index.find_last()?;
         index.cut()?;
+        if !index.files.is_empty() {
+            // The last run may have ended before it has synced the name of a file.
+            index.dirty.add_folder(&index.disk, &index.dir);
+        }
         Ok(index)
     }
 
@@ -283,7 +288,11 @@ impl Index {
     pub fn make_room(&mut self) -> DiskResult<()> {
         let index = self.last + 1;
         let fits = |file: &IndexFile| index < file.first + self.file_slots;
-        if self.files.back().is_some_and(fits) { Ok(()) } else { self.add_file(index) }
+        if self.files.back().is_some_and(fits) {
+            Ok(())
+        } else {
+            block_in_place(|| self.add_file(index))
+        }
     }
 
     /// Writes the slot of the next entry. The next sync makes it durable.
@@ -308,15 +317,11 @@ impl Index {
         self.disk.remove(&path)?;
         let len = HEAD_LEN as u64 + self.file_slots * SLOT_LEN as u64;
         let file = self.disk.create(&path, len, Allocation::Reserved)?;
-        let made = file
-            .write_at(&self.head(first), 0)
-            .and_then(|()| file.sync())
-            .and_then(|()| self.disk.sync_dir(&self.dir))
-            .and_then(|()| self.disk.sync_dir(self.dir.parent().unwrap_or(&self.dir)));
-        if let Err(cause) = made {
+        if let Err(cause) = file.write_at(&self.head(first), 0) {
             let _ = self.disk.remove(&path);
             return Err(cause);
         }
+        self.dirty.add_folder(&self.disk, &self.dir);
         self.files.push_back(IndexFile { first, file });
         Ok(())
     }
@@ -355,13 +360,17 @@ impl Index {
         Ok(())
     }
 
-    /// Deletes the files whose entries are all at or before `base`. The base must already be saved
-    /// in `raft/state`.
+    /// Whether [`purge`](Self::purge) would delete a file.
+    pub fn has_file_before(&self, base: Base) -> bool {
+        self.files.len() > 1 && self.files[0].first + self.file_slots <= base.index + 1
+    }
+
+    /// Deletes the files whose entries are all at or before `base`. If there are any, the base must
+    /// already be durable in `raft/state`.
     pub fn purge(&mut self, base: Base) -> DiskResult<()> {
         self.base = base;
-        while let Some(file) = self.files.front()
-            && self.files.len() > 1
-            && file.first + self.file_slots <= base.index + 1
+        while self.has_file_before(base)
+            && let Some(file) = self.files.front()
         {
             self.dirty.forget(&file.file);
             let path = self.path(file.first);

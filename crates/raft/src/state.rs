@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use skua_protocol::blocking::block_in_place;
 use skua_store::Disk;
 use skua_store::disk::{Allocation, DiskFile, DiskResult};
 
@@ -270,14 +271,16 @@ impl StateFile {
         self.file.write_at(&state.encode(self.number + 1), slot * SLOT)?;
         self.number += 1;
         if durably {
-            self.file.sync()?;
+            // Raft must have saved a term or a vote before it goes on (section 5.1 of the paper).
+            block_in_place(|| self.file.sync())?;
             self.durable = slot;
         }
         // A failure is no error, because a member must start on a full disk, too.
         if self.origin.replace(state.origin) != Some(state.origin)
-            && copied_origin(&*self.disk, &self.root) != Some(state.origin)
-            && let Err(error) =
+            && block_in_place(|| copied_origin(&*self.disk, &self.root)) != Some(state.origin)
+            && let Err(error) = block_in_place(|| {
                 self.disk.replace(&origin_path(&self.root), &encode_origin(state.origin))
+            })
         {
             tracing::warn!(%error, "the group's origin has no copy until the next start");
         }

@@ -179,7 +179,7 @@ impl Machine {
         self.terminate.take();
         self.note(What::Started { machine: self.name.clone() });
         let (machine, own) = (self.clone(), process.clone());
-        process.spawn(async move { own.exit(machine.main(&own).await) });
+        process.spawn_thread(async move { own.exit(machine.main(&own).await) });
         let machine = self.clone();
         self.site.world.spawn(OPERATOR, async move {
             if let Some(exit) = process.exited().await {

@@ -156,7 +156,8 @@ impl Operator {
                 let threads: Vec<_> = Worker::ALL
                     .iter()
                     .map(|worker| worker.name())
-                    .chain(["due", "raft-sync"])
+                    .chain(skua_broker::TimedWork::ALL.map(|work| work.thread_name()))
+                    .chain(["raft-sync"])
                     .collect();
                 return machine.hang(world.pick(&threads), world.paced(world.between(100, 5000)));
             }

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::task::{Poll, Waker, ready};
 
 use skua_protocol::Millis;
+use skua_protocol::blocking::as_deadline_thread;
 use skua_store::disk::SimDisk;
 
 use crate::network::Endpoint;
@@ -144,7 +145,16 @@ impl Process {
         self.host.stall_ends.get().is_some() || !self.blocked.borrow().is_empty()
     }
 
+    /// Starts a task of the workers. It fails the test if it waits for the disk.
     pub fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
+        let mut task = Box::pin(task);
+        self.spawn_thread(poll_fn(move |context| {
+            as_deadline_thread(Some("worker"), || task.as_mut().poll(context))
+        }));
+    }
+
+    /// Starts a task that stands for a thread of its own.
+    pub fn spawn_thread(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
         let process = self.clone();
         // `Err` has the key of a task that is blocked.
         let mut state: Option<Result<Task, Owner>> = Some(Ok(Box::pin(task)));

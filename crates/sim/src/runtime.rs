@@ -10,11 +10,13 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use send_wrapper::SendWrapper;
+use skua_broker::TimedWork;
 use skua_config::{Settings, properties};
 use skua_node::runtime::{
     Accepted, Borrowing, Caller, CallerOptions, Connected, Executor, Instant, Listener, Network,
     Runtime, System,
 };
+use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 use skua_raft::GroupOptions;
@@ -104,7 +106,9 @@ impl Simulated {
     async fn run_thread(&self, name: &'static str, mut step: Step) {
         let world = self.world();
         let (signal, waker) = Woken::new();
-        let planted = self.planted.filter(|_| name == "due");
+        let planted = self.planted.filter(|_| name == TimedWork::Deliveries.thread_name());
+        let has_deadlines = name == "raft"
+            || TimedWork::ALL.iter().any(|work| work.thread_name() == name && work.has_deadlines());
         loop {
             self.wait_for_turn(name).await;
             if planted == Some(Planted::TimedWorkStops)
@@ -117,7 +121,8 @@ impl Simulated {
             } else {
                 0
             });
-            let pause = step(&mut Context::from_waker(&waker));
+            let step = || step(&mut Context::from_waker(&waker));
+            let pause = as_deadline_thread(has_deadlines.then_some(name), step);
             self.thread_ahead_ms.set(0);
             match pause {
                 None => return,
@@ -160,7 +165,7 @@ impl Executor for Shared {
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         let own = self.clone();
-        self.process.spawn(async move {
+        self.process.spawn_thread(async move {
             own.wait_for_turn("blocking").await;
             work();
         });
@@ -168,12 +173,8 @@ impl Executor for Shared {
 
     fn spawn_thread(&self, name: &'static str, step: Step) -> io::Result<()> {
         let own = self.clone();
-        self.process.spawn(async move { own.run_thread(name, step).await });
+        self.process.spawn_thread(async move { own.run_thread(name, step).await });
         Ok(())
-    }
-
-    fn block_in_place(&self, work: &mut dyn FnMut()) {
-        work();
     }
 
     fn block_on(&self, mut future: Borrowing<'_, ()>) -> io::Result<()> {

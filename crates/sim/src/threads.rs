@@ -11,6 +11,7 @@ use std::task::{Context, Poll, Waker};
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use skua_broker::note_new_topics;
+use skua_protocol::blocking::{as_deadline_thread, assert_may_wait_for_lock};
 use skua_store::note_appends;
 
 /// Only the pages that a poll touches cost memory.
@@ -70,12 +71,12 @@ impl Blocked {
 fn switch() {
     let yielder = YIELDER.get();
     assert!(!yielder.is_null(), "the simulation itself waits for a server whose disk stalls");
-    // Each real thread has its own notes. These two calls keep them while other tasks run.
-    note_appends(|| {
-        // SAFETY: The pointer is set only while the coroutine that owns the yielder runs, so this
-        // code runs in that coroutine. The yielder lives until the coroutine's function returns.
-        note_new_topics(|| unsafe { &*yielder }.suspend(()))
-    });
+    assert_may_wait_for_lock();
+    // SAFETY: The pointer is set only while the coroutine that owns the yielder runs, so this
+    // code runs in that coroutine. The yielder lives until the coroutine's function returns.
+    let suspend = || unsafe { &*yielder }.suspend(());
+    // Each real thread has its own notes. These calls keep them while other tasks run.
+    as_deadline_thread(None, || note_appends(|| note_new_topics(suspend)));
     YIELDER.set(yielder);
 }
 

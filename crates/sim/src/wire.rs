@@ -14,6 +14,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use send_wrapper::SendWrapper;
 use skua_protocol::Command;
+use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, PeerError, Service};
 use tokio::sync::watch;
 
@@ -128,7 +129,7 @@ impl Ports {
         let answer = loop {
             match outcome {
                 Outcome::Reply(answer) => break Some(answer),
-                Outcome::Blocking(work) => outcome = work(),
+                Outcome::Blocking(work) => outcome = as_deadline_thread(None, work),
                 Outcome::Later(mut later) => {
                     match later.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                         Poll::Ready(answer) => break Some(answer),
@@ -261,7 +262,7 @@ async fn finish(
                 if world.one_in(4) {
                     world.sleep(world.between(1, 5)).await;
                 }
-                outcome = work();
+                outcome = as_deadline_thread(None, work);
             }
         }
     }

@@ -95,10 +95,6 @@ impl Executor for Tokio {
         thread::Builder::new().name(name.into()).spawn(move || run_steps(step)).map(drop)
     }
 
-    fn block_in_place(&self, work: &mut dyn FnMut()) {
-        tokio::task::block_in_place(work);
-    }
-
     /// The future gets its own thread and runtime, because the caller may be blocking a worker.
     fn block_on(&self, future: Borrowing<'_, ()>) -> io::Result<()> {
         let run = || {

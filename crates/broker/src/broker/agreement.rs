@@ -29,6 +29,7 @@ use crate::group_queue::GroupQueue;
 use crate::identity::Identity;
 use crate::replica_set::{Quorum, ReplicaSetRules};
 use crate::role::{LeadError, Role, RoleState};
+use crate::runtime::TimedWork;
 use crate::table_change::{Change, FORMAT, Head, LoggedTable, Snapshot};
 use crate::tables::log::{Draft, Lens, Source, Step, TableLog};
 use crate::tables::pause::Counter;
@@ -281,7 +282,7 @@ impl Agreement<'_> {
             self.scheduler.wake_to_log_tables(now);
         } else {
             self.clock.log_tables.set(now);
-            self.clock.wake_at(now);
+            self.clock.wake_at(TimedWork::Tables, now);
         }
     }
 

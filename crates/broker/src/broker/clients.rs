@@ -4,6 +4,7 @@ use skua_protocol::Millis;
 use skua_protocol::body::SubscriptionData;
 
 use crate::client::{Consumers, PulledSubscriptions};
+use crate::clock::{Clock, earlier};
 use crate::filters::Filters;
 use crate::settings::LiveSettings;
 use crate::tables::Tables;
@@ -15,6 +16,7 @@ pub(crate) struct Clients<'a> {
     pub(super) filters: &'a Filters,
     pub(super) tables: &'a Tables,
     pub(super) settings: &'a LiveSettings,
+    pub(super) clock: &'a Clock,
 }
 
 impl Clients<'_> {
@@ -46,12 +48,23 @@ impl Clients<'_> {
         wants: (&str, &str),
         now: Millis,
     ) {
-        let expire_after_ms = self.settings.load().broker.subscription_expired_timeout;
-        self.pulled_subscriptions.note(group_and_topic, wants, expire_after_ms, now);
+        self.pulled_subscriptions.note(group_and_topic, wants, now);
     }
 
-    /// Marks the SQL filters of groups that have no members any more.
-    pub(crate) fn expire_filters(&self, now: Millis) {
-        self.filters.groups_ended(|group| self.consumers.get(group).is_some(), now);
+    /// Tells the consumers of changed groups, now or after the pause that follows their last notice.
+    pub(crate) fn send_notices(&self, now: Millis) {
+        if let Some(at) = self.consumers.send_notices(self.clock.monotonic(now)) {
+            self.clock.wake_for_timeout(at);
+        }
+    }
+
+    /// Removes silent consumers, old subscriptions and old filters. Returns when to call this again.
+    pub(super) fn expire_due(&self, now: Millis) -> Option<Millis> {
+        let next = self.consumers.run_due(now, |group| self.notifies_group(group));
+        self.send_notices(now);
+        let expire_after_ms = self.settings.load().broker.subscription_expired_timeout;
+        self.pulled_subscriptions.expire_due(expire_after_ms, now);
+        let has_members = |group: &str| self.consumers.get(group).is_some();
+        earlier(next, self.filters.run_due(self.settings.dead_filters_ms(), has_members, now))
     }
 }

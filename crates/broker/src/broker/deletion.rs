@@ -136,10 +136,14 @@ impl Deleter<'_> {
         if !self.settings.load().broker.clear_retry_topic_when_delete_topic {
             return retries;
         }
-        for (topic, group) in self.tables.offsets.committed_pairs() {
-            if !topics.contains(&*topic) && groups.get(&*group) != Some(&true) {
-                continue;
-            }
+        let (offsets, mut pairs) = (&self.tables.offsets, BTreeSet::new());
+        for topic in topics {
+            pairs.extend(offsets.groups_of(topic).into_iter().map(|group| (topic.clone(), group)));
+        }
+        for (group, _) in groups.iter().filter(|(_, with_offsets)| **with_offsets) {
+            pairs.extend(offsets.topics_of(group).into_iter().map(|topic| (topic, group.clone())));
+        }
+        for (topic, group) in pairs {
             retries.push(retry_topic_v2(&topic, &group));
             // The retry topic of another group can have the same name.
             let retry = retry_topic_v1(&topic, &group);
@@ -318,6 +322,7 @@ impl Deleter<'_> {
     fn delete_here(&self, deletion: &Deletion, now: Millis) -> Result<(), RequestError> {
         // The first record must outlive a power cut, and a stalled disk must not stop the work halfway.
         self.store.flush_now()?;
+        self.pops.finish_recovery(now);
         // Retry topics go first, because only the offsets of their topics lead to them.
         let (retries, others): (Vec<_>, Vec<_>) =
             deletion.topics.iter().partition(|topic| topic.starts_with(RETRY_PREFIX));

@@ -17,6 +17,7 @@ use crate::lite::{
 };
 use crate::pop::polls::ANY_QUEUE;
 use crate::role::RoleState;
+use crate::runtime::TimedWork;
 use crate::settings::LiveSettings;
 use crate::tables::Tables;
 use crate::topic_table::attributes::{
@@ -124,7 +125,7 @@ impl LiteTopics<'_> {
             self.do_lite(effect, now);
         }
         if let Some(due) = due {
-            self.clock.wake_at(due);
+            self.clock.wake_at(TimedWork::Deliveries, due);
         }
         out
     }
@@ -179,7 +180,7 @@ impl LiteTopics<'_> {
         self.with_lite(now, |clients, at| clients.dispatch(Some(group), queue, None, at));
     }
 
-    pub(crate) fn run_lite(&self, deleter: &impl LiteDeleter, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_lite(&self, now: Millis) -> Option<Millis> {
         let (free, release) = self.lite.orders.run_due(now);
         for GroupQueue { topic: queue, group, .. } in free {
             self.lite_is_free(&queue, &group, now);
@@ -188,11 +189,11 @@ impl LiteTopics<'_> {
             clients.run_due(at);
             clients.due()
         });
-        earlier(earlier(release, due), self.lite_expiry(deleter, now))
+        earlier(release, due)
     }
 
     /// Deletes expired lite topics (Java: `LiteLifecycleManager`).
-    fn lite_expiry(&self, deleter: &impl LiteDeleter, now: Millis) -> Option<Millis> {
+    pub(super) fn expire_due(&self, deleter: &impl LiteDeleter, now: Millis) -> Option<Millis> {
         let settings = self.settings.load();
         let lives = settings.broker.min_lite_ttl;
         if !settings.store.enable_lmq || self.role.is_slave() {
@@ -207,10 +208,7 @@ impl LiteTopics<'_> {
         }
         self.lite.orders.forget(now);
         let mut expired = Vec::new();
-        let parents = self.tables.topics.snapshot().topic_config_table.into_keys();
-        for parent in
-            parents.filter_map(|name| self.tables.topics.get(&name)).filter(|t| is_parent(t))
-        {
+        for parent in self.tables.topics.all().into_iter().filter(|topic| is_parent(topic)) {
             let minutes = i64::from(expiration(&parent));
             if minutes <= 0 {
                 continue;

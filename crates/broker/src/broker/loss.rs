@@ -1,6 +1,6 @@
 //! Keeps consumers from skipping messages after a loss.
 //!
-//! Old offsets are in two places. The saved ones are corrected before the broker serves. Consumers
+//! Old offsets are in two places. The saved ones are corrected before their queue is used. Consumers
 //! bring the others during the [pause](crate::tables::pause).
 
 use skua_protocol::names::TABLES_TOPIC;
@@ -11,6 +11,8 @@ use crate::delay::DelayLevels;
 use crate::group_queue::GroupQueue;
 use crate::role::RoleState;
 use crate::tables::{QUEUE, Tables, records_in};
+
+const CORRECTED: &str = "saved offsets after the end of their queue were set to that end";
 
 /// Decides how far consumers may pull, and corrects saved offsets.
 pub(crate) struct LossGuard<'a> {
@@ -57,28 +59,29 @@ impl LossGuard<'_> {
 
     /// Sets every saved offset after the end of its queue to that end. Call this before the broker
     /// serves anybody as master, and after it has begun to note its changes.
-    pub(crate) fn correct_offsets(&self, now: Millis) -> Result<(), DiskError> {
-        let end_of = |topic: &str, queue: i32| match u32::try_from(queue) {
-            Ok(queue) => self.store.end_of_queue(topic, QueueId(queue)).map(|end| end.0 as i64),
-            Err(_) => Ok(i64::MAX),
+    ///
+    /// In the log, each offset comes after its messages. So such an offset is wrong only if this store
+    /// has lost the files of the queue, and it is enough to [check it](Self::queue_loaded) at the load.
+    pub(crate) fn correct_offsets(&self, is_from_log: bool, now: Millis) -> Result<(), DiskError> {
+        let end_of = |topic: &str, queue: i32, is_logged: bool| match u32::try_from(queue) {
+            Ok(queue) if !is_logged || self.store.is_queue_loaded(topic, QueueId(queue)) => {
+                self.store.end_of_queue(topic, QueueId(queue)).map(|end| end.0 as i64)
+            }
+            _ => Ok(i64::MAX),
         };
         let mut corrected = 0;
         let mut example = None;
-        for (topic, group) in self.tables.offsets.committed_pairs() {
-            for (queue, offset) in self.tables.offsets.committed_queues(&group, &topic) {
-                if offset <= 0 {
-                    continue;
-                }
-                let end = end_of(&topic, queue)?;
-                if offset > end {
-                    let key = GroupQueue { topic: &*topic, group: &*group, queue };
-                    self.tables.offsets.commit(key, end, now);
-                    corrected += 1;
-                    example.get_or_insert_with(|| format!("{group} in {topic}:{queue}"));
-                }
+        self.tables.offsets.begin_checks(|key, is_logged| {
+            let GroupQueue { topic, group, queue } = key;
+            let end = end_of(topic, queue, is_logged)?;
+            if end < i64::MAX && self.tables.offsets.check(key, end, now) {
+                corrected += 1;
+                example.get_or_insert_with(|| format!("{group} in {topic}:{queue}"));
             }
-        }
-        let pops = self.tables.orders.forget_after(end_of)?;
+            Ok::<_, DiskError>(())
+        })?;
+        let pops =
+            self.tables.orders.forget_after(|topic, queue| end_of(topic, queue, is_from_log))?;
         let delays = self.delay.correct(self.store)?;
         if corrected + pops + delays > 0 {
             tracing::warn!(
@@ -86,9 +89,32 @@ impl LossGuard<'_> {
                 ordered_pops = pops,
                 delay_levels = delays,
                 example,
-                "saved offsets after the end of their queue were set to that end"
+                "{CORRECTED}"
             );
         }
         Ok(())
+    }
+
+    /// Corrects the unchecked offsets of a queue that ends at `end`. Returns true if there were any.
+    pub(crate) fn queue_loaded(
+        &self,
+        topic: &str,
+        queue: QueueId,
+        end: QueueOffset,
+        now: Millis,
+    ) -> bool {
+        let mut groups = self.tables.offsets.groups_of(topic);
+        groups.retain(|group| {
+            self.tables.offsets.check(
+                GroupQueue { topic, group: &**group, queue }.into(),
+                end.0 as i64,
+                now,
+            )
+        });
+        if let Some(example) = groups.first() {
+            let example = format!("{example} in {topic}:{queue}");
+            tracing::warn!(consumers = groups.len(), example, "{CORRECTED}");
+        }
+        !groups.is_empty()
     }
 }

@@ -186,7 +186,7 @@ fn connections(producers: &Producers, consumers: &Consumers) -> BTreeMap<ClientK
         *counts.entry(ClientKind { consumes, language, version }).or_default() += 1;
     };
     for (_, group) in producers.all() {
-        group.members().iter().for_each(|member| count(None, member));
+        group.all().iter().for_each(|member| count(None, member));
     }
     for group in consumers.all() {
         let mode = match group.consume_type {
@@ -194,7 +194,11 @@ fn connections(producers: &Producers, consumers: &Consumers) -> BTreeMap<ClientK
             ConsumeType::Passively => "push",
             ConsumeType::Pop => "pop",
         };
-        group.members.iter().for_each(|member| count(Some((group.name.clone(), mode)), member));
+        group
+            .members
+            .all()
+            .iter()
+            .for_each(|member| count(Some((group.name.clone(), mode)), member));
     }
     counts
 }

@@ -48,6 +48,7 @@ impl Broker {
             filters: &self.filters,
             tables: &self.tables,
             settings: &self.settings,
+            clock: &self.clock,
         }
     }
 

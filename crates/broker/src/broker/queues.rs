@@ -56,7 +56,7 @@ impl TopicQueues<'_> {
     pub(crate) fn tell_store_topic_kinds(&self) {
         let compacts = self.settings.load().store.enable_compaction;
         let mut compacted = Vec::new();
-        self.tables.topics.for_each(|topic| {
+        self.tables.topics.for_each_special(|topic| {
             if topic.config.has_batch_queues() {
                 self.store.set_batch_topic(&topic.config.topic_name);
             }

@@ -7,36 +7,42 @@ use skua_protocol::body::DataVersion;
 use skua_protocol::request::UnregisterBroker;
 
 use super::Broker;
-use crate::registration::{Registration, ordered_topics};
+use crate::registration::{Body, BodySource, Registration, ordered_topics};
 use crate::topic_table::Topic;
 
 impl Broker {
-    /// The registration for a name server that knows nothing yet. It has all topics.
+    /// The registration for a name server that knows nothing yet. It has all topics, so this can
+    /// take long.
     pub fn registration(&self) -> Registration {
         // Take the version first. Topics that change meanwhile are then registered once more.
         let (version, _) = self.tables.topics.take_unregistered();
-        self.registration_of(version, &self.tables.topics.all())
+        self.registration_of(version, None)
     }
 
-    /// The topics changed since the last registration; `None` if none did.
+    /// The topics changed since the last registration; `None` if none did. This can take long.
     pub fn changes(&self) -> Option<Registration> {
         let (version, topics) = self.tables.topics.take_unregistered();
-        (!topics.is_empty()).then(|| self.registration_of(version, &topics))
+        let has_any = topics.as_ref().is_none_or(|topics| !topics.is_empty());
+        has_any.then(|| self.registration_of(version, topics))
     }
 
-    fn registration_of(&self, version: DataVersion, topics: &[Arc<Topic>]) -> Registration {
+    /// Without `topics`, the registration has all topics.
+    fn registration_of(
+        &self,
+        version: DataVersion,
+        topics: Option<Vec<Arc<Topic>>>,
+    ) -> Registration {
         let settings = self.settings();
-        let broker = &settings.broker;
-        let (perm, compressed) = (broker.broker_permission, broker.compressed_register);
-        let id = self.role().id();
-        let mut registration = self.identity.registration(
-            id,
+        let source = BodySource {
             version,
-            topics,
-            &self.tables.static_topics,
-            perm,
-            compressed,
-        );
+            permission: settings.broker.broker_permission,
+            compressed: settings.broker.compressed_register,
+        };
+        let body = match topics {
+            Some(topics) => Body::encode(source, &topics, &self.tables.static_topics),
+            None => self.whole_registration.get(source, &self.tables),
+        };
+        let mut registration = self.identity.registration(self.role().id(), version, body);
         if let Some(timeout_ms) = self.slave_state.acting_timeout_ms {
             registration.header.enable_acting_master = Some(true);
             registration.header.heartbeat_timeout_millis = Some(timeout_ms);

@@ -18,14 +18,16 @@ use crate::clock::{Clock, earlier, is_due};
 use crate::escaped::Escaped;
 use crate::group_queue::GroupQueue;
 use crate::identity::Identity;
-use crate::pop::PopState;
+use crate::long_poll::Woken;
 use crate::pop::receipt::{normal_topic, retry_topic_v1, retry_topic_v2};
 use crate::pop::record::{
     Ack, Entry, Outgoing, Stored, is_retried_for, is_retried_for_other, revived_properties,
 };
 use crate::pop::resume::{Mark, Resume};
 use crate::pop::revive::{Due, Revival};
+use crate::pop::{PopState, Recovery};
 use crate::role::RoleState;
+use crate::runtime::TimedWork;
 use crate::settings::LiveSettings;
 use crate::stats::Traffic;
 use crate::tables::Tables;
@@ -39,8 +41,10 @@ const READ_AFTER_MS: i64 = 50;
 const BARRIER_MS: i64 = 5;
 /// Pause after a message could not be read or stored.
 const RETRY_AFTER_MS: i64 = 1000;
-/// Most check points in one round.
-const CHECK_POINTS_AT_A_TIME: usize = 256;
+/// Most check points of each revive queue in one round.
+const CHECK_POINTS_AT_A_TIME: usize = 32;
+/// Most reads of each revive queue in one step of the recovery.
+const RECOVERY_READS_MAX: usize = 8;
 /// An old check point is written again if more than this many entries follow it, and more than
 /// [`ENTRIES_KEPT_PER_PENDING`] for each pending check point. So a start need not read many more
 /// entries.
@@ -107,29 +111,67 @@ impl Pops<'_> {
         Ok(())
     }
 
-    /// Reads the part of the revive topic that may not be settled. Call this before any pop.
+    /// Begins to read the part of the revive topic that may not be settled. A master goes on with it
+    /// in [`run_pops`](Self::run_pops), and only pops wait for the end.
     ///
     /// After a crash the committed offsets may be older than the check points. Then each group goes
     /// on after the messages that it has popped, because those are either acknowledged or delivered
     /// again.
-    pub(crate) fn recover_pops(&self, offsets_are_old: bool, now: Millis) {
+    pub(crate) fn begin_recovery(&self, offsets_are_old: bool) {
+        let mut recovery = lock(&self.pop.recovery);
+        self.pop.is_recovered.store(false, Ordering::SeqCst);
         *lock(&self.pop.barrier) = None;
         *lock(&self.pop.unconfirmed) = None;
         for (queue, revival) in (0..).zip(&self.pop.revivals) {
             *lock(revival) = self.unread_revival(queue);
-            let mut resume = Resume::default();
-            self.read_entries(queue, |stored| resume.note(stored.as_ref()));
-            for (GroupQueue { topic, group, queue }, next) in
-                resume.next_offsets().filter(|_| offsets_are_old)
-            {
+        }
+        let queues = self.pop.revivals.iter().filter(|_| offsets_are_old);
+        *recovery = queues.map(|_| Resume::default()).collect();
+    }
+
+    /// Does a short step of the recovery, unless another thread does. Returns when to call this again.
+    pub(crate) fn recover_some(&self, now: Millis) -> Option<Millis> {
+        let Some(mut recovery) = try_lock(&self.pop.recovery) else {
+            return Some(now.plus(READ_AFTER_MS));
+        };
+        (!self.recover(&mut recovery, now)).then_some(now)
+    }
+
+    /// Does the rest of the recovery. Call this before a request moves or deletes offsets, so that the
+    /// recovery does not undo that.
+    pub(crate) fn finish_recovery(&self, now: Millis) {
+        while !self.recover(&mut lock(&self.pop.recovery), now) {}
+    }
+
+    /// Returns true if the recovery is done.
+    fn recover(&self, recovery: &mut Recovery, now: Millis) -> bool {
+        if self.pop.is_recovered() {
+            return true;
+        }
+        let mut has_all = true;
+        for (queue, revival) in self.pop.revivals.iter().enumerate() {
+            let mut resume = recovery.get_mut(queue);
+            let note = |stored: &Option<Stored>| {
+                resume.iter_mut().for_each(|resume| resume.note(stored.as_ref()));
+            };
+            has_all &= self.read_into(&mut lock(revival), queue as i32, RECOVERY_READS_MAX, note);
+        }
+        if !has_all {
+            return false;
+        }
+        for resume in std::mem::take(recovery) {
+            for (GroupQueue { topic, group, queue }, next) in resume.next_offsets() {
                 let key = GroupQueue::<&str> { topic, group, queue: *queue };
-                let committed = self.tables.offsets.committed(key);
-                if committed.is_none_or(|committed| committed < next) {
+                if self.tables.offsets.committed(key).is_none_or(|committed| committed < next) {
                     self.tables.offsets.commit(key, next, now);
+                    self.scheduler.wake_to_save_offsets(now);
                 }
             }
         }
         self.count_pending();
+        self.pop.is_recovered.store(true, Ordering::SeqCst);
+        self.waiting.pops.wake_all(Woken::Arrival);
+        true
     }
 
     /// The state of a revive queue before its first entry that may not be settled.
@@ -146,10 +188,15 @@ impl Pops<'_> {
     pub(super) fn read_revivals(&self) -> Vec<Revival> {
         let read = |queue| {
             let mut revival = self.unread_revival(queue);
-            self.read_into(&mut revival, queue, |_| {});
+            self.read_into(&mut revival, queue, usize::MAX, |_| {});
             revival
         };
         (0..self.pop.revivals.len() as i32).map(read).collect()
+    }
+
+    /// Another broker may be master now, so this one must not move offsets any more.
+    pub(crate) fn cancel_recovery(&self) {
+        lock(&self.pop.recovery).clear();
     }
 
     /// Writes a mark, so that earlier check points no longer say where groups go on.
@@ -167,7 +214,7 @@ impl Pops<'_> {
         self.store.dispatch_here();
         let mut popped = false;
         for queue in 0..self.pop.revivals.len() as i32 {
-            self.read_entries(queue, |_| {});
+            self.read_entries(queue);
             let pending = lock(&self.pop.revivals[queue as usize]).of_topic(topic);
             popped |= !pending.is_empty();
             let ends: Vec<Entry> = pending.iter().map(Due::end).collect();
@@ -200,7 +247,7 @@ impl Pops<'_> {
         if read_at.load(Ordering::Relaxed) == i64::MAX
             && read_at.swap(at.0, Ordering::SeqCst) == i64::MAX
         {
-            self.clock.wake_at(at);
+            self.clock.wake_at(TimedWork::Deliveries, at);
         }
     }
 
@@ -212,7 +259,15 @@ impl Pops<'_> {
             self.waiting.wake_pops(GroupQueue { topic: &topic, group: &group, queue });
         }
         // The master handles the check points that a slave has copied.
-        if self.role.is_master() && self.escaped.is_complete(self.clock.monotonic(now)) {
+        if !self.role.is_master() {
+            return next;
+        }
+        if !self.pop.is_recovered()
+            && let Some(again) = self.recover_some(now)
+        {
+            return earlier(next, Some(again));
+        }
+        if self.escaped.is_complete(self.clock.monotonic(now)) {
             next = earlier(next, self.follow_revive_topic(now));
             for revival in &self.pop.revivals {
                 next = earlier(next, lock(revival).follow_clock(now, || self.clock.catch_up()));
@@ -235,7 +290,7 @@ impl Pops<'_> {
         let (end, time) = barrier.unwrap_or((self.store.appended(), now));
         let readable = self.store.dispatched() >= end;
         for queue in 0..self.pop.revivals.len() as i32 {
-            self.read_entries(queue, |_| {});
+            self.read_entries(queue);
         }
         if due {
             self.commit_settled(now);
@@ -274,14 +329,21 @@ impl Pops<'_> {
     }
 
     /// Reads the new entries of a revive queue.
-    fn read_entries(&self, queue: i32, each: impl FnMut(&Option<Stored>)) {
-        self.read_into(&mut lock(&self.pop.revivals[queue as usize]), queue, each);
+    fn read_entries(&self, queue: i32) {
+        self.read_into(&mut lock(&self.pop.revivals[queue as usize]), queue, usize::MAX, |_| {});
     }
 
-    fn read_into(&self, revival: &mut Revival, queue: i32, mut each: impl FnMut(&Option<Stored>)) {
-        let Some(queue_id) = self.pop.revive_queue(queue) else { return };
+    /// Returns false if `reads_max` reads have not reached the end of the queue.
+    fn read_into(
+        &self,
+        revival: &mut Revival,
+        queue: i32,
+        reads_max: usize,
+        mut each: impl FnMut(&Option<Stored>),
+    ) -> bool {
+        let Some(queue_id) = self.pop.revive_queue(queue) else { return true };
         let limits = ReadLimits { max_messages: ENTRIES_AT_A_TIME };
-        loop {
+        for _ in 0..reads_max {
             let from = revival.next();
             let topic = &self.pop.revive_topic;
             let read = self.store.read(topic, queue_id, from, limits, &mut |_| true);
@@ -314,13 +376,14 @@ impl Pops<'_> {
                 ReadStatus::OffsetOverflowOne
                 | ReadStatus::NoMatchedLogicQueue
                 | ReadStatus::NoMessageInQueue
-                | ReadStatus::OffsetReset => return,
+                | ReadStatus::OffsetReset => return true,
             }
             if read.next_offset == from {
-                return;
+                return true;
             }
             revival.skip_to(read.next_offset);
         }
+        false
     }
 
     fn entry_of(&self, record: &Record<'_>) -> Option<Stored> {
@@ -516,7 +579,7 @@ impl Pops<'_> {
                 // Only the log says which messages were stored again.
                 for (queue, revival) in (0..).zip(&self.pop.revivals) {
                     *lock(revival) = self.unread_revival(queue);
-                    self.read_entries(queue, |_| {});
+                    self.read_entries(queue);
                 }
                 self.revive_entry_arrived();
             }

@@ -5,8 +5,8 @@
 //! The new master calls [`Broker::lead`] when it has the whole log. The name servers get the new
 //! role at once, before any step that may wait for the disk.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard};
 
 use skua_config::BrokerRole;
 use skua_protocol::service::BoxFuture;
@@ -14,8 +14,11 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
 use super::Broker;
+use super::deletion::StartedDeletions;
+use crate::clock::Clock;
 use crate::error::SettingsError;
 use crate::role::{Changed, LeadError, Leadership, MasterAddresses, Role, Succession};
+use crate::runtime::TimedWork;
 
 impl Broker {
     pub fn role(&self) -> Role {
@@ -101,7 +104,7 @@ impl Broker {
     pub fn close_log(&self, now: Millis) -> PhysicalOffset {
         let _changing = lock(&self.role.changing);
         // Wait for the timed work to end, because only then its results are noted.
-        let _running = lock(&self.clock.running);
+        let _held = hold_masters_work(&self.clock, &self.deletions);
         self.transactions.shutdown(&self.transaction_context(), now);
         self.log_last_progress(now);
         self.store.become_copy()
@@ -125,6 +128,7 @@ impl Broker {
         }
         self.role.set(Role::Neither(id), |next| next.holds_epoch = false);
         self.durability().update_high_watermark();
+        self.pops().cancel_recovery();
         self.agreement().yield_tables();
         drop(self.scheduler().register_all());
         self.store.set_timer_delivers(false);
@@ -157,7 +161,7 @@ impl Broker {
             return Ok(Box::pin(std::future::ready(())));
         }
         // Timed work may still run since this broker was master before.
-        let _running = lock(&self.clock.running);
+        let _held = hold_masters_work(&self.clock, &self.deletions);
         let (appended, dispatched) = (self.store.appended().0, self.store.dispatched().0);
         if dispatched < appended {
             return Err(LeadError::Behind { appended, dispatched });
@@ -196,10 +200,11 @@ impl Broker {
             self.tables.offsets.forget_pulls();
             self.delay.rescan();
             // The consumer offsets may be older than the last pops.
-            self.pops().recover_pops(epoch.is_some() || self.store.recovered().was_killed, now);
-            // In the log, each offset comes after its messages. But queues may have been rebuilt.
+            let was_killed = self.store.recovered().was_killed;
+            self.pops().begin_recovery(epoch.is_some() || was_killed || may_lack_records);
+            self.pops().recover_some(now);
             if may_lack_records || !is_from_log || epoch.is_none() {
-                self.loss_guard().correct_offsets(now)?;
+                self.loss_guard().correct_offsets(is_from_log, now)?;
             }
             Ok(())
         })();
@@ -231,7 +236,7 @@ impl Broker {
         });
         self.durability().update_high_watermark();
         self.store.set_timer_delivers(true);
-        self.runtime.wake(now);
+        self.clock.wake_all(now);
     }
 
     /// Makes this broker a slave with this id. Offsets that were committed here stay if the
@@ -244,13 +249,14 @@ impl Broker {
             self.role.note_loss();
         }
         self.store.set_timer_delivers(false);
+        self.pops().cancel_recovery();
         self.agreement().yield_tables();
         self.tables.offsets.keep_local_commits();
         self.role.set(Role::Slave(id), |next| next.holds_epoch = false);
         self.durability().update_high_watermark();
         self.agreement().tables_arrived();
         drop(self.scheduler().register_all());
-        self.runtime.wake(now);
+        self.clock.wake_all(now);
         tracing::info!(id, was_master = was == Role::Master, "this broker is a slave now");
     }
 
@@ -261,4 +267,14 @@ impl Broker {
         self.settings.set(settings);
         Ok(())
     }
+}
+
+/// Waits for the timed work that appends to the log, and keeps it from running. A file that is being
+/// written does not delay this.
+fn hold_masters_work<'a>(
+    clock: &'a Clock,
+    deletions: &'a StartedDeletions,
+) -> [MutexGuard<'a, ()>; 3] {
+    // A deletion takes longest, and the other work goes on meanwhile.
+    [lock(&deletions.turn), clock.hold(TimedWork::Tables), clock.hold(TimedWork::Deliveries)]
 }

@@ -6,7 +6,7 @@ use skua_store::Store;
 
 use crate::clock::Clock;
 use crate::role::RoleState;
-use crate::runtime::BrokerRuntime;
+use crate::runtime::{BrokerRuntime, TimedWork};
 use crate::settings::LiveSettings;
 use crate::tables::Tables;
 
@@ -14,6 +14,10 @@ use crate::tables::Tables;
 pub const GATHER_MS: i64 = 50;
 /// The files of topics and groups wait for one millisecond for so many entries.
 const EXPORTED_PER_MS: usize = 10;
+/// The files of offsets and ordered pops wait for one millisecond for so many bytes.
+const SAVED_BYTES_PER_MS: u64 = 100;
+/// About the length of an ordered pop in its file.
+const ORDER_LEN: u64 = 100;
 
 /// Sets the times at which changed tables are saved, logged and registered.
 #[derive(Clone, Copy)]
@@ -27,24 +31,25 @@ pub(crate) struct Scheduler<'a> {
 
 impl Scheduler<'_> {
     pub(crate) fn wake_for_clients(&self, now: Millis) {
-        self.clock.wake_at(now.plus(crate::client::SCAN_EVERY_MS));
+        self.clock.wake_at(TimedWork::Upkeep, now.plus(crate::client::SCAN_EVERY_MS));
     }
 
-    /// Offsets have changed. They are written within `flushConsumerOffsetInterval`.
+    /// Offsets have changed. The log gets them soon, and the file after a pause.
     #[inline]
     pub(crate) fn wake_to_save_offsets(&self, now: Millis) {
         self.wake_to_log_tables(now);
         if self.clock.save_offsets.at().is_none() {
-            self.clock.wake_at(self.save_offsets_after(now));
+            let at = now.plus(self.save_pause_ms());
+            self.clock.save_offsets.set(at);
+            self.clock.wake_at(TimedWork::Upkeep, at);
         }
     }
 
-    /// Writes the offsets after `flushConsumerOffsetInterval`. Returns the time.
-    pub(crate) fn save_offsets_after(&self, now: Millis) -> Millis {
-        let interval = i64::from(self.settings.load().broker.flush_consumer_offset_interval);
-        let at = now.plus(interval);
-        self.clock.save_offsets.set(at);
-        at
+    /// `flushConsumerOffsetInterval`, or longer for large tables, because the log has each change.
+    fn save_pause_ms(&self) -> i64 {
+        let bytes = self.tables.offsets.text_len() + self.tables.orders.count() as u64 * ORDER_LEN;
+        let interval_ms = self.settings.load().broker.flush_consumer_offset_interval;
+        i64::from(interval_ms).max((bytes / SAVED_BYTES_PER_MS) as i64)
     }
 
     /// Writes table changes to the log soon, even if no answer waits for them.
@@ -53,7 +58,7 @@ impl Scheduler<'_> {
         if self.clock.log_tables.at().is_none() {
             let at = now.plus(GATHER_MS);
             self.clock.log_tables.set(at);
-            self.clock.wake_at(at);
+            self.clock.wake_at(TimedWork::Tables, at);
         }
     }
 
@@ -62,7 +67,7 @@ impl Scheduler<'_> {
         if self.clock.export_tables.at().is_none() {
             let at = now.plus(self.export_pause_ms());
             self.clock.export_tables.set(at);
-            self.clock.wake_at(at);
+            self.clock.wake_at(TimedWork::Upkeep, at);
         }
     }
 
@@ -98,8 +103,7 @@ impl Scheduler<'_> {
 
     /// Writes the offsets if that is due. Returns when to call this again.
     pub(super) fn save_offsets_due(&self, role: &RoleState, now: Millis) -> Option<Millis> {
-        let interval_ms = i64::from(self.settings.load().broker.flush_consumer_offset_interval);
-        self.clock.save_offsets.run_due(interval_ms, now, || {
+        self.clock.save_offsets.run_due(self.save_pause_ms(), now, || {
             if let Err(error) = self.tables.save_consumed(self.store, role, now) {
                 tracing::error!(%error, "consumer offsets not saved");
                 self.wake_to_save_offsets(now);

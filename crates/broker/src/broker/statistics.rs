@@ -8,11 +8,11 @@ use skua_protocol::names::{SCHEDULE_TOPIC, SystemTopics};
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, properties};
 
-use crate::clock::{Clock, NO_TICK, store_if_changed};
+use crate::clock::Clock;
 use crate::pop::record::Entry;
 use crate::settings::LiveSettings;
 use crate::stats::{
-    Counters, GroupStats, Item, MESSAGE_BYTES, TICK_MS, TRANSACTION_SECONDS, Traffic,
+    Counters, GroupStats, Item, MESSAGE_BYTES, QueueStats, TRANSACTION_SECONDS, Traffic,
 };
 use crate::tables::Tables;
 use crate::topic_table::Topic;
@@ -20,10 +20,12 @@ use crate::topic_table::Topic;
 /// Java: `MixAll.SCHEDULE_CONSUMER_GROUP`.
 const SCHEDULE_GROUP: &str = "SCHEDULE_CONSUMER";
 
-/// If nothing is counted for this long, every window is empty.
-const ALL_WINDOWS_MS: i64 = 26 * 60 * 60 * 1000;
+/// The indexes of the sums in [`QueueStats`].
+const MESSAGES: usize = 0;
+const BYTES: usize = 1;
+const LATENCY: usize = 2;
 
-/// Counts traffic, and takes the samples of the counters.
+/// Counts traffic, and finds the counters by their names in RocketMQ.
 #[derive(Clone, Copy)]
 pub(crate) struct Statistics<'a> {
     pub(super) counters: &'a Counters,
@@ -37,55 +39,42 @@ impl Statistics<'_> {
     /// Counts messages that were stored for a request that began at `now`.
     pub(crate) fn count_put(&self, topic: &Topic, put: Traffic, now: Millis) {
         let Traffic { queue, messages, bytes } = put;
-        let stats = &topic.stats;
-        stats.put_nums.add(messages, 1);
-        stats.put_size.add(bytes, 1);
+        let (stats, tick) = (&topic.stats, self.counters.tick());
+        stats.put_nums.add([messages], 1, tick);
+        stats.put_size.add([bytes], 1, tick);
         stats.sizes.add(&MESSAGE_BYTES, bytes / messages.max(1));
         let took = self.clock.now().since(now).max(0) as u64;
         self.counters.put_latency.add(took);
-        stats.with_queue(queue, |of_queue| {
-            of_queue.latency.add(took, 1);
-            if self.settings.load().broker.enable_detail_stat {
-                of_queue.nums.add(messages, 1);
-                of_queue.size.add(bytes, 1);
-            }
-        });
-        self.counters.broker_puts.add(messages, 0);
+        stats.with_queue(queue, |of_queue| of_queue.add([messages, bytes, took], 1, tick));
+        self.counters.broker_puts.add([messages], 0, tick);
         if !self.system_topics.contains(&topic.config.topic_name) {
-            self.counters.user_puts.add(messages, 0);
+            self.counters.user_puts.add([messages], 0, tick);
         }
         self.counters.put(messages, bytes, now);
-        self.counted_at(now);
     }
 
     /// Counts messages that a group got by a request that began at `now`.
     pub(crate) fn count_got(&self, topic: &Topic, group: &str, got: Traffic, now: Millis) {
         let Traffic { queue, messages, bytes } = got;
-        let stats = topic.stats.group(group);
-        stats.get_nums.add(messages, 1);
-        stats.get_size.add(bytes, 1);
+        let (stats, tick) = (self.counters.of_group(&topic.stats, group), self.counters.tick());
+        stats.get_nums.add([messages], 1, tick);
+        stats.get_size.add([bytes], 1, tick);
         let took = self.clock.now().since(now).max(0) as u64;
         self.counters.get_latency.add(took);
         if self.settings.load().broker.enable_detail_stat {
-            stats.with_queue(queue, |of_queue| {
-                of_queue.nums.add(messages, 1);
-                of_queue.size.add(bytes, 1);
-                of_queue.latency.add(took, 1);
-            });
+            stats.with_queue(queue, |of_queue| of_queue.add([messages, bytes, took], 1, tick));
         } else {
-            stats.get_latency.add(took, 1);
+            stats.get_latency.add([took], 1, tick);
         }
-        self.counters.broker_gets.add(messages, 0);
+        self.counters.broker_gets.add([messages], 0, tick);
         if !self.system_topics.contains(&topic.config.topic_name) {
-            self.counters.user_gets.add(messages, 0);
+            self.counters.user_gets.add([messages], 0, tick);
         }
-        self.counted_at(now);
     }
 
     /// Counts a heartbeat of a consumer or a producer.
-    pub(crate) fn count_beat(&self, item: impl Fn(&Counters) -> &Item, now: Millis) {
-        item(self.counters).add(0, 1);
-        self.counted_at(now);
+    pub(crate) fn count_beat(&self, item: impl Fn(&Counters) -> &Item) {
+        item(self.counters).add([0], 1, self.counters.tick());
     }
 
     /// Counts a delayed message that was delivered. Java: a group of the system gets the message,
@@ -111,21 +100,24 @@ impl Statistics<'_> {
     /// Counts a message from `topic` that a group sent back.
     pub(crate) fn count_send_back(&self, topic: &str, group: &str) {
         if let Some(topic) = self.tables.topics.get(topic) {
-            topic.stats.group(group).send_back.add(1, 1);
+            self.counters.of_group(&topic.stats, group).send_back.add([1], 1, self.counters.tick());
         }
     }
 
     /// Counts a message from `topic` that went to the dead letter topic of `group`.
     pub(crate) fn count_dead_letter(&self, topic: &str, group: &str) {
         if let Some(topic) = self.tables.topics.get(topic) {
-            topic.stats.group(group).dead_letters.fetch_add(1, Ordering::Relaxed);
+            self.counters
+                .of_group(&topic.stats, group)
+                .dead_letters
+                .fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Counts a popped message that was not acknowledged in time.
     pub(super) fn count_revived(&self, topic: &str, group: &str) {
         if let Some(topic) = self.tables.topics.get(topic) {
-            topic.stats.group(group).revived.fetch_add(1, Ordering::Relaxed);
+            self.counters.of_group(&topic.stats, group).revived.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -145,7 +137,8 @@ impl Statistics<'_> {
             && self.tables.groups.contains(group)
             && !self.tables.groups.is_light(group)
         {
-            counters(&topic.stats.group(group))[kind].fetch_add(1, Ordering::Relaxed);
+            counters(&self.counters.of_group(&topic.stats, group))[kind]
+                .fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -163,15 +156,18 @@ impl Statistics<'_> {
 
     /// Removes the counters of a deleted group.
     pub(crate) fn forget_group_counts(&self, group: &str) {
-        for topic in self.tables.topics.all() {
-            topic.stats.forget_group(group);
-        }
+        self.counters.forget_group(group);
     }
 
     /// The windows of the counter that RocketMQ calls `name`, for `key`; `None` if nothing was
     /// counted.
     pub(crate) fn counted(&self, name: &str, key: &str) -> Option<BrokerStats> {
-        let shown = |item: &Item| item.is_used().then(|| item.windows());
+        let tick = self.counters.tick();
+        let shown = |item: &Item| item.windows(0, tick);
+        let has_details = self.settings.load().broker.enable_detail_stat;
+        let of_queue = |queue: Arc<QueueStats>| {
+            queue.windows(if name.ends_with("_NUMS") { MESSAGES } else { BYTES }, tick)
+        };
         let topic_of = |topic: &str| self.tables.topics.get(topic);
         let cluster = self.settings.load().broker.broker_cluster_name == key;
         let counters = self.counters;
@@ -185,12 +181,11 @@ impl Statistics<'_> {
             "TOPIC_PUT_SIZE" => shown(&topic_of(key)?.stats.put_size),
             "TOPIC_PUT_LATENCY" => {
                 let (queue, topic) = key.split_once('@')?;
-                shown(&topic_of(topic)?.stats.find_queue(queue.parse().ok()?)?.latency)
+                topic_of(topic)?.stats.find_queue(queue.parse().ok()?)?.windows(LATENCY, tick)
             }
-            "QUEUE_PUT_NUMS" | "QUEUE_PUT_SIZE" => {
+            "QUEUE_PUT_NUMS" | "QUEUE_PUT_SIZE" if has_details => {
                 let (topic, queue) = key.split_once('@')?;
-                let queue = topic_of(topic)?.stats.find_queue(queue.parse().ok()?)?;
-                shown(if name == "QUEUE_PUT_NUMS" { &queue.nums } else { &queue.size })
+                of_queue(topic_of(topic)?.stats.find_queue(queue.parse().ok()?)?)
             }
             "GROUP_GET_NUMS" => shown(&group_of(key)?.get_nums),
             "GROUP_GET_SIZE" => shown(&group_of(key)?.get_size),
@@ -199,13 +194,12 @@ impl Statistics<'_> {
                 let (topic, rest) = key.split_once('@')?;
                 let (queue, group) = rest.split_once('@')?;
                 let group = topic_of(topic)?.stats.find_group(group)?;
-                let queue = group.find_queue(queue.parse().ok()?)?;
-                shown(if name == "QUEUE_GET_NUMS" { &queue.nums } else { &queue.size })
+                of_queue(group.find_queue(queue.parse().ok()?)?)
             }
             "GROUP_GET_LATENCY" => {
-                if self.settings.load().broker.enable_detail_stat {
+                if has_details {
                     let (queue, rest) = key.split_once('@')?;
-                    shown(&group_of(rest)?.find_queue(queue.parse().ok()?)?.latency)
+                    group_of(rest)?.find_queue(queue.parse().ok()?)?.windows(LATENCY, tick)
                 } else {
                     shown(&group_of(key)?.get_latency)
                 }
@@ -218,53 +212,5 @@ impl Statistics<'_> {
             "PRODUCER_REGISTER_TIME" => of_broker(&counters.producer_beats),
             _ => None,
         }
-    }
-
-    /// Something was counted, so samples are due from now on.
-    fn counted_at(&self, now: Millis) {
-        store_if_changed(&self.clock.last_counted, now);
-        if self.clock.next_tick.load(Ordering::Relaxed) != NO_TICK {
-            return;
-        }
-        let next = (now.since(self.tick_time(0)) / TICK_MS).max(0) as u64 + 1;
-        let order = Ordering::Relaxed;
-        if self.clock.next_tick.compare_exchange(NO_TICK, next, order, order).is_ok() {
-            self.clock.wake_at(self.tick_time(next));
-        }
-    }
-
-    fn tick_time(&self, tick: u64) -> Millis {
-        Millis(self.clock.ticks_from.load(Ordering::Relaxed)).plus(tick as i64 * TICK_MS)
-    }
-
-    /// Takes samples if they are due, and notes the totals at midnight. Returns when to call this
-    /// again; `None` if nothing was counted for a long time.
-    pub(super) fn sample_due(&self, now: Millis) -> Option<Millis> {
-        let expected = self.clock.next_tick.load(Ordering::Relaxed);
-        if expected == NO_TICK {
-            return None;
-        }
-        let too_late_ms = self.tick_time(expected).since(now.plus(TICK_MS));
-        if too_late_ms > 0 {
-            // The clock was set back.
-            self.clock.ticks_from.fetch_sub(too_late_ms, Ordering::Relaxed);
-        }
-        if now < self.tick_time(expected) {
-            return Some(self.tick_time(expected));
-        }
-        let tick = (now.since(self.tick_time(0)) / TICK_MS).max(0) as u64;
-        self.tables.topics.for_each(|topic| topic.stats.sample(expected, tick));
-        for item in self.counters.items() {
-            item.sample(expected, tick);
-        }
-        let minute = |tick: u64| tick as i64 * TICK_MS / 60_000;
-        if minute(tick) > minute(expected - 1) {
-            self.counters.put_latency.end_minute();
-        }
-        self.counters.note_day(now);
-        let idle_ms = now.since(Millis(self.clock.last_counted.load(Ordering::Relaxed)));
-        let next = if idle_ms > ALL_WINDOWS_MS { NO_TICK } else { tick + 1 };
-        self.clock.next_tick.store(next, Ordering::Relaxed);
-        (next != NO_TICK).then(|| self.tick_time(next))
     }
 }

@@ -1,8 +1,8 @@
 //! Work without a request: new messages, deadlines, saving, and the shutdown.
 
 use std::cell::{Cell, OnceCell};
+use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
-use std::sync::{Arc, TryLockError};
 
 use skua_protocol::Millis;
 use skua_protocol::names::{SCHEDULE_TOPIC, TABLES_TOPIC};
@@ -12,14 +12,15 @@ use skua_store::{Arrival, UncheckedRecord};
 use super::{Broker, deletion};
 use crate::clock::earlier;
 use crate::lite;
+use crate::runtime::TimedWork;
 use crate::stats::Traffic;
 
 /// Most filters by properties that are evaluated when a message arrives.
 const FILTERS_AT_ARRIVAL: u32 = 64;
 
 impl Broker {
-    /// Lets the store call this broker: for new messages, for delivered timer messages, and to ask
-    /// which part of the log the broker still needs. Call this once, before the store dispatches.
+    /// Lets the store call this broker: for new messages, for delivered timer messages, for loaded
+    /// queues, and to ask which part of the log the broker still needs. Call this once, before the store dispatches.
     pub fn follow_store(self: &Arc<Self>) {
         let broker = Arc::downgrade(self);
         self.store.on_arrival(Box::new(move |arrivals| {
@@ -32,6 +33,14 @@ impl Broker {
             if let Some(broker) = broker.upgrade() {
                 broker.stats().count_timer_delivery(topic, queue, bytes);
                 broker.scheduler().wake_to_log_tables(broker.clock.now());
+            }
+        }));
+        let broker = Arc::downgrade(self);
+        self.store.on_load(Box::new(move |topic, queue, end| {
+            let Some(broker) = broker.upgrade() else { return };
+            let now = broker.clock.now();
+            if broker.loss_guard().queue_loaded(topic, queue, end, now) {
+                broker.scheduler().wake_to_save_offsets(now);
             }
         }));
         let broker = Arc::downgrade(self);
@@ -81,7 +90,7 @@ impl Broker {
         }
         if arrival.topic == TABLES_TOPIC {
             match arrival.queue_id {
-                deletion::QUEUE => self.clock.wake_at(self.clock.now()),
+                deletion::QUEUE => self.clock.wake_at(TimedWork::Upkeep, self.clock.now()),
                 crate::tables::QUEUE => self.agreement().tables_arrived(),
                 _ => {}
             }
@@ -89,66 +98,75 @@ impl Broker {
         if arrival.topic == SCHEDULE_TOPIC
             && let Some(at) = self.delay.arrived(arrival.queue_id, arrival.tags_code)
         {
-            self.clock.wake_at(at);
+            self.clock.wake_at(TimedWork::Deliveries, at);
         }
     }
 
-    /// Does all work that is due. Returns when to call this again, unless
-    /// [`BrokerRuntime::wake`](crate::BrokerRuntime) asks for an earlier time. May wait for the disk. Must not
-    /// run twice at the same time.
-    pub fn run_due(&self, now: Millis) -> Option<Millis> {
-        let _running = lock(&self.clock.running);
+    /// Does the work of one kind that is due. Returns when to call this again, unless
+    /// [`BrokerRuntime::wake`](crate::BrokerRuntime) asks for an earlier time.
+    pub fn run_due(&self, work: TimedWork, now: Millis) -> Option<Millis> {
+        let _running = self.clock.hold(work);
         self.clock.set(now);
         // From here on, `wake_at` reports earlier deadlines.
-        self.clock.next_run.clear();
-        let mut next = self.waiting.end_waits(&self.clock, now);
-        // A slave copies delivered messages from its master.
-        if self.is_master() && self.escaped.is_complete(self.clock.monotonic(now)) {
-            let delivered =
-                |topic: &str, put: Traffic| self.stats().count_delivery(topic, put, now);
-            next = earlier(next, self.delay.run_due(&self.store, &delivered, now));
-        } else {
-            next = earlier(next, self.delay.save_due(now));
-        }
-        next = earlier(next, self.pops().run_pops(now));
-        next = earlier(next, self.lite_topics().run_lite(&self.deleter(), now));
-        next = earlier(next, self.transactions.run_due(&self.transaction_context(), now));
-        let monotonic = self.runtime.monotonic(now);
-        let sweep = self.tables.locks.run_due(monotonic);
-        next = earlier(next, sweep.map(|at| now.plus(at.since(monotonic))));
-        let notify = |group: &str| self.clients().notifies_group(group);
-        next = earlier(next, self.consumers.run_due(now, notify));
-        self.clients().expire_filters(now);
-        let span_ms = self.settings.dead_filters_ms();
-        next = earlier(next, self.filters.run_due(span_ms, now));
-        next = earlier(next, self.producers.run_due(now));
-        next = earlier(next, self.deleter().run_deletions(now));
-        self.durability().update_high_watermark();
-        let (sees_master, pause_ms) =
-            (self.slave().sees_master(), self.settings().broker.pause_after_loss_ms);
-        next = earlier(next, self.agreement().run_tables(sees_master, pause_ms, now));
-        next = earlier(next, self.scheduler().export_due(now));
-        next = earlier(next, self.scheduler().save_offsets_due(&self.role, now));
-        next = earlier(next, self.stats().sample_due(now));
-        next = earlier(next, lock(&self.cold_data).run_due(&self.settings.cold_rules(), now));
-        if self.audit_log.has_unsaved() {
-            self.audit_log.save();
-        }
+        let next_run = &self.clock.next_runs[work as usize];
+        next_run.clear();
+        let next = match work {
+            TimedWork::Timeouts => {
+                let monotonic = self.clock.monotonic(now);
+                let limit = self.waiting.end_waits(&self.clock, monotonic);
+                let next = earlier(limit, self.consumers.send_notices(monotonic));
+                next.map(|at| now.plus(at.since(monotonic)))
+            }
+            TimedWork::Deliveries => self.deliver_due(now),
+            TimedWork::Tables => {
+                let pause_ms = self.settings().broker.pause_after_loss_ms;
+                let next = self.agreement().run_tables(self.slave().sees_master(), pause_ms, now);
+                earlier(next, self.transactions.load_due(&self.transaction_context(), now))
+            }
+            TimedWork::Upkeep => self.run_upkeep(now),
+        };
         if let Some(at) = next {
-            self.clock.next_run.set(at);
+            next_run.set(at);
         }
         next
     }
 
-    /// Keeps the time limits of requests while [`run_due`](Self::run_due) waits for the disk. Returns
-    /// false if that method does not run.
-    pub fn end_waits_while_busy(&self, now: Millis) -> bool {
-        let is_busy = matches!(self.clock.running.try_lock(), Err(TryLockError::WouldBlock));
-        if is_busy {
-            self.clock.set(now);
-            self.waiting.end_waits(&self.clock, now);
+    fn deliver_due(&self, now: Millis) -> Option<Millis> {
+        let mut next = None;
+        // A slave copies delivered messages from its master.
+        if self.is_master() && self.escaped.is_complete(self.clock.monotonic(now)) {
+            let delivered =
+                |topic: &str, put: Traffic| self.stats().count_delivery(topic, put, now);
+            let progress = || self.delay.offsets().fold(0, |sum, (_, next)| next.wrapping_add(sum));
+            let before = progress();
+            next = self.delay.run_due(&self.store, &delivered, now);
+            if progress() != before {
+                self.scheduler().wake_to_save_offsets(now);
+            }
         }
-        is_busy
+        next = earlier(next, self.pops().run_pops(now));
+        next = earlier(next, self.lite_topics().run_lite(now));
+        next = earlier(next, self.transactions.run_due(&self.transaction_context(), now));
+        self.durability().update_high_watermark();
+        next
+    }
+
+    fn run_upkeep(&self, now: Millis) -> Option<Millis> {
+        let monotonic = self.clock.monotonic(now);
+        let mut next = self.tables.locks.run_due(monotonic).map(|at| now.plus(at.since(monotonic)));
+        next = earlier(next, self.counters.tick_due(now));
+        next = earlier(next, lock(&self.cold_data).run_due(&self.settings.cold_rules(), now));
+        next = earlier(next, self.producers.run_due(now));
+        next = earlier(next, self.clients().expire_due(now));
+        next = earlier(next, self.lite_topics().expire_due(&self.deleter(), now));
+        next = earlier(next, self.deleter().run_deletions(now));
+        next = earlier(next, self.delay.save_due(now));
+        next = earlier(next, self.scheduler().export_due(now));
+        next = earlier(next, self.scheduler().save_offsets_due(&self.role, now));
+        if self.audit_log.has_unsaved() {
+            self.audit_log.save();
+        }
+        next
     }
 
     /// Ends all waiting requests, and writes every table. From now on clients that know `GO_AWAY`
@@ -160,11 +178,14 @@ impl Broker {
         let span_ms = self.settings.dead_filters_ms();
         self.transactions.shutdown(&self.transaction_context(), now);
         if self.is_master() {
+            // After an orderly stop, the next start trusts the offsets.
+            self.pops().finish_recovery(now);
             self.log_last_progress(now);
         }
         self.audit_log.save();
+        let has_members = |group: &str| self.consumers.get(group).is_some();
         let saved = [
-            ("filters of consumers", self.filters.save(span_ms, now)),
+            ("filters of consumers", self.filters.save(span_ms, has_members, now)),
             ("topics", self.tables.topics.save()),
             ("subscription groups", self.tables.groups.save()),
             (

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use arc_swap::{ArcSwapOption, Guard};
 use skua_acl::Authorizer;
 use skua_config::Settings;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::names::{HALF_TOPIC, OP_HALF_TOPIC, TRANSACTION_GROUP};
 use skua_protocol::properties::{self, REAL_QID, REAL_TOPIC};
 use skua_protocol::record::{FLAG_TRANSACTION_COMMIT, FLAG_TRANSACTION_MASK, NewRecord, Record};
@@ -28,6 +29,7 @@ use crate::escaped::{Escaped, Key};
 use crate::group_queue::GroupQueue;
 use crate::identity::Identity;
 use crate::role::{Role, RoleState};
+use crate::runtime::TimedWork;
 use crate::settings::LiveSettings;
 use crate::stats::Traffic;
 use crate::tables::Tables;
@@ -148,7 +150,7 @@ impl Transactions {
     fn arm(&self, clock: &Clock, settings: &Settings, now: Millis) {
         let at = now.plus(settings.broker.transaction_check_interval);
         if self.round_due.fetch_min(at.0, Ordering::AcqRel) > at.0 {
-            clock.wake_at(at);
+            clock.wake_at(TimedWork::Deliveries, at);
         }
     }
 
@@ -161,6 +163,25 @@ impl Transactions {
         if let Some(queue) = self.queue.load_full() {
             return Ok(queue);
         }
+        block_in_place(|| self.load(broker, now))
+    }
+
+    /// Reads the open transactions of a new master, because that can take too long for the thread that
+    /// checks them. Returns when to try again.
+    pub fn load_due(&self, broker: &TransactionContext<'_>, now: Millis) -> Option<Millis> {
+        let is_wanted = broker.role.is_master()
+            && broker.escaped.is_complete(broker.clock.monotonic(now))
+            && self.queue.load().is_none();
+        let error = is_wanted.then(|| self.load(broker, now))?.err()?;
+        tracing::error!(%error, "the open transactions are read again later");
+        Some(now.plus(LOOK_AGAIN_MS))
+    }
+
+    fn load(
+        &self,
+        broker: &TransactionContext<'_>,
+        now: Millis,
+    ) -> Result<Arc<Mutex<HalfQueue>>, WorkError> {
         let _loading = lock(&self.loading);
         if let Some(queue) = self.queue.load_full() {
             return Ok(queue);
@@ -170,6 +191,7 @@ impl Transactions {
         let queue = Arc::new(Mutex::new(work::load(&queues, progress, now)?));
         *lock(&self.kept) = Some(progress);
         self.queue.store(Some(queue.clone()));
+        broker.clock.wake_at(TimedWork::Deliveries, now);
         Ok(queue)
     }
 
@@ -270,7 +292,7 @@ impl Transactions {
         settings: &Settings,
         now: Millis,
     ) -> Result<Option<Millis>, WorkError> {
-        let shared = self.queue(broker, now)?;
+        let Some(shared) = self.queue.load_full() else { return Ok(None) };
         let queues = StoredQueues { broker };
         let op_size_max = op_size_max(settings);
         let op_interval_ms = i64::from(settings.broker.transaction_op_batch_interval);
@@ -535,7 +557,7 @@ fn settle(
     }
     if let Some(at) = op_due(&queue, &broker.settings()) {
         drop(queue);
-        broker.clock.wake_at(at);
+        broker.clock.wake_at(TimedWork::Deliveries, at);
     }
     Ok(Ended::Now)
 }

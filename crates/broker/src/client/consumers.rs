@@ -5,11 +5,12 @@ use std::sync::{Arc, Mutex};
 
 use skua_protocol::body::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData};
 use skua_protocol::request::NotifyConsumerIdsChanged;
-use skua_protocol::service::{ConnectionId, Peer};
+use skua_protocol::service::ConnectionId;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
-use super::{Member, SCAN_EVERY_MS};
+use super::notices::Notices;
+use super::{Member, Members, SCAN_EVERY_MS};
 use crate::clock::is_due;
 use crate::filter::Filter;
 use crate::swap_map::SwapMap;
@@ -30,7 +31,7 @@ impl Subscription {
     }
 }
 
-/// The state of a consumer group. A change creates a new value.
+/// The state of a consumer group. A change creates a new value, which shares the members.
 #[derive(Clone)]
 pub struct ConsumerGroup {
     pub name: Arc<str>,
@@ -39,16 +40,12 @@ pub struct ConsumerGroup {
     pub consume_from_where: ConsumeFromWhere,
     /// By topic.
     pub subscriptions: BTreeMap<Arc<str>, Arc<Subscription>>,
-    pub members: Vec<Arc<Member>>,
+    pub members: Arc<Members>,
 }
 
 impl ConsumerGroup {
-    pub fn member(&self, client_id: &str) -> Option<&Arc<Member>> {
-        self.members.iter().find(|member| *member.client_id == *client_id)
-    }
-
-    fn position(&self, connection: ConnectionId) -> Option<usize> {
-        self.members.iter().position(|member| member.peer.id() == connection)
+    pub fn member(&self, client_id: &str) -> Option<Arc<Member>> {
+        self.members.all().into_iter().find(|member| *member.client_id == *client_id)
     }
 }
 
@@ -73,7 +70,34 @@ struct Writer {
     groups_of: HashMap<ConnectionId, BTreeSet<Arc<str>>>,
     /// The last fingerprint of each group.
     fingerprints: HashMap<Arc<str>, i32>,
+    /// The groups that subscribe to each topic.
+    subscribers: HashMap<Arc<str>, BTreeSet<Arc<str>>>,
+    notices: Notices,
     next_scan: Option<Millis>,
+}
+
+impl Writer {
+    fn subscribe(&mut self, group: &ConsumerGroup) {
+        for topic in group.subscriptions.keys() {
+            self.subscribers.entry(topic.clone()).or_default().insert(group.name.clone());
+        }
+    }
+
+    fn unsubscribe(&mut self, group: &ConsumerGroup) {
+        for topic in group.subscriptions.keys() {
+            let groups = self.subscribers.get_mut(topic).expect("each subscription is indexed");
+            groups.remove(&group.name);
+            if groups.is_empty() {
+                self.subscribers.remove(topic);
+            }
+        }
+    }
+
+    fn notify(&mut self, group: &ConsumerGroup) {
+        if group.message_model != MessageModel::Broadcasting {
+            self.notices.note_change(&group.name);
+        }
+    }
 }
 
 pub struct Consumers {
@@ -104,194 +128,148 @@ impl Consumers {
 
     /// Names of the groups that subscribe to a topic.
     pub fn groups_of_topic(&self, topic: &str) -> BTreeSet<String> {
-        let subscribed = |group: &Arc<ConsumerGroup>| group.subscriptions.contains_key(topic);
-        self.all()
-            .iter()
-            .filter(|group| subscribed(group))
-            .map(|group| group.name.to_string())
-            .collect()
+        let writer = lock(&self.writer);
+        writer.subscribers.get(topic).into_iter().flatten().map(|name| name.to_string()).collect()
     }
 
     /// Handles the part of a heartbeat about one group. Returns whether the group's fingerprint has
-    /// changed.
+    /// changed. Call [`send_notices`](Self::send_notices) after this.
     pub fn beat(&self, member: Member, beat: &ConsumerBeat<'_>, now: Millis) -> bool {
-        let mut notices = Vec::new();
-        let fingerprint_changed;
-        {
-            let mut writer = lock(&self.writer);
-            let before = self.get(beat.group);
-            let mut group = before.as_deref().cloned().unwrap_or_else(|| ConsumerGroup {
+        let mut writer = lock(&self.writer);
+        let before = self.get(beat.group);
+        // `before` shares the value, so `make_mut` copies it at the first change.
+        let mut group = before.clone().unwrap_or_else(|| {
+            Arc::new(ConsumerGroup {
                 name: beat.group.into(),
                 consume_type: beat.consume_type,
                 message_model: beat.message_model,
                 consume_from_where: beat.consume_from_where,
                 subscriptions: BTreeMap::new(),
-                members: Vec::new(),
-            });
-            let connection = member.peer.id();
-            let name = group.name.clone();
-            fingerprint_changed = writer
-                .fingerprints
-                .insert(name.clone(), beat.fingerprint)
-                .is_some_and(|before| before != beat.fingerprint);
-            writer.groups_of.entry(connection).or_default().insert(name.clone());
-            writer.next_scan.get_or_insert(now.plus(SCAN_EVERY_MS));
+                members: Arc::default(),
+            })
+        });
+        let (name, connection) = (group.name.clone(), member.peer.id());
+        let fingerprint = writer.fingerprints.insert(name.clone(), beat.fingerprint);
+        writer.groups_of.entry(connection).or_default().insert(name.clone());
+        writer.next_scan.get_or_insert(now.plus(SCAN_EVERY_MS));
+        let is_new_member = join(&group, member, now);
 
-            let mut replace = before.is_none();
-            let mut tell = false;
-            match group.position(connection) {
-                Some(at) if group.members[at].client_id == member.client_id => {
-                    group.members[at].see(now);
-                }
-                Some(at) => {
-                    tracing::warn!(
-                        group = %name,
-                        before = %group.members[at].client_id,
-                        client_id = %member.client_id,
-                        "a connection changes its client id"
-                    );
-                    group.members[at] = Arc::new(member);
-                    replace = true;
-                }
-                None => {
-                    tracing::info!(
-                        group = %name,
-                        client_id = %member.client_id,
-                        addr = %member.peer.remote_addr(),
-                        "consumer joined"
-                    );
-                    group.members.push(Arc::new(member));
-                    replace = true;
-                    tell = true;
-                }
-            }
-            let kind = (beat.consume_type, beat.message_model, beat.consume_from_where);
-            if kind != (group.consume_type, group.message_model, group.consume_from_where) {
-                (group.consume_type, group.message_model, group.consume_from_where) = kind;
-                replace = true;
-            }
-            if let Some(subscriptions) = beat.subscriptions {
-                let since = beat.since;
-                let update = update_subscriptions(&mut group.subscriptions, subscriptions, since);
-                replace |= update.replaced || update.topics_changed;
-                tell |= update.topics_changed;
-            }
-            if tell && beat.notify && group.message_model != MessageModel::Broadcasting {
-                notices.push(Notice::to(&group));
-            }
-            if replace {
-                self.groups.insert(&name, Arc::new(group));
-            }
+        let kind = (beat.consume_type, beat.message_model, beat.consume_from_where);
+        let has_new_kind =
+            kind != (group.consume_type, group.message_model, group.consume_from_where);
+        if has_new_kind {
+            let group = Arc::make_mut(&mut group);
+            (group.consume_type, group.message_model, group.consume_from_where) = kind;
         }
-        notices.into_iter().for_each(Notice::send);
-        fingerprint_changed
+        let update = beat.subscriptions.map_or_else(Update::default, |new| {
+            update_subscriptions(&mut Arc::make_mut(&mut group).subscriptions, new, beat.since)
+        });
+        if update.topics_changed {
+            before.iter().for_each(|before| writer.unsubscribe(before));
+            writer.subscribe(&group);
+        }
+        if beat.notify && (is_new_member || update.topics_changed) {
+            writer.notify(&group);
+        }
+        if before.is_none() || has_new_kind || update.replaced || update.topics_changed {
+            self.groups.insert(&name, group);
+        }
+        fingerprint.is_some_and(|before| before != beat.fingerprint)
     }
 
-    /// Removes a client from a group, because it says so.
+    /// Removes a client from a group. Call [`send_notices`](Self::send_notices) after this.
     pub fn unregister(&self, group: &str, connection: ConnectionId, notify: bool) {
-        let notice = {
-            let mut writer = lock(&self.writer);
-            self.leave(&mut writer, group, connection, notify)
-        };
-        notice.into_iter().for_each(Notice::send);
+        self.leave(&mut lock(&self.writer), group, connection, notify);
     }
 
-    /// Removes the clients of a connection that has ended. `notify` says for each group whether its
-    /// other members are notified.
-    pub fn closed(&self, connection: ConnectionId, notify: impl Fn(&str) -> bool) {
-        let notices: Vec<_> = {
-            let mut writer = lock(&self.writer);
-            let groups = writer.groups_of.remove(&connection).unwrap_or_default();
-            groups
-                .iter()
-                .filter_map(|group| self.leave(&mut writer, group, connection, notify(group)))
-                .collect()
-        };
-        notices.into_iter().for_each(Notice::send);
-    }
-
-    /// Removes silent clients, and closes their connections. Returns when to call this again.
-    pub fn run_due(&self, now: Millis, notify: impl Fn(&str) -> bool) -> Option<Millis> {
-        let mut silent = Vec::new();
-        let mut notices = Vec::new();
-        let next = {
-            let mut writer = lock(&self.writer);
-            if writer.next_scan.is_none_or(|at| !is_due(at, SCAN_EVERY_MS, now)) {
-                return writer.next_scan;
-            }
-            for group in self.all() {
-                for member in &group.members {
-                    if now.since(member.last_seen()) > self.expire_after_ms {
-                        let connection = member.peer.id();
-                        let notify = notify(&group.name);
-                        notices.extend(self.leave(&mut writer, &group.name, connection, notify));
-                        silent.push(member.clone());
-                    }
-                }
-            }
-            writer.next_scan = (self.groups.len() > 0).then(|| now.plus(SCAN_EVERY_MS));
-            writer.next_scan
-        };
-        for member in silent {
-            tracing::info!(client_id = %member.client_id, "consumer without heartbeat removed");
-            member.peer.close();
+    /// Like [`unregister`](Self::unregister), for all groups of a connection that has ended.
+    pub fn closed(&self, connection: ConnectionId, notify: bool) {
+        let mut writer = lock(&self.writer);
+        for group in writer.groups_of.remove(&connection).unwrap_or_default() {
+            self.leave(&mut writer, &group, connection, notify);
         }
-        notices.into_iter().for_each(Notice::send);
+    }
+
+    /// Tells the members of changed groups. Returns when to call this again. Both times are of the
+    /// monotonic clock.
+    pub fn send_notices(&self, now: Millis) -> Option<Millis> {
+        let (groups, next) = lock(&self.writer).notices.take_due(now);
+        for group in groups.iter().filter_map(|name| self.get(name)) {
+            let header = NotifyConsumerIdsChanged { consumer_group: (*group.name).into() };
+            let notice = Command::request(&header).one_way();
+            for member in group.members.all() {
+                // A client that does not get this notices the change at its next rebalance.
+                member.peer.notify(notice.clone());
+            }
+        }
         next
     }
 
-    fn leave(
-        &self,
-        writer: &mut Writer,
-        name: &str,
-        connection: ConnectionId,
-        notify: bool,
-    ) -> Option<Notice> {
+    /// Removes silent clients, and closes their connections. Returns when to call this again. Call
+    /// [`send_notices`](Self::send_notices) after this.
+    pub fn run_due(&self, now: Millis, notify: impl Fn(&str) -> bool) -> Option<Millis> {
+        let next_scan = lock(&self.writer).next_scan?;
+        if !is_due(next_scan, SCAN_EVERY_MS, now) {
+            return Some(next_scan);
+        }
+        for group in self.all() {
+            for member in group.members.silent(self.expire_after_ms, now) {
+                self.unregister(&group.name, member.peer.id(), notify(&group.name));
+                tracing::info!(client_id = %member.client_id, "consumer without heartbeat removed");
+                member.peer.close();
+            }
+        }
+        let mut writer = lock(&self.writer);
+        writer.next_scan = (self.groups.len() > 0).then(|| now.plus(SCAN_EVERY_MS));
+        writer.next_scan
+    }
+
+    fn leave(&self, writer: &mut Writer, name: &str, connection: ConnectionId, notify: bool) {
         if let Some(groups) = writer.groups_of.get_mut(&connection) {
             groups.remove(name);
             if groups.is_empty() {
                 writer.groups_of.remove(&connection);
             }
         }
-        let before = self.get(name)?;
-        let at = before.position(connection)?;
-        let mut group = ConsumerGroup::clone(&before);
-        let member = group.members.remove(at);
+        let Some(group) = self.get(name) else { return };
+        let Some(member) = group.members.remove(connection) else { return };
         tracing::info!(group = name, client_id = %member.client_id, "consumer left");
-        if group.members.is_empty() {
+        if group.members.len() == 0 {
             self.groups.remove(name);
             writer.fingerprints.remove(name);
-            return None;
-        }
-        let notice = (notify && group.message_model != MessageModel::Broadcasting)
-            .then(|| Notice::to(&group));
-        self.groups.insert(name, Arc::new(group));
-        notice
-    }
-}
-
-/// Notifies all clients of a group that its members have changed. It is sent after all locks are
-/// released.
-struct Notice {
-    group: Arc<str>,
-    peers: Vec<Arc<dyn Peer>>,
-}
-
-impl Notice {
-    fn to(group: &ConsumerGroup) -> Self {
-        let peers = group.members.iter().map(|member| member.peer.clone()).collect();
-        Self { group: group.name.clone(), peers }
-    }
-
-    fn send(self) {
-        for peer in self.peers {
-            let header = NotifyConsumerIdsChanged { consumer_group: (*self.group).into() };
-            // A client that does not get this notices the change at its next rebalance.
-            peer.notify(Command::request(&header).one_way());
+            writer.unsubscribe(&group);
+        } else if notify {
+            writer.notify(&group);
         }
     }
 }
 
+/// Notes the heartbeat of a member. Returns true if its connection is new in the group.
+fn join(group: &ConsumerGroup, member: Member, now: Millis) -> bool {
+    let known = group.members.get(member.peer.id());
+    match &known {
+        Some(known) if known.client_id == member.client_id => {
+            known.see(now);
+            return false;
+        }
+        Some(known) => tracing::warn!(
+            group = %group.name,
+            before = %known.client_id,
+            client_id = %member.client_id,
+            "a connection changes its client id"
+        ),
+        None => tracing::info!(
+            group = %group.name,
+            client_id = %member.client_id,
+            addr = %member.peer.remote_addr(),
+            "consumer joined"
+        ),
+    }
+    group.members.insert(Arc::new(member));
+    known.is_none()
+}
+
+#[derive(Default)]
 struct Update {
     topics_changed: bool,
     replaced: bool,
@@ -303,7 +281,7 @@ fn update_subscriptions(
     new: &[SubscriptionData],
     since: Option<PhysicalOffset>,
 ) -> Update {
-    let mut update = Update { topics_changed: false, replaced: false };
+    let mut update = Update::default();
     for data in new {
         match current.get_mut(data.topic.as_str()) {
             None => {

@@ -5,18 +5,21 @@
 //! heartbeat.
 
 mod consumers;
+mod notices;
 mod producers;
 mod pulled_subscriptions;
 mod requests;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use skua_acl::forwarded;
 use skua_protocol::body::Connection;
 use skua_protocol::command::Language;
-use skua_protocol::service::Peer;
+use skua_protocol::service::{ConnectionId, Peer};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
 pub use consumers::{ConsumerBeat, Consumers};
@@ -76,6 +79,43 @@ impl Member {
             language: self.language.name().to_owned(),
             version: self.version,
         }
+    }
+}
+
+/// The members of a group, by their connections. There may be thousands.
+#[derive(Default)]
+pub struct Members(Mutex<BTreeMap<ConnectionId, Arc<Member>>>);
+
+impl Members {
+    /// All members, oldest connection first.
+    pub fn all(&self) -> Vec<Arc<Member>> {
+        lock(&self.0).values().cloned().collect()
+    }
+
+    pub fn get(&self, connection: ConnectionId) -> Option<Arc<Member>> {
+        lock(&self.0).get(&connection).cloned()
+    }
+
+    pub fn len(&self) -> usize {
+        lock(&self.0).len()
+    }
+
+    fn insert(&self, member: Arc<Member>) {
+        lock(&self.0).insert(member.peer.id(), member);
+    }
+
+    fn remove(&self, connection: ConnectionId) -> Option<Arc<Member>> {
+        lock(&self.0).remove(&connection)
+    }
+
+    /// The members whose last heartbeat is more than `limit_ms` old.
+    fn silent(&self, limit_ms: i64, now: Millis) -> Vec<Arc<Member>> {
+        let members = lock(&self.0);
+        members
+            .values()
+            .filter(|member| now.since(member.last_seen()) > limit_ms)
+            .cloned()
+            .collect()
     }
 }
 

@@ -11,7 +11,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
 use super::requests::Requests;
-use super::{Member, SCAN_EVERY_MS};
+use super::{Member, Members, SCAN_EVERY_MS};
 use crate::clock::is_due;
 use crate::swap_map::SwapMap;
 
@@ -22,18 +22,6 @@ const MEMBER_LEN: usize = 256;
 /// The connections of a client id, each with the number of its groups.
 type Connections = BTreeMap<ConnectionId, (Arc<Member>, usize)>;
 
-/// The members of a producer group. There may be thousands, because all gRPC producers of a topic are
-/// one group.
-#[derive(Default)]
-pub struct ProducerGroup(Mutex<BTreeMap<ConnectionId, Arc<Member>>>);
-
-impl ProducerGroup {
-    /// The members, oldest connection first.
-    pub fn members(&self) -> Vec<Arc<Member>> {
-        lock(&self.0).values().cloned().collect()
-    }
-}
-
 #[derive(Default)]
 struct Writer {
     groups_of: HashMap<ConnectionId, BTreeMap<Arc<str>, Share>>,
@@ -42,7 +30,7 @@ struct Writer {
 }
 
 pub struct Producers {
-    groups: SwapMap<ProducerGroup>,
+    groups: SwapMap<Members>,
     /// The clients by their ids, for replies.
     clients: Mutex<HashMap<Box<str>, Connections>>,
     pub requests: Requests,
@@ -64,12 +52,12 @@ impl Producers {
         }
     }
 
-    pub fn get(&self, group: &str) -> Option<Arc<ProducerGroup>> {
+    pub fn get(&self, group: &str) -> Option<Arc<Members>> {
         self.groups.get(group)
     }
 
     /// All groups, sorted by name.
-    pub fn all(&self) -> Vec<(Arc<str>, Arc<ProducerGroup>)> {
+    pub fn all(&self) -> Vec<(Arc<str>, Arc<Members>)> {
         self.groups.entries()
     }
 
@@ -98,7 +86,7 @@ impl Producers {
         may_see: impl Fn(&Member) -> bool,
     ) -> bool {
         let Some(group) = self.get(group) else { return false };
-        let members = group.members();
+        let members = group.all();
         let count = members.len();
         let first = self.turn.fetch_add(1, Ordering::Relaxed);
         (0..count).any(|step| {
@@ -113,7 +101,7 @@ impl Producers {
         let connection = member.peer.id();
         writer.next_scan.get_or_insert(now.plus(SCAN_EVERY_MS));
         let before = self.get(group);
-        let known = before.as_ref().and_then(|group| lock(&group.0).get(&connection).cloned());
+        let known = before.as_ref().and_then(|group| group.get(connection));
         match known {
             Some(known) => known.see(now),
             None => {
@@ -130,7 +118,7 @@ impl Producers {
                 of_id.entry(connection).or_insert_with(|| (member.clone(), 0)).1 += 1;
                 drop(clients);
                 let joined = before.clone().unwrap_or_default();
-                lock(&joined.0).insert(connection, member);
+                joined.insert(member);
                 if before.is_none() {
                     self.groups.insert(group, joined);
                 }
@@ -153,28 +141,20 @@ impl Producers {
 
     /// Removes silent clients, and closes their connections. Returns when to call this again.
     pub fn run_due(&self, now: Millis) -> Option<Millis> {
-        let mut silent = Vec::new();
-        let next = {
-            let mut writer = lock(&self.writer);
-            if writer.next_scan.is_none_or(|at| !is_due(at, SCAN_EVERY_MS, now)) {
-                return writer.next_scan;
-            }
-            for (name, group) in self.all() {
-                for member in group.members() {
-                    if now.since(member.last_seen()) > self.expire_after_ms {
-                        self.leave(&mut writer, &name, member.peer.id());
-                        silent.push(member);
-                    }
-                }
-            }
-            writer.next_scan = (self.groups.len() > 0).then(|| now.plus(SCAN_EVERY_MS));
-            writer.next_scan
-        };
-        for member in silent {
-            tracing::info!(client_id = %member.client_id, "producer without heartbeat removed");
-            member.peer.close();
+        let next_scan = lock(&self.writer).next_scan?;
+        if !is_due(next_scan, SCAN_EVERY_MS, now) {
+            return Some(next_scan);
         }
-        next
+        for (name, group) in self.all() {
+            for member in group.silent(self.expire_after_ms, now) {
+                self.unregister(&name, member.peer.id());
+                tracing::info!(client_id = %member.client_id, "producer without heartbeat removed");
+                member.peer.close();
+            }
+        }
+        let mut writer = lock(&self.writer);
+        writer.next_scan = (self.groups.len() > 0).then(|| now.plus(SCAN_EVERY_MS));
+        writer.next_scan
     }
 
     fn forget_id(&self, id: &str, connection: ConnectionId) {
@@ -197,9 +177,9 @@ impl Producers {
             }
         }
         let Some(group) = self.get(name) else { return };
-        let Some(leaving) = lock(&group.0).remove(&connection) else { return };
+        let Some(leaving) = group.remove(connection) else { return };
         self.forget_id(&leaving.client_id, connection);
-        if lock(&group.0).is_empty() {
+        if group.len() == 0 {
             self.groups.remove(name);
         }
     }

@@ -8,11 +8,12 @@ use skua_protocol::Millis;
 use skua_protocol::body::{EXPRESSION_TAG, SubscriptionData};
 use skua_protocol::sync::lock;
 
-/// The most groups whose subscriptions are kept, and the most topics of each group.
-const GROUPS_MAX: usize = 10_000;
-const TOPICS_MAX: usize = 1_000;
-/// Bytes of all expressions that are kept.
-const BYTES_MAX: usize = 16 << 20;
+use super::SCAN_EVERY_MS;
+use crate::clock::is_due;
+
+/// The memory of all subscriptions, and of one subscription without its texts, in bytes.
+const BYTES_MAX: usize = 32 << 20;
+const SUBSCRIPTION_LEN: usize = 256;
 
 struct Subscribed {
     expression: Box<str>,
@@ -26,26 +27,13 @@ type Topics = HashMap<Box<str>, Subscribed>;
 #[derive(Default)]
 struct Groups {
     by_name: HashMap<Box<str>, Topics>,
-    /// The sum over all expressions.
     bytes: usize,
+    next_scan: Millis,
 }
 
-impl Groups {
-    fn has_room(&self, group: &str, expression: &str) -> bool {
-        let has_slot = match self.by_name.get(group) {
-            Some(topics) => topics.len() < TOPICS_MAX,
-            None => self.by_name.len() < GROUPS_MAX,
-        };
-        has_slot && self.bytes + expression.len() <= BYTES_MAX
-    }
-
-    fn expire(&mut self, expire_after_ms: i64, now: Millis) {
-        self.bytes = 0;
-        self.by_name.retain(|_, topics| {
-            topics.retain(|_, known| now.since(known.at) <= expire_after_ms);
-            self.bytes += topics.values().map(|known| known.expression.len()).sum::<usize>();
-            !topics.is_empty()
-        });
+impl Subscribed {
+    fn memory(&self, group: &str, topic: &str) -> usize {
+        SUBSCRIPTION_LEN + group.len() + topic.len() + self.expression.len() + self.kind.len()
     }
 }
 
@@ -62,11 +50,9 @@ impl PulledSubscriptions {
         &self,
         (group, topic): (&str, &str),
         (kind, expression): (&str, &str),
-        expire_after_ms: i64,
         now: Millis,
     ) {
-        let mut groups = lock(&self.groups);
-        let Groups { by_name, bytes } = &mut *groups;
+        let Groups { by_name, bytes, .. } = &mut *lock(&self.groups);
         if let Some(topics) = by_name.get_mut(group)
             && let Some(known) = topics.get_mut(topic)
         {
@@ -74,19 +60,30 @@ impl PulledSubscriptions {
                 known.at = now;
                 return;
             }
-            *bytes -= known.expression.len();
+            *bytes -= known.memory(group, topic);
             topics.remove(topic);
         }
-        if !groups.has_room(group, expression) {
-            groups.expire(expire_after_ms, now);
-            // Only admin requests read it, so it may be left out to limit the memory.
-            if !groups.has_room(group, expression) {
-                return;
-            }
+        let new = Subscribed { expression: expression.into(), kind: kind.into(), at: now };
+        let memory = new.memory(group, topic);
+        // Only admin requests read it, so it may be left out to limit the memory.
+        if *bytes + memory <= BYTES_MAX {
+            *bytes += memory;
+            by_name.entry(group.into()).or_default().insert(topic.into(), new);
         }
-        groups.bytes += expression.len();
-        let known = Subscribed { expression: expression.into(), kind: kind.into(), at: now };
-        groups.by_name.entry(group.into()).or_default().insert(topic.into(), known);
+    }
+
+    /// Removes the expired subscriptions from time to time, if they may soon take the room of others.
+    pub fn expire_due(&self, expire_after_ms: i64, now: Millis) {
+        let Groups { by_name, bytes, next_scan } = &mut *lock(&self.groups);
+        if *bytes < BYTES_MAX / 2 || !is_due(*next_scan, SCAN_EVERY_MS, now) {
+            return;
+        }
+        (*bytes, *next_scan) = (0, now.plus(SCAN_EVERY_MS));
+        by_name.retain(|group, topics| {
+            topics.retain(|_, known| now.since(known.at) <= expire_after_ms);
+            *bytes += topics.iter().map(|(topic, known)| known.memory(group, topic)).sum::<usize>();
+            !topics.is_empty()
+        });
     }
 
     pub fn find(
@@ -123,14 +120,14 @@ mod tests {
     #[test]
     fn the_last_subscription_counts_until_it_expires() {
         let subscriptions = PulledSubscriptions::default();
-        subscriptions.note(("g", "T"), ("TAG", "*"), 1000, Millis(1));
-        subscriptions.note(("g", "T"), TAG, 1000, Millis(5));
+        subscriptions.note(("g", "T"), ("TAG", "*"), Millis(1));
+        subscriptions.note(("g", "T"), TAG, Millis(5));
         let found = subscriptions.find("g", "T", 1000, Millis(1005)).expect("not old yet");
         assert_eq!((found.sub_string.as_str(), found.sub_version), ("a || b", 5));
         assert_eq!(found.tags_set.len(), 2);
         assert_eq!(subscriptions.find("g", "T", 1000, Millis(1006)), None);
         assert_eq!(subscriptions.find("g", "U", 1000, Millis(5)), None);
-        subscriptions.note(("g", "T"), ("SQL92", "a > 1"), 1000, Millis(2000));
+        subscriptions.note(("g", "T"), ("SQL92", "a > 1"), Millis(2000));
         let found = subscriptions.find("g", "T", 1000, Millis(2000)).expect("it is new");
         assert_eq!((found.expression_type.as_str(), found.sub_string.as_str()), ("SQL92", "a > 1"));
     }
@@ -138,18 +135,14 @@ mod tests {
     #[test]
     fn expired_subscriptions_make_room_for_new_ones() {
         let subscriptions = PulledSubscriptions::default();
-        for number in 0..=TOPICS_MAX {
-            subscriptions.note(
-                ("g", &format!("T{number}")),
-                TAG,
-                1000,
-                Millis(number as i64 / 500),
-            );
+        let long = "a".repeat(BYTES_MAX / 4);
+        for topic in ["T0", "T1", "T2", "T3"] {
+            subscriptions.note(("g", topic), ("SQL92", &long), Millis(0));
         }
-        let last = format!("T{TOPICS_MAX}");
-        assert_eq!(subscriptions.find("g", &last, 1000, Millis(2)), None);
-        subscriptions.note(("g", &last), TAG, 1000, Millis(1001));
-        assert!(subscriptions.find("g", &last, 1000, Millis(1001)).is_some());
+        assert_eq!(subscriptions.find("g", "T3", 1000, Millis(2)), None);
+        subscriptions.expire_due(1000, Millis(1001));
+        subscriptions.note(("g", "T3"), ("SQL92", &long), Millis(1001));
+        assert!(subscriptions.find("g", "T3", 1000, Millis(1001)).is_some());
         assert_eq!(subscriptions.find("g", "T1", 1000, Millis(1001)), None);
     }
 }

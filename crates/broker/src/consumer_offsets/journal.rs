@@ -91,6 +91,7 @@ impl ConsumerOffsets {
             for progress in lock(shard).values_mut().flat_map(|groups| groups.values_mut()) {
                 for marks in &mut progress.queues {
                     (marks.logged, marks.pending, marks.back) = (false, false, false);
+                    marks.unchecked = false;
                 }
             }
         }

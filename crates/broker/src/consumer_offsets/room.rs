@@ -123,9 +123,14 @@ impl ConsumerOffsets {
         self.room.dropped.load(Ordering::Relaxed)
     }
 
+    /// The longest text that the entries can have, in bytes.
+    pub fn text_len(&self) -> u64 {
+        self.room.taken.load(Ordering::Relaxed)
+    }
+
     /// How much of its room the table takes, from 0 to 100. From 87 on, one client may get no more.
     pub fn percent_taken(&self) -> u64 {
-        self.room.taken.load(Ordering::Relaxed) * 100 / LEN_MAX
+        self.text_len() * 100 / LEN_MAX
     }
 
     /// Adds entries for the queues if they are missing, at the expense of the client that asks for

@@ -63,7 +63,7 @@ fn a_message_that_is_stored_after_the_time_of_a_run_waits_its_whole_delay() {
         test.pass(ahead_ms);
         delay(&test, 2, "new");
         test.dispatch();
-        test.broker.run_due(run_began);
+        crate::test_broker::run_all(&test.broker, run_began);
         assert_eq!(delivered(&test), ["old"]);
         test.run_after(4_999);
         assert_eq!(delivered(&test), ["old"]);

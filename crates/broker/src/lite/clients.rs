@@ -149,6 +149,8 @@ pub struct LiteClients {
     unresponsive: HashMap<Member, Millis>,
     /// Planned checks of all lite topics of a client or of a wildcard group.
     rounds: BTreeSet<(Millis, Round)>,
+    /// The same rounds without their times.
+    scheduled: BTreeSet<Round>,
     turn: usize,
     scan_at: Option<Millis>,
     check_at: Option<Millis>,

@@ -18,7 +18,7 @@ mod simulation;
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use skua_protocol::share::{Holder, may_take};
@@ -28,6 +28,7 @@ use skua_store::{Epoch, Receipt};
 
 use crate::group_queue::GroupQueue;
 use crate::group_users::GroupUsers;
+use resume::Resume;
 use revive::Revival;
 
 /// Most pending check points. When few are left, pops of the users with the most are refused as
@@ -38,6 +39,10 @@ pub const PENDING_MAX: usize = 1_000_000;
 pub const INVISIBLE_MS_MAX: i64 = 3 * 24 * 60 * 60 * 1000;
 /// Number of locks for queues. Two queues may share a lock.
 const STRIPES: usize = 1024;
+
+/// What each revive queue has said so far about the offsets of groups. Empty if the committed offsets
+/// are known to be as new as the check points.
+pub type Recovery = Vec<Resume>;
 
 /// The state of pop consumption.
 pub struct PopState {
@@ -54,6 +59,10 @@ pub struct PopState {
     /// Records that `revivals` counts as written, but that a master may still lose: the epoch of the
     /// first one, and the end of the last one.
     pub unconfirmed: Mutex<Option<(Epoch, PhysicalOffset)>>,
+    /// Held while the revive topic is read after a start or a change of the role.
+    pub recovery: Mutex<Recovery>,
+    /// False until that work is done. Pops get no messages meanwhile.
+    pub is_recovered: AtomicBool,
     /// Counts check points, to choose the revive queue.
     turn: AtomicU32,
     users: GroupUsers,
@@ -70,6 +79,8 @@ impl PopState {
             read_at: AtomicI64::new(i64::MAX),
             barrier: Mutex::new(None),
             unconfirmed: Mutex::new(None),
+            recovery: Mutex::default(),
+            is_recovered: AtomicBool::new(false),
             turn: AtomicU32::new(0),
             users: GroupUsers::default(),
             stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
@@ -93,6 +104,10 @@ impl PopState {
     pub fn note_unconfirmed(&self, receipts: &[Receipt]) {
         let Some(last) = receipts.last() else { return };
         lock(&self.unconfirmed).get_or_insert((last.epoch, last.end)).1 = last.end;
+    }
+
+    pub fn is_recovered(&self) -> bool {
+        self.is_recovered.load(Ordering::SeqCst)
     }
 
     pub fn pending(&self) -> usize {

@@ -5,6 +5,7 @@
 //! [`crate::tables`]).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::{Bound, RangeBounds};
 use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,8 @@ const MESSAGES_MAX: usize = 64;
 /// The group's log does not have longer attempt ids. Another leader takes such an attempt for a new
 /// one.
 const ATTEMPT_ID_MAX: usize = 128;
+/// Work on the whole table releases its lock after so many pairs of topic and group.
+const KEYS_AT_A_TIME: usize = 64;
 
 impl OrderInfo {
     fn offset(&self, at: usize) -> Option<i64> {
@@ -95,7 +98,7 @@ type Key = GroupQueue<String>;
 #[derive(Default)]
 struct Table {
     /// By `topic@group`, then queue id.
-    infos: HashMap<String, BTreeMap<i32, OrderInfo>>,
+    infos: BTreeMap<String, BTreeMap<i32, OrderInfo>>,
     /// When blocked queues may become free.
     releases: BTreeSet<(Millis, Key)>,
     /// The time of each queue in `releases`.
@@ -151,10 +154,15 @@ impl Table {
         }
     }
 
-    /// Removes entries, and notes that for the group's log.
-    fn retain(&mut self, mut stays: impl FnMut(&str, i32, &OrderInfo) -> bool) {
+    /// Removes entries whose keys are in `range`, and notes that for the group's log.
+    fn retain(
+        &mut self,
+        range: impl RangeBounds<String>,
+        mut stays: impl FnMut(&str, i32, &OrderInfo) -> bool,
+    ) {
         let Self { infos, journal, changes, .. } = self;
-        infos.retain(|key, queues| {
+        let mut emptied = Vec::new();
+        for (key, queues) in infos.range_mut(range) {
             queues.retain(|&queue, info| {
                 let stays = stays(key, queue, info);
                 if !stays {
@@ -163,13 +171,11 @@ impl Table {
                 }
                 stays
             });
-            !queues.is_empty()
-        });
-    }
-
-    fn copy(&self) -> File {
-        let infos = self.infos.iter().map(|(key, queues)| (key.clone(), queues.clone()));
-        File { table: infos.collect() }
+            emptied.extend(queues.is_empty().then(|| key.clone()));
+        }
+        for key in emptied {
+            infos.remove(&key);
+        }
     }
 
     fn plan(&mut self, GroupQueue { topic, group, queue }: GroupQueue<&str>) {
@@ -230,7 +236,7 @@ impl Orders {
 
     pub fn open(file: ConfigFile) -> Result<Self, LoadError> {
         let stored = file.load(json::from_trusted::<File>)?.unwrap_or_default();
-        let mut table = Table { infos: stored.table.into_iter().collect(), ..Table::default() };
+        let mut table = Table { infos: stored.table, ..Table::default() };
         let keys: Vec<Key> = table
             .infos
             .iter()
@@ -387,16 +393,30 @@ impl Orders {
 
     /// Removes old entries, and entries of deleted topics and groups.
     pub fn tidy(&self, lives: impl Fn(&str, &str) -> bool, now: Millis) {
-        lock(&self.table).retain(|key, _, info| {
-            now.since(Millis(info.last_popped)) <= FORGOTTEN_AFTER_MS
-                && key.split_once(SEPARATOR).is_some_and(|(topic, group)| lives(topic, group))
+        self.in_parts(|table, range| {
+            table.retain(range, |key, _, info| {
+                now.since(Millis(info.last_popped)) <= FORGOTTEN_AFTER_MS
+                    && key.split_once(SEPARATOR).is_some_and(|(topic, group)| lives(topic, group))
+            });
         });
+    }
+
+    /// Calls `visit` for ranges of keys that cover the table. Pops go on between the calls.
+    fn in_parts(&self, mut visit: impl FnMut(&mut Table, (Bound<String>, Bound<String>))) {
+        let mut from = Some(String::new());
+        while let Some(first) = from {
+            let mut table = lock(&self.table);
+            let mut rest = table.infos.range(first.clone()..);
+            from = rest.nth(KEYS_AT_A_TIME).map(|(key, _)| key.clone());
+            let end = from.clone().map_or(Bound::Unbounded, Bound::Excluded);
+            visit(&mut table, (Bound::Included(first), end));
+        }
     }
 
     /// Removes the entries of a deleted topic.
     pub fn remove_topic(&self, topic: &str) {
-        lock(&self.table)
-            .retain(|key, _, _| key.split_once(SEPARATOR).is_none_or(|(of, _)| of != topic));
+        // `A` follows `@` in the order of characters.
+        lock(&self.table).retain(key(topic, "")..format!("{topic}A"), |_, _, _| false);
     }
 
     /// Removes pops of messages after the end of their queue, which `end_of` returns. Returns how
@@ -407,7 +427,7 @@ impl Orders {
     ) -> Result<usize, E> {
         let mut table = lock(&self.table);
         let (mut gone, mut failed) = (0, None);
-        table.retain(|key, queue, info| {
+        table.retain(.., |key, queue, info| {
             let Some((topic, _)) = key.split_once(SEPARATOR) else { return true };
             let Some(last) = info.queue_offsets().max() else { return true };
             match end_of(topic, queue) {
@@ -455,24 +475,21 @@ impl Orders {
         table.changes != table.saved
     }
 
-    #[cfg(test)]
+    /// The file's content.
     pub fn snapshot(&self) -> File {
-        lock(&self.table).copy()
+        let mut file = File::default();
+        self.in_parts(|table, range| {
+            let part = table.infos.range(range);
+            file.table.extend(part.map(|(key, queues)| (key.clone(), queues.clone())));
+        });
+        file
     }
 
     /// Writes the file if anything has changed.
     pub fn save(&self) -> Result<(), SaveError> {
-        let _turn = self.file.as_ref().map(ConfigFile::take_turn);
-        let (content, changes) = {
-            let table = lock(&self.table);
-            if table.changes == table.saved {
-                return Ok(());
-            }
-            (json::to_vec(&table.copy()), table.changes)
-        };
-        if let Some(file) = &self.file {
-            file.save(|| content)?;
-        }
+        let Some(file) = self.file.as_ref().filter(|_| self.is_changed()) else { return Ok(()) };
+        let changes = lock(&self.table).changes;
+        file.save(|| json::to_vec(&self.snapshot()))?;
         lock(&self.table).saved = changes;
         Ok(())
     }

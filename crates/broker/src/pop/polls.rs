@@ -17,7 +17,7 @@ use skua_protocol::sync::lock;
 
 use super::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::group_queue::GroupQueue;
-use crate::long_poll::{LongPoll, PollOwner, Woken, leave};
+use crate::long_poll::{LongPoll, PollOwner, TicketsByConnection, Woken};
 
 /// The queue id of polls that wait for all queues.
 pub const ANY_QUEUE: i32 = -1;
@@ -46,8 +46,7 @@ struct Table<W> {
     /// The topic and the group of each retry topic that polls wait for.
     retries: HashMap<String, (Box<str>, Box<str>)>,
     tickets: BTreeMap<Ticket, PollKey>,
-    /// The number of polls of each connection.
-    connections: HashMap<ConnectionId, usize>,
+    connections: TicketsByConnection<Ticket>,
     next_id: u64,
 }
 
@@ -72,7 +71,7 @@ impl<W> Default for Polls<W> {
                 topics: HashMap::new(),
                 retries: HashMap::new(),
                 tickets: BTreeMap::new(),
-                connections: HashMap::new(),
+                connections: TicketsByConnection::new(),
                 next_id: 0,
             }),
             parked: AtomicUsize::new(0),
@@ -109,7 +108,7 @@ impl<W> Table<W> {
         let at = parked.iter().position(leaves)?;
         let gone = parked.remove(at)?;
         self.tickets.remove(&gone.ticket);
-        leave(&mut self.connections, gone.by.connection);
+        self.connections.remove(gone.by.connection, gone.ticket);
         if parked.is_empty() {
             queues.remove(&queue);
             if queues.is_empty() {
@@ -170,7 +169,7 @@ impl<W: LongPoll> Polls<W> {
         }
         let connection = by.connection;
         parked.push_back(Parked { ticket, by, wanted });
-        *table.connections.entry(connection).or_default() += 1;
+        table.connections.insert(connection, ticket);
         table.next_id += 1;
         table.tickets.insert(ticket, key);
         self.parked.store(table.tickets.len(), Ordering::SeqCst);
@@ -198,9 +197,7 @@ impl<W: LongPoll> Polls<W> {
         if let Some(largest) = gone.first() {
             tracing::warn!(refused = gone.len(), holder = %largest.holder, limit = all, "too many pops wait");
         }
-        let gone = gone.into_iter().map(|part| part.id);
-        let woken: Vec<W> = self.with(|table| gone.filter_map(|gone| table.take(gone)).collect());
-        woken.into_iter().for_each(|wanted| wanted.wake(Woken::Crowded));
+        self.wake(|_| gone.into_iter().map(|part| part.id).collect(), Woken::Crowded);
     }
 
     /// Removes a parked poll and returns it; `None` if it was woken meanwhile.
@@ -275,24 +272,18 @@ impl<W: LongPoll> Polls<W> {
 
     /// Removes the polls of a connection that has ended.
     pub fn closed(&self, connection: ConnectionId) {
-        if self.parked.load(Ordering::SeqCst) != 0
-            && lock(&self.table).connections.contains_key(&connection)
-        {
-            self.leave(|parked| parked.by.connection == connection, Woken::Closed);
+        if self.parked.load(Ordering::SeqCst) != 0 {
+            self.wake(|table| table.connections.of(connection), Woken::Closed);
         }
     }
 
-    /// Wakes all polls.
-    pub fn shutdown(&self) {
-        self.leave(|_| true, Woken::Shutdown);
+    pub fn wake_all(&self, why: Woken) {
+        self.wake(|table| table.tickets.keys().copied().collect(), why);
     }
 
-    fn leave(&self, leaves: impl Fn(&Parked<W>) -> bool, why: Woken) {
+    fn wake(&self, tickets: impl FnOnce(&Table<W>) -> Vec<Ticket>, why: Woken) {
         let woken: Vec<W> = self.with(|table| {
-            let queues = table.topics.values().flat_map(HashMap::values).flat_map(BTreeMap::values);
-            let gone = queues.flatten().filter(|parked| leaves(parked));
-            let tickets: Vec<Ticket> = gone.map(|parked| parked.ticket).collect();
-            tickets.into_iter().filter_map(|ticket| table.take(ticket)).collect()
+            tickets(table).into_iter().filter_map(|ticket| table.take(ticket)).collect()
         });
         woken.into_iter().for_each(|wanted| wanted.wake(why));
     }

@@ -65,11 +65,16 @@ impl Resume {
                 *largest = next.max(*largest);
             }
             Some(Entry::Ack(ack)) if ack.start_offset == MARK => {
-                self.0.retain(|GroupQueue { topic, group, queue }, _| {
-                    *topic != ack.topic
-                        || !(ack.group.is_empty() || *group == ack.group)
-                        || !(ack.queue_id == ALL_QUEUES || *queue == ack.queue_id)
-                });
+                let (topic, group) = (ack.topic.clone(), ack.group.clone());
+                let is_marked = |key: &&GroupQueue<String>| {
+                    key.topic == ack.topic && (ack.group.is_empty() || key.group == ack.group)
+                };
+                let from = self.0.range(GroupQueue { topic, group, queue: i32::MIN }..);
+                let marked = from.map(|(key, _)| key).take_while(is_marked);
+                let marked = marked.filter(|key| [ALL_QUEUES, key.queue].contains(&ack.queue_id));
+                for key in marked.cloned().collect::<Vec<_>>() {
+                    self.0.remove(&key);
+                }
             }
             _ => {}
         }

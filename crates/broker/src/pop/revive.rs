@@ -4,7 +4,7 @@
 //! The state follows from the entries alone. A start reads the queue again from the first entry
 //! that is still needed ([`Revival::settled`]).
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use skua_protocol::Millis;
@@ -113,6 +113,61 @@ impl Due {
 /// The topic, group and queue id of a pop.
 pub type PoppedQueue = GroupQueue<Arc<str>>;
 
+/// When the pending check points are due. Topics take turns, so that the many check points of one
+/// topic do not delay those of another.
+#[derive(Default)]
+struct DueTimes {
+    /// The times, each with the offset of its check point in the revive queue.
+    by_topic: HashMap<Arc<str>, BTreeSet<(Millis, i64)>>,
+    /// The first of these for each topic.
+    firsts: BTreeMap<(Millis, i64), Arc<str>>,
+}
+
+impl DueTimes {
+    fn insert(&mut self, revive_offset: i64, pending: &Pending) {
+        self.change(&pending.key.topic, |times| times.insert((pending.due, revive_offset)));
+    }
+
+    fn remove(&mut self, revive_offset: i64, pending: &Pending) {
+        self.change(&pending.key.topic, |times| times.remove(&(pending.due, revive_offset)));
+    }
+
+    fn change(
+        &mut self,
+        topic: &Arc<str>,
+        change: impl FnOnce(&mut BTreeSet<(Millis, i64)>) -> bool,
+    ) {
+        let times = self.by_topic.entry(topic.clone()).or_default();
+        let before = times.first().copied();
+        assert!(change(times), "each pending check point has one time");
+        let first = times.first().copied();
+        if first.is_none() {
+            self.by_topic.remove(topic);
+        }
+        if first != before {
+            before.and_then(|before| self.firsts.remove(&before));
+            self.firsts.extend(first.map(|first| (first, topic.clone())));
+        }
+    }
+
+    /// The offsets of at most `most` due check points, the earliest first.
+    fn due(&self, now: Millis, most: usize) -> Vec<i64> {
+        let topics = self.firsts.iter().take_while(|((due, _), _)| *due <= now).take(most);
+        let mut topics: VecDeque<_> =
+            topics.map(|(_, topic)| self.by_topic[topic].iter()).collect();
+        let mut found = BTreeSet::new();
+        while found.len() < most
+            && let Some(mut times) = topics.pop_front()
+        {
+            if let Some(time) = times.next().filter(|(due, _)| *due <= now) {
+                found.insert(time);
+                topics.push_back(times);
+            }
+        }
+        found.into_iter().map(|(_, revive_offset)| *revive_offset).collect()
+    }
+}
+
 #[derive(Default)]
 pub struct Revival {
     /// The next offset to read in the revive queue.
@@ -120,7 +175,7 @@ pub struct Revival {
     /// Pending check points, by their offsets in the revive queue.
     pending: BTreeMap<i64, Pending>,
     by_key: HashMap<Key, i64>,
-    by_due: BTreeSet<(Millis, i64)>,
+    by_due: DueTimes,
     /// The latest pop time that [`follow_clock`](Self::follow_clock) has not dealt with.
     latest_pop_time: i64,
     /// The number of messages that were popped and neither acknowledged nor stored again.
@@ -178,7 +233,7 @@ impl Revival {
 
     /// When the next check point is due.
     pub fn next_deadline(&self) -> Option<Millis> {
-        self.by_due.first().map(|(due, _)| *due)
+        self.by_due.firsts.first_key_value().map(|((due, _), _)| *due)
     }
 
     fn name(&mut self, name: &str) -> Arc<str> {
@@ -197,6 +252,8 @@ impl Revival {
     /// Adds the entry at `revive_offset`; `None` for a record that cannot be read.
     pub fn note(&mut self, revive_offset: i64, stored: Option<Stored>) {
         self.next = revive_offset + 1;
+        // The queue may have been cut, so that another entry has got this offset.
+        self.remove(revive_offset);
         match stored {
             Some(Stored { entry: Entry::CheckPoint(check_point), from_timer }) => {
                 self.note_check_point(revive_offset, &check_point, from_timer);
@@ -254,7 +311,7 @@ impl Revival {
         *self.groups.entry(pending.key.group.clone()).or_default() += 1;
         self.latest_pop_time = self.latest_pop_time.max(pending.key.pop_time);
         self.by_key.insert(pending.key.clone(), revive_offset);
-        self.by_due.insert((pending.due, revive_offset));
+        self.by_due.insert(revive_offset, &pending);
         self.pending.insert(revive_offset, pending);
     }
 
@@ -353,7 +410,7 @@ impl Revival {
 
     fn remove(&mut self, revive_offset: i64) -> Option<Pending> {
         let pending = self.pending.remove(&revive_offset)?;
-        self.by_due.remove(&(pending.due, revive_offset));
+        self.by_due.remove(revive_offset, &pending);
         if self.by_key.get(&pending.key) == Some(&revive_offset) {
             self.by_key.remove(&pending.key);
         }
@@ -367,28 +424,28 @@ impl Revival {
         Some(pending)
     }
 
-    /// The first check points that are due, at most `most`. Each stays until
+    /// Some check points that are due, at most `most`. Each stays until
     /// [`finish`](Self::finish) was called for all its messages.
     pub fn due(&self, now: Millis, most: usize) -> Vec<Due> {
-        let due = self.by_due.iter().take_while(|(due, _)| *due <= now).take(most);
-        due.filter_map(|(_, revive_offset)| {
-            Some(self.pending.get(revive_offset)?.shown(*revive_offset))
-        })
-        .collect()
+        self.shown(self.by_due.due(now, most))
     }
 
     /// All pending check points of a topic.
     pub fn of_topic(&self, topic: &str) -> Vec<Due> {
-        let pending = self.pending.iter().filter(|(_, pending)| *pending.key.topic == *topic);
-        pending.map(|(&revive_offset, pending)| pending.shown(revive_offset)).collect()
+        let times = self.by_due.by_topic.get(topic).into_iter().flatten();
+        self.shown(times.map(|(_, revive_offset)| *revive_offset))
+    }
+
+    fn shown(&self, revive_offsets: impl IntoIterator<Item = i64>) -> Vec<Due> {
+        revive_offsets.into_iter().map(|offset| self.pending[&offset].shown(offset)).collect()
     }
 
     /// Makes a check point due again at `at`, because its messages could not be stored.
     pub fn postpone(&mut self, revive_offset: i64, at: Millis) {
         if let Some(pending) = self.pending.get_mut(&revive_offset) {
-            self.by_due.remove(&(pending.due, revive_offset));
+            self.by_due.remove(revive_offset, pending);
             pending.due = at;
-            self.by_due.insert((at, revive_offset));
+            self.by_due.insert(revive_offset, pending);
         }
     }
 
@@ -407,9 +464,9 @@ impl Revival {
         for (&offset, pending) in &mut self.pending {
             // A change of the invisible time within a millisecond raises the pop time by one.
             if pending.key.pop_time > now.0 + 1 && pending.invisible_time > 0 {
-                self.by_due.remove(&(pending.due, offset));
+                self.by_due.remove(offset, pending);
                 pending.due = pending.due.min(now.plus(pending.invisible_time));
-                self.by_due.insert((pending.due, offset));
+                self.by_due.insert(offset, pending);
             }
         }
         self.next_deadline()

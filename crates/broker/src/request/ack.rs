@@ -21,6 +21,7 @@ use crate::group_queue::GroupQueue;
 use crate::pop::order::Acked;
 use crate::pop::receipt::{ORDERED, Receipt, real_topic, shortened};
 use crate::pop::record::{Ack, Entry, changed};
+use crate::runtime::TimedWork;
 
 /// Most messages that one item of a batch may acknowledge.
 const BATCH_MAX: usize = 4096;
@@ -350,7 +351,7 @@ fn change_ordered(
     let orders = &broker.tables.orders;
     orders.change(key, header.offset, receipt.pop_time, visible_at);
     broker.scheduler().wake_to_save_offsets(now);
-    broker.clock.wake_at(visible_at);
+    broker.clock.wake_at(TimedWork::Deliveries, visible_at);
     Command::success().with_header(&ChangeMessageInvisibleTimeResponse {
         pop_time: receipt.pop_time,
         invisible_time: visible_at.since(Millis(receipt.pop_time)),

@@ -19,6 +19,7 @@ use crate::broker::Broker;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::role::Role;
+use crate::runtime::TimedWork;
 use target::{Target, Values};
 
 pub use target::Subject;
@@ -133,7 +134,7 @@ impl Drop for Begun {
     fn drop(&mut self) {
         if let Some(entry) = self.entry.take() {
             self.broker.audit_log.add(entry, true);
-            self.broker.clock.wake_at(self.broker.clock.now());
+            self.broker.clock.wake_at(TimedWork::Upkeep, self.broker.clock.now());
         }
     }
 }

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use skua_acl::ACCESS_KEY;
 use skua_protocol::body::{
-    CheckClient, ConsumeType, ConsumerConnection, ConsumerData, ConsumerListResponse,
-    HeartbeatData, ProducerConnection, ProducerInfo, ProducerTable, SubscriptionGroupConfig,
-    TopicConfig,
+    CheckClient, ConsumeType, ConsumerConnection, ConsumerData, HeartbeatData, ProducerConnection,
+    ProducerInfo, ProducerTable, SubscriptionGroupConfig, TopicConfig,
 };
 use skua_protocol::request::{
     GetConsumerConnectionList, GetConsumerListByGroup, GetProducerConnectionList,
@@ -160,7 +159,7 @@ impl Beat {
                 notify: config.notify_consumer_ids_changed_enable
                     && broker.settings.notifies_clients(),
             };
-            broker.stats().count_beat(|counters| &counters.consumer_beats, now);
+            broker.stats().count_beat(|counters| &counters.consumer_beats);
             subscription_changed |= broker.consumers.beat(member.again(), &beat, now);
             if !short {
                 let exists = |topic: &str| broker.tables.topics.contains(topic);
@@ -170,9 +169,10 @@ impl Beat {
         }
         let mut has_room = true;
         for producer in &heartbeat.producer_data_set {
-            broker.stats().count_beat(|counters| &counters.producer_beats, now);
+            broker.stats().count_beat(|counters| &counters.producer_beats);
             has_room &= broker.producers.beat(member.again(), &producer.group_name, now);
         }
+        broker.clients().send_notices(now);
         broker.scheduler().wake_for_clients(now);
         if !has_room {
             let why = "this user or address has too many producers at this broker";
@@ -194,7 +194,7 @@ pub fn unregister(call: &Call<'_>, request: Command) -> Answer {
     }
     if let Some(group) = header.consumer_group {
         broker.consumers.unregister(&group, peer.id(), broker.clients().notifies_group(&group));
-        broker.clients().expire_filters(now);
+        broker.clients().send_notices(now);
     }
     Ok(Command::success())
 }
@@ -221,6 +221,13 @@ pub fn check_config(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success())
 }
 
+/// Like `ConsumerListResponse`, without a copy of each id, because each member asks for all of them.
+#[derive(serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ConsumerIds<'a> {
+    consumer_id_list: Vec<&'a str>,
+}
+
 /// The ids of a group's clients. All clients of the group must get the same ids, in any order.
 pub fn list(call: &Call<'_>, request: Command) -> Answer {
     let consumers = &call.broker.consumers;
@@ -228,8 +235,8 @@ pub fn list(call: &Call<'_>, request: Command) -> Answer {
     let Some(group) = consumers.get(&header.consumer_group) else {
         return Err(RequestError::NoConsumer(header.consumer_group.to_string()));
     };
-    let ids = group.members.iter().map(|member| member.client_id.to_string());
-    let body = ConsumerListResponse { consumer_id_list: ids.collect() };
+    let members = group.members.all();
+    let body = ConsumerIds { consumer_id_list: members.iter().map(|it| &*it.client_id).collect() };
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
@@ -241,7 +248,7 @@ pub fn consumers(call: &Call<'_>, request: Command) -> Answer {
     };
     let subscriptions = group.subscriptions.iter();
     let body = ConsumerConnection {
-        connection_set: group.members.iter().map(|member| member.connection()).collect(),
+        connection_set: group.members.all().into_iter().map(|member| member.connection()).collect(),
         consume_from_where: group.consume_from_where,
         consume_type: group.consume_type,
         message_model: group.message_model,
@@ -258,7 +265,7 @@ pub fn producers(call: &Call<'_>, request: Command) -> Answer {
     let Some(group) = producers.get(&header.producer_group) else {
         return Err(RequestError::NoProducer(header.producer_group.to_string()));
     };
-    let connections = group.members().into_iter().map(|member| member.connection());
+    let connections = group.all().into_iter().map(|member| member.connection());
     let body = ProducerConnection { connection_set: connections.collect() };
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
@@ -275,7 +282,7 @@ pub fn all_producers(call: &Call<'_>, _: Command) -> Answer {
     };
     let groups = producers.all().into_iter();
     let data = groups
-        .map(|(name, group)| (name.to_string(), group.members().iter().map(info).collect()))
+        .map(|(name, group)| (name.to_string(), group.all().iter().map(info).collect()))
         .collect();
     Ok(Command::success().with_body(json::to_vec(&ProducerTable { data })))
 }

@@ -1,10 +1,8 @@
 //! Subscription groups (200, 201, 207, 225, 345, 352 and 353).
 
-use std::ops::Range;
-
 use skua_protocol::body::{
     GroupForbidden, GroupSubscription, GroupsToDelete, SubscriptionGroupConfig,
-    SubscriptionGroupConfigList, SubscriptionGroupTable,
+    SubscriptionGroupConfigList,
 };
 use skua_protocol::header::DecodeFieldsError;
 use skua_protocol::request::{
@@ -56,38 +54,26 @@ pub fn get_all(call: &Call<'_>, request: Command) -> Answer {
     let groups = &call.broker.tables.groups;
     let settings = &call.broker.settings();
     let header: GetAllSubscriptionGroupConfig = request.header()?;
-    let mut table = groups.snapshot();
-    let total = table.subscription_group_table.len();
+    let (version, total) = (groups.version(), groups.count());
     let asked = Page {
         first: header.group_seq,
         version: header.data_version.as_deref(),
         max: header.max_group_num,
     };
-    let range = page(&asked, total, table.data_version, settings);
-    if let Some(range) = &range {
-        keep(&mut table, range.clone());
-    }
-    let mut body = json::to_vec(&table);
-    // The client asks for the rest of a page that does not fit into a frame.
-    while range.is_some() && body.len() > ANSWER_LEN_MAX {
-        let half = table.subscription_group_table.len() / 2;
-        if half == 0 {
-            break;
+    let mut range = page(&asked, total, version, settings);
+    let body = loop {
+        let body = json::to_vec(&groups.page(version, range.clone()));
+        match &mut range {
+            // The client asks for the rest of a page that does not fit into a frame.
+            Some(range) if body.len() > ANSWER_LEN_MAX && range.len() > 1 => {
+                range.end = range.start + range.len() / 2;
+            }
+            _ => break body,
         }
-        keep(&mut table, 0..half);
-        body = json::to_vec(&table);
-    }
+    };
     let header =
         GetAllSubscriptionGroupConfigResponse { total_group_num: i32::try_from(total).ok() };
     Ok(Command::success().with_header(&header).with_body(body))
-}
-
-/// Removes all groups from the table that are not in `range`.
-fn keep(table: &mut SubscriptionGroupTable, range: Range<usize>) {
-    let all = std::mem::take(&mut table.subscription_group_table);
-    table.subscription_group_table = all.into_iter().skip(range.start).take(range.len()).collect();
-    let groups = &table.subscription_group_table;
-    table.forbidden_table.retain(|group, _| groups.contains_key(group));
 }
 
 pub fn delete(call: &Call<'_>, request: Command) -> Served {

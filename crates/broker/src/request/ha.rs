@@ -9,7 +9,7 @@ use skua_protocol::request::{
     ResetMasterFlushOffset, TakeOver,
 };
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, TopicQueue, json};
+use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
 use skua_store::Fetched;
 
 use super::call::{Answer, Call, Served, reply};
@@ -203,9 +203,9 @@ pub fn reset_flushed(call: &Call<'_>, request: Command) -> Answer {
 pub fn ended_queues(call: &Call<'_>, _: Command) -> Answer {
     let (store, mut ended) = (&call.broker.store, Vec::new());
     let min = store.min_physical_offset();
-    for TopicQueue { topic, queue } in store.queue_list()? {
-        let next = store.ended_queue(&topic, queue, min)?.map(|ended| ended.next.0);
-        ended.extend(next.map(|next| (topic, queue.0, next)));
+    for topic in store.topics("")? {
+        let of_topic = store.ended_queues(&topic, min)?.into_iter();
+        ended.extend(of_topic.map(|queue| (queue.topic, queue.queue_id.0, queue.next.0)));
     }
     Ok(Command::success().with_body(json::to_vec(&ended)))
 }

@@ -31,6 +31,8 @@ mod recall;
 mod retries;
 mod row;
 mod runtime;
+#[cfg(test)]
+mod scale;
 mod send;
 mod send_back;
 mod starts;
@@ -83,8 +85,8 @@ impl Service for Broker {
         self.waiting.closed(peer);
         self.limits.closed(peer);
         // Java: when a connection ends, all its groups are notified, whatever their own setting.
-        self.consumers.closed(peer, |_| self.settings.notifies_clients());
-        self.clients().expire_filters(now);
+        self.consumers.closed(peer, self.settings.notifies_clients());
+        self.clients().send_notices(now);
         self.producers.closed(peer);
     }
 }

@@ -222,6 +222,7 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
     broker.tables.offsets.make_room(group, topic, queues.clone(), || peer.holder())?;
     let mut body = ResetOffsets::default();
     let marked = if let [(queue, _)] = targets[..] { Some(queue) } else { None };
+    broker.pops().finish_recovery(now);
     // A pop between these steps would count as earlier than the reset.
     let guards = broker.pop.lock_queues(topic, group, queues);
     // The topic may have been deleted during the search.
@@ -245,6 +246,7 @@ pub fn clone_group(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, peer, now, .. } = *call;
     let header: CloneGroupOffset = request.header()?;
     let (from, to) = (&*header.src_group, &*header.dest_group);
+    broker.pops().finish_recovery(now);
     let topics = match header.topic {
         Some(topic) if !topic.is_empty() => [topic.to_string()].into(),
         _ => broker.tables.offsets.topics_of(from),

@@ -330,7 +330,7 @@ pub fn park_in(
     {
         waiter.sender.send(if broker.is_stopping() { Woken::Shutdown } else { Woken::Arrival });
     }
-    broker.clock.wake_at_monotonic(deadline);
+    broker.clock.wake_for_timeout(deadline);
     Some((ticket, woken))
 }
 
@@ -341,8 +341,10 @@ fn park(
 ) -> Result<(Ticket, Receiver<Woken>), Full> {
     let deadline = pop.deadline.unwrap_or_default();
     let wanted = (deadline, pop.filter.clone());
-    let has_more =
-        || has_messages(broker, pop.group_queue(), pop.ordered.then_some(&pop.attempt_id));
+    let has_more = || {
+        broker.pop.is_recovered()
+            && has_messages(broker, pop.group_queue(), pop.ordered.then_some(&pop.attempt_id))
+    };
     park_in(broker, &broker.waiting.pops, peer, pop.group_queue(), wanted, has_more).ok_or(Full)
 }
 

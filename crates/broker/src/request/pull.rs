@@ -33,6 +33,7 @@ use crate::long_poll::{LongPoll, PollOwner, PullPosition, Woken};
 use crate::oneshot::oneshot;
 use crate::replica_deletions::ReplicaDeletions;
 use crate::replica_set::Quorum;
+use crate::runtime::TimedWork;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
 use crate::waiting::Waiter;
@@ -164,7 +165,7 @@ fn read_from_disk(
     }
     let found = read(broker, &pull);
     let ends = lock(&broker.cold_data).add(&group, found.body.len() as u64, now);
-    broker.clock.wake_at(ends);
+    broker.clock.wake_at(TimedWork::Upkeep, ends);
     match first_attempt(broker, peer, pull, found, now) {
         Outcome::Reply(answer) if is_throttled => {
             let sleep = broker.clock.sleep(COLD_HOLD_MS);
@@ -278,7 +279,7 @@ fn check_not_pull_consumer(
 ) -> Result<(), RequestError> {
     let connected = broker.consumers.get(group);
     let by_itself = connected.as_ref().is_none_or(|g| g.consume_type == ConsumeType::Actively);
-    let known = connected.is_some_and(|g| g.members.iter().any(|m| m.peer.id() == peer.id()));
+    let known = connected.is_some_and(|g| g.members.get(peer.id()).is_some());
     if by_itself && !known && !names::is_system_group(group) {
         return Err(RequestError::PullConsumerRejected);
     }
@@ -445,7 +446,7 @@ fn park(
     if let Some(parked) = arrived.then(|| polls.take(ticket)).flatten() {
         parked.wake(Woken::Arrival);
     }
-    broker.clock.wake_at_monotonic(deadline);
+    broker.clock.wake_for_timeout(deadline);
     let broker = broker.clone();
     Outcome::Later(Box::pin(async move {
         let why = woken.await;

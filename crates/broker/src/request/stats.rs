@@ -28,8 +28,10 @@ pub fn topic(call: &Call<'_>, request: Command) -> Answer {
     };
     let config = &topic.config;
     let broker_name = broker.identity.name.clone();
-    let mut stats =
-        TopicStats { topic_put_tps: topic.stats.put_nums.per_second(), ..TopicStats::default() };
+    let mut stats = TopicStats {
+        topic_put_tps: topic.stats.put_nums.per_second(broker.counters.tick()),
+        ..TopicStats::default()
+    };
     for queue_id in 0..config.write_queue_nums.get().max(config.read_queue_nums.get()) {
         let max_offset = max_of(broker, &config.topic_name, queue_id);
         let offset = TopicOffset {
@@ -111,7 +113,8 @@ fn add_consumed(
 ) {
     let name = &topic.config.topic_name;
     let counted = topic.stats.find_group(group);
-    stats.consume_tps += counted.map_or(0.0, |group| group.get_nums.per_second());
+    stats.consume_tps +=
+        counted.map_or(0.0, |group| group.get_nums.per_second(broker.counters.tick()));
     for queue_id in 0..queues {
         let key = GroupQueue { topic: name.as_str(), group, queue: queue_id };
         let consumer_offset = broker.tables.offsets.committed(key).unwrap_or(-1).max(0);

@@ -58,7 +58,7 @@ fn end_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
 }
 
 fn of_group(broker: &Broker, group: &str, now: Millis) -> (GroupSums, usize) {
-    let members = broker.consumers.get(group).map(|it| it.members.clone()).unwrap_or_default();
+    let members = broker.consumers.get(group).map(|it| it.members.all()).unwrap_or_default();
     let clients = Some(members.iter().map(|member| member.connection()).collect());
     let mut sums = GroupSums { clients, group: group.to_owned(), ..GroupSums::default() };
     if let Some(config) = broker.tables.groups.get(group) {
@@ -72,7 +72,7 @@ fn of_group(broker: &Broker, group: &str, now: Millis) -> (GroupSums, usize) {
     for name in names {
         let Some(topic) = broker.tables.topics.get(&name) else { continue };
         if let Some(counted) = topic.stats.find_group(group) {
-            sums.per_second += counted.get_nums.per_second();
+            sums.per_second += counted.get_nums.per_second(broker.counters.tick());
         }
         let mut progress = TopicProgress::default();
         for queue in 0..topic.config.read_queue_nums.get() {
@@ -96,7 +96,7 @@ fn of_topic(broker: &Broker, topic: &Topic) -> (TopicSums, usize) {
     if sums.kept > 0 {
         sums.last = broker.store.newest_store_time(name, queues as u32).map_or(0, |time| time.0);
     }
-    sums.per_second = topic.stats.put_nums.per_second();
+    sums.per_second = topic.stats.put_nums.per_second(broker.counters.tick());
     (sums, queues as usize)
 }
 

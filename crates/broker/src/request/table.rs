@@ -98,13 +98,13 @@ table! {
     PopRollback => pop::rollback, Here, Anyone, Nothing, Counted;
     QueryAssignment => assignment::query, Here, Anyone, Nothing, Counted;
     SetMessageRequestMode => assignment::set_mode, Blocking, Replica, Tables, Counted [RequestMode];
-    GetAllMessageRequestMode => assignment::all_modes, Here, Anyone, CopiedTable, Counted;
+    GetAllMessageRequestMode => assignment::all_modes, Blocking, Anyone, CopiedTable, Counted;
 
     ConsumerSendMsgBack => send_back::send_back, Blocking, Master, Log, Counted;
     RecallMessage => recall::recall, Here, Master, Log, Counted;
 
     GetTimerCheckPoint => timer::check_point, Blocking, Anyone, CopiedTable, Counted;
-    GetTimerMetrics => timer::metrics, Here, Anyone, CopiedTable, Counted;
+    GetTimerMetrics => timer::metrics, Blocking, Anyone, CopiedTable, Counted;
     SwitchTimerEngine => timer::switch_engine, Here, Anyone, Nothing, Counted;
 
     EndTransaction => transaction::end, Here, Master, Log, Vital;
@@ -116,7 +116,7 @@ table! {
     GetConsumerListByGroup => client::list, Here, Anyone, Nothing, Vital;
     GetConsumerConnectionList => client::consumers, Here, Anyone, Nothing, Counted;
     GetProducerConnectionList => client::producers, Here, Anyone, Nothing, Counted;
-    GetAllProducerInfo => client::all_producers, Here, Anyone, Nothing, Counted;
+    GetAllProducerInfo => client::all_producers, Blocking, Anyone, Nothing, Counted;
 
     QueryConsumerOffset => offset::query, Here, Anyone, TableEntries, Counted, queue("topic", "queueId", Committed);
     UpdateConsumerOffset => offset::update, Here, Replica, Tables, Vital, queue("topic", "queueId", Commit);
@@ -152,7 +152,7 @@ table! {
     DeleteTopicInBroker => topic::delete, Blocking, Master, Tables, Counted [Topic];
     DeleteTopicInBrokerList => topic::delete_list, Blocking, Master, Tables, Counted [DeletedTopics];
     GetTopicConfig => topic::get, Here, Anyone, Nothing, Counted;
-    GetAllTopicConfig => topic::get_all, Here, Anyone, CopiedTable, Counted;
+    GetAllTopicConfig => topic::get_all, Blocking, Anyone, CopiedTable, Counted;
     GetSystemTopicListFromBroker => topic::system_list, Here, Anyone, Nothing, Counted;
     QueryTopicConsumeByWho => topic::consumed_by, Here, Anyone, Nothing, Counted;
     QueryTopicsByConsumer => topic::of_consumer, Here, Anyone, Nothing, Counted;
@@ -162,7 +162,7 @@ table! {
     DeleteSubscriptionGroup => group::delete, Blocking, Master, Tables, Counted [NamedGroup];
     DeleteSubscriptionGroupList => group::delete_list, Blocking, Master, Tables, Counted [DeletedGroups];
     GetSubscriptionGroupConfig => group::get, Blocking, Anyone, Nothing, Counted;
-    GetAllSubscriptionGroupConfig => group::get_all, Here, Anyone, CopiedTable, Counted;
+    GetAllSubscriptionGroupConfig => group::get_all, Blocking, Anyone, CopiedTable, Counted;
     UpdateAndGetGroupForbidden => group::forbidden, Blocking, Replica, Tables, Counted [Readable];
     QuerySubscriptionByConsumer => group::subscription, Here, Anyone, Nothing, Counted;
 

@@ -70,7 +70,7 @@ pub fn consume_directly(call: &Call<'_>, request: Command) -> Served {
 /// Sends a request to one client of a group, and returns its answer. `onward` must be a new
 /// request, because the client must not get the sender's signature, which it could use itself.
 fn call_client(broker: &Broker, group: &str, client: &str, onward: Command) -> Outcome {
-    let found = broker.consumers.get(group).and_then(|group| group.member(client).cloned());
+    let found = broker.consumers.get(group).and_then(|group| group.member(client));
     let (group, client) = (group.to_owned(), client.to_owned());
     let Some(member) = found else {
         return reply(Err(RequestError::ClientOffline { group, client }));
@@ -120,7 +120,7 @@ pub fn reset_offsets(broker: &Broker, language: Language, request: &Command) -> 
             .offset_table
             .insert(queue, if header.is_force { target } else { target.min(consumed) });
     }
-    let members = broker.consumers.get(group).map(|group| group.members.clone());
+    let members = broker.consumers.get(group).map(|group| group.members.all());
     let members = members.unwrap_or_default();
     if members.is_empty() {
         return Err(RequestError::NobodyToReset {
@@ -172,7 +172,7 @@ pub fn status(call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let header: InvokeBrokerToGetConsumerStatus = request.header()?;
     let (group, topic) = (header.group.clone(), header.topic.clone());
-    let members = broker.consumers.get(&group).map(|group| group.members.clone());
+    let members = broker.consumers.get(&group).map(|group| group.members.all());
     let members = members.unwrap_or_default();
     if members.is_empty() {
         let text = format!("No Any Consumer online in the consumer group: [{group}]");

@@ -182,23 +182,20 @@ pub fn get_all(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetAllTopicConfig = request.header()?;
     let settings = &broker.settings();
-    let mut table = broker.tables.topics.snapshot();
+    let (version, total) = (broker.tables.topics.version(), broker.tables.topics.count());
+    let asked = Page {
+        first: header.topic_seq,
+        version: header.data_version.as_deref(),
+        max: header.max_topic_num,
+    };
+    let range = page(&asked, total, version, settings);
+    let mut table = broker.tables.topics.page(version, range.unwrap_or(0..usize::MAX));
     table.mapping_data_version = broker.tables.static_topics.version();
     if !broker.tables.static_topics.is_empty() {
         let mappings = broker.tables.static_topics.all().into_iter();
         let shown = |mapping: &Mapping| json::from_slice(&json::to_vec(mapping)).ok();
         table.topic_queue_mapping_detail_map =
             mappings.filter_map(|(topic, mapping)| Some((topic, shown(&mapping)?))).collect();
-    }
-    let total = table.topic_config_table.len();
-    let asked = Page {
-        first: header.topic_seq,
-        version: header.data_version.as_deref(),
-        max: header.max_topic_num,
-    };
-    if let Some(range) = page(&asked, total, table.data_version, settings) {
-        let all = std::mem::take(&mut table.topic_config_table);
-        table.topic_config_table = all.into_iter().skip(range.start).take(range.len()).collect();
     }
     let header = GetAllTopicConfigResponse { total_topic_num: i32::try_from(total).ok() };
     Ok(Command::success().with_header(&header).with_body(json::to_vec(&table)))

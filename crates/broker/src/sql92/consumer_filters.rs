@@ -9,14 +9,14 @@
 //! want it. Without bit maps, a group that comes back registers its filters with its first heartbeat.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use skua_protocol::Millis;
 use skua_protocol::body::{EXPRESSION_SQL92, SubscriptionData};
 use skua_protocol::properties::Properties;
-use skua_protocol::share::{Holder, may_take};
-use skua_protocol::{Millis, json};
+use skua_protocol::share::{Holder, Share, Shares};
 
 use super::CompiledFilter;
 use super::bloom::{Bloom, BloomBits, GroupBits};
@@ -59,9 +59,6 @@ pub struct FilterData {
     /// `None` if the saved expression does not compile. Every message matches then.
     #[serde(skip)]
     pub compiled: Option<Arc<CompiledFilter>>,
-    /// Whose client has registered the filter. `None` if that was before the start.
-    #[serde(skip)]
-    holder: Option<Holder>,
 }
 
 impl FilterData {
@@ -100,28 +97,38 @@ pub enum NotKept {
     Syntax(String),
 }
 
-/// The memory that filters use: those of one user, and all.
-#[derive(Clone, Copy)]
-struct Use {
-    own: u64,
-    all: u64,
+/// The filters of each group by their topics, with the memory that counts for their user.
+#[derive(Default)]
+struct GroupIndex {
+    groups: HashMap<String, BTreeMap<String, Share>>,
+    memory: Shares,
 }
 
-impl Use {
-    fn has_room(self) -> bool {
-        may_take(KEPT_MAX, self.all, self.own)
+impl GroupIndex {
+    fn insert(&mut self, (topic, group): (&str, &str), by: &Holder, bytes: u64) {
+        let share = self.memory.take(by.clone(), bytes);
+        self.groups.entry(group.to_owned()).or_default().insert(topic.to_owned(), share);
+    }
+
+    fn remove(&mut self, topic: &str, group: &str) {
+        let Some(topics) = self.groups.get_mut(group) else { return };
+        topics.remove(topic);
+        if topics.is_empty() {
+            self.groups.remove(group);
+        }
     }
 }
 
 pub struct ConsumerFilters {
     bloom: Bloom,
     topics: BTreeMap<String, TopicFilters>,
+    index: GroupIndex,
     has_changed: bool,
 }
 
 impl ConsumerFilters {
     pub fn new(bloom: Bloom) -> Self {
-        Self { bloom, topics: BTreeMap::new(), has_changed: false }
+        Self { bloom, topics: BTreeMap::new(), index: GroupIndex::default(), has_changed: false }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -145,9 +152,8 @@ impl ConsumerFilters {
         exists: impl Fn(&str) -> bool,
         now: Millis,
     ) {
-        let mut used = None;
         for subscription in subscriptions.clone().filter(|one| exists(&one.topic)) {
-            if let Err(cause) = self.add((group, by), subscription, &mut used, now) {
+            if let Err(cause) = self.register_one((group, by), subscription, now) {
                 let topic = &subscription.topic;
                 tracing::info!(topic, group, %cause, "a subscription has no filter");
             }
@@ -160,19 +166,8 @@ impl ConsumerFilters {
     /// Adds the filter of one subscription, if it is not by tags.
     pub fn register_one(
         &mut self,
-        of: (&str, &Holder),
-        subscription: &SubscriptionData,
-        now: Millis,
-    ) -> Result<(), NotKept> {
-        self.add(of, subscription, &mut None, now)
-    }
-
-    /// `used` is counted at the first new filter.
-    fn add(
-        &mut self,
         (group, by): (&str, &Holder),
         subscription: &SubscriptionData,
-        used: &mut Option<Use>,
         now: Millis,
     ) -> Result<(), NotKept> {
         let SubscriptionData { topic, sub_string, expression_type, sub_version, .. } = subscription;
@@ -194,21 +189,20 @@ impl ConsumerFilters {
             if goes_on {
                 self.has_changed |= old.client_version != *sub_version || old.is_dead();
                 old.client_version = *sub_version;
-                old.holder = Some(by.clone());
+                self.index.insert((topic, group), by, old.memory());
                 if old.is_dead() {
                     old.set_dead_time(Millis(0));
                 }
                 return Ok(());
             }
         }
-        let used = used.get_or_insert_with(|| self.memory(by));
-        if !used.has_room() {
+        if !self.index.memory.has_room(KEPT_MAX, by, 1) {
             self.clean(0, now);
-            *used = self.memory(by);
         }
-        if !used.has_room() {
+        if !self.index.memory.has_room(KEPT_MAX, by, 1) {
+            let (taken, own) = self.index.memory.taken_and_own(by);
             self.remove(topic, group);
-            return Err(NotKept::Full { own: used.own, taken: used.all });
+            return Err(NotKept::Full { own, taken });
         }
         let compiled = match compile(expression_type, sub_string) {
             Ok(compiled) => compiled,
@@ -226,27 +220,14 @@ impl ConsumerFilters {
             expression_type: expression_type.clone(),
             topic: topic.clone(),
             compiled: Some(Arc::new(compiled)),
-            holder: Some(by.clone()),
             ..FilterData::default()
         };
-        (used.own, used.all) = (used.own + data.memory(), used.all + data.memory());
+        self.index.insert((topic, group), by, data.memory());
         let filters = self.topics.entry(topic.clone()).or_default();
         filters.topic.clone_from(topic);
         filters.group_filter_data.insert(group.to_owned(), data);
         self.has_changed = true;
         Ok(())
-    }
-
-    fn memory(&self, by: &Holder) -> Use {
-        let mut used = Use { own: 0, all: 0 };
-        for data in self.topics.values().flat_map(|filters| filters.group_filter_data.values()) {
-            let memory = data.memory();
-            used.all += memory;
-            if data.holder.as_ref() == Some(by) {
-                used.own += memory;
-            }
-        }
-        used
     }
 
     /// Marks the filters of groups as dead for which `is_there` returns false.
@@ -262,9 +243,10 @@ impl ConsumerFilters {
     }
 
     fn mark_dead(&mut self, group: &str, now: Millis, which: impl Fn(&str) -> bool) {
-        for (topic, filters) in &mut self.topics {
-            let Some(data) = filters.group_filter_data.get_mut(group) else { continue };
-            if !data.is_dead() && which(topic) {
+        for (topic, _) in self.index.groups.get(group).into_iter().flatten() {
+            let filters = self.topics.get_mut(topic);
+            let data = filters.and_then(|filters| filters.group_filter_data.get_mut(group));
+            if let Some(data) = data.filter(|data| !data.is_dead() && which(topic)) {
                 data.set_dead_time(now);
                 self.has_changed = true;
             }
@@ -274,10 +256,15 @@ impl ConsumerFilters {
     /// Removes filters that have been dead for `span_ms`.
     pub fn clean(&mut self, span_ms: i64, now: Millis) {
         let before = Millis(now.0.saturating_sub(span_ms));
-        for filters in self.topics.values_mut() {
-            let len = filters.group_filter_data.len();
-            filters.group_filter_data.retain(|_, data| !data.died_before(before));
-            self.has_changed |= filters.group_filter_data.len() != len;
+        for (topic, filters) in &mut self.topics {
+            filters.group_filter_data.retain(|group, data| {
+                let is_old = data.died_before(before);
+                if is_old {
+                    self.index.remove(topic, group);
+                    self.has_changed = true;
+                }
+                !is_old
+            });
         }
         self.topics.retain(|_, filters| !filters.group_filter_data.is_empty());
     }
@@ -326,16 +313,19 @@ impl ConsumerFilters {
             data.dead = data.is_dead();
         }
         self.topics = file.filter_data_by_topic;
-    }
-
-    /// The file's content.
-    pub fn encode(&self) -> Vec<u8> {
-        json::to_vec(&File { filter_data_by_topic: self.topics.clone() })
+        // The file does not say who has registered a filter.
+        let nobody = Holder::User("".into());
+        for (topic, filters) in &self.topics {
+            for (group, data) in &filters.group_filter_data {
+                self.index.insert((topic, group), &nobody, data.memory());
+            }
+        }
     }
 
     /// The file's content if it has changed since the last call.
-    pub fn encode_if_changed(&mut self) -> Option<Vec<u8>> {
-        std::mem::take(&mut self.has_changed).then(|| self.encode())
+    pub fn copy_if_changed(&mut self) -> Option<File> {
+        let copy = || File { filter_data_by_topic: self.topics.clone() };
+        std::mem::take(&mut self.has_changed).then(copy)
     }
 
     /// Notes that the file must be written again, because writing failed.
@@ -345,10 +335,13 @@ impl ConsumerFilters {
 
     /// Removes the filters of a deleted topic.
     pub fn remove_topic(&mut self, topic: &str) {
-        self.has_changed |= self.topics.remove(topic).is_some();
+        let Some(filters) = self.topics.remove(topic) else { return };
+        filters.group_filter_data.keys().for_each(|group| self.index.remove(topic, group));
+        self.has_changed = true;
     }
 
     fn remove(&mut self, topic: &str, group: &str) {
+        self.index.remove(topic, group);
         if let Some(filters) = self.topics.get_mut(topic) {
             self.has_changed |= filters.group_filter_data.remove(group).is_some();
         }

@@ -203,8 +203,9 @@ fn a_file_of_java_is_read_and_written_as_it_is() {
     assert!(compiled.matches(Properties::new("color\u{1}red\u{2}n\u{1}3")));
     assert!(!compiled.matches(Properties::new("color\u{1}red\u{2}n\u{1}2")));
     let value = |content: &[u8]| serde_json::from_slice::<Value>(content).expect("JSON");
-    assert_eq!(value(&filters.encode()), value(JAVA_FILE));
-    assert_eq!(filters.encode_if_changed(), None);
+    assert_eq!(filters.copy_if_changed(), None);
+    filters.mark_changed();
+    assert_eq!(value(&json::to_vec(&filters.copy_if_changed())), value(JAVA_FILE));
 }
 
 #[test]
@@ -217,7 +218,7 @@ fn a_file_for_bit_maps_of_other_measures_is_dropped() {
 #[test]
 fn filters_of_a_file_are_dead_until_their_group_is_back() {
     let subscriptions = [sql("T", "a = 1", 5)];
-    let file = registered(&subscriptions, 1_000_000).encode();
+    let file = json::to_vec(&registered(&subscriptions, 1_000_000).copy_if_changed());
     let mut filters = ConsumerFilters::new(bloom());
     filters.load(json::from_trusted(&file).expect("our own file"), Millis(2_000_000));
     let dead_time = filters.get("T", "g").expect("the filter").dead_time;
@@ -231,16 +232,16 @@ fn filters_of_a_file_are_dead_until_their_group_is_back() {
 #[test]
 fn a_newer_subscription_replaces_the_filter_and_an_older_does_not() {
     let mut filters = registered(&[sql("T", "a = 1", 5)], 10);
-    assert!(filters.encode_if_changed().is_some());
+    assert!(filters.copy_if_changed().is_some());
     register(&mut filters, "g", &[sql("T", "a = 2", 4)], 11);
     register(&mut filters, "g", &[sql("T", "a = 2", 5)], 11);
     assert_eq!(filters.get("T", "g").expect("the filter").expression, "a = 1");
-    assert_eq!(filters.encode_if_changed(), None);
+    assert_eq!(filters.copy_if_changed(), None);
 
     register(&mut filters, "g", &[sql("T", "a = 1", 6)], 12);
     let data = filters.get("T", "g").expect("the filter");
     assert_eq!((data.client_version, data.born_time), (6, Millis(10)));
-    assert!(filters.encode_if_changed().is_some());
+    assert!(filters.copy_if_changed().is_some());
 
     register(&mut filters, "g", &[sql("T", "a = 2", 7)], 13);
     let data = filters.get("T", "g").expect("the filter");

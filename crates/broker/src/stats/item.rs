@@ -1,135 +1,146 @@
-//! One counter with RocketMQ's windows (Java: `StatsItem`): the last minute, hour and day. Samples
-//! are taken every ten seconds, ten minutes and hour.
+//! Counters with RocketMQ's windows (Java: `StatsItem`): the last minute, hour and day.
+//!
+//! Java samples every counter every ten seconds. Here the first addition in a tick notes the sums
+//! before it, so a counter that nobody uses costs no time.
 
-use std::collections::VecDeque;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use skua_protocol::body::{BrokerStats, BrokerStatsItem};
 use skua_protocol::sync::lock;
 
-/// Time between two ticks. Samples are taken at some ticks, which count from the broker's start.
+/// The length of a tick.
 pub const TICK_MS: i64 = 10_000;
+
+/// The number of whole ticks since the broker's start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Tick(pub u32);
 
 /// The ticks between two samples of a window, and its number of samples.
 #[derive(Clone, Copy)]
 struct Span {
-    ticks: u64,
-    samples: u64,
+    ticks: u32,
+    samples: u32,
 }
 
 const MINUTE: Span = Span { ticks: 1, samples: 6 };
 const HOUR: Span = Span { ticks: 60, samples: 6 };
 const DAY: Span = Span { ticks: 360, samples: 24 };
 
-/// A sum of values, and how many values were added.
-#[derive(Default)]
-pub struct Item {
-    value: AtomicU64,
+impl Span {
+    /// Whether the window needs a sample at the start of a tick after `after` and up to `until`, now or
+    /// later.
+    fn needs(self, after: u32, until: u32, Tick(now): Tick) -> bool {
+        let newest = until / self.ticks;
+        newest > after / self.ticks && newest + self.samples >= now / self.ticks
+    }
+}
+
+/// `N` sums of values that are added together, and how many additions there were.
+pub struct Item<const N: usize = 1> {
+    values: [AtomicU64; N],
     times: AtomicU64,
-    windows: Mutex<Windows>,
+    /// The tick after that of the last addition; 0 before the first.
+    next_tick: AtomicU32,
+    history: Mutex<History<N>>,
 }
 
-#[derive(Default)]
-struct Windows {
-    minute: Window,
-    hour: Window,
-    day: Window,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Sums {
-    value: u64,
+#[derive(Clone, Copy)]
+struct Sums<const N: usize> {
+    values: [u64; N],
     times: u64,
 }
 
-/// The samples of one window. A sample that equals the last one is not stored, so that idle
-/// counters cost nothing.
 #[derive(Default)]
-struct Window {
-    /// The number of the first sample. The one before it counts as zero.
-    first: Option<u64>,
-    last: u64,
-    changes: VecDeque<(u64, Sums)>,
+struct History<const N: usize> {
+    /// The tick of the first addition.
+    first: u32,
+    /// Later ticks with additions, and the sums at their start. Has only those that a window needs.
+    samples: Vec<(u32, Sums<N>)>,
 }
 
-impl Item {
-    pub fn add(&self, value: u64, times: u64) {
+impl<const N: usize> Default for Item<N> {
+    fn default() -> Self {
+        Self {
+            values: std::array::from_fn(|_| AtomicU64::new(0)),
+            times: AtomicU64::new(0),
+            next_tick: AtomicU32::new(0),
+            history: Mutex::default(),
+        }
+    }
+}
+
+impl<const N: usize> Item<N> {
+    pub fn add(&self, values: [u64; N], times: u64, now: Tick) {
+        if self.next_tick.load(Ordering::Acquire) <= now.0 {
+            self.begin_tick(now);
+        }
         // An atomic addition of 0 costs as much as any other, and each send has several.
-        for (sum, more) in [(&self.value, value), (&self.times, times)] {
+        for (sum, more) in self.values.iter().zip(values).chain([(&self.times, times)]) {
             if more > 0 {
                 sum.fetch_add(more, Ordering::Relaxed);
             }
         }
     }
 
-    pub fn value(&self) -> u64 {
-        self.value.load(Ordering::Relaxed)
+    #[cold]
+    fn begin_tick(&self, now: Tick) {
+        let History { first, samples } = &mut *lock(&self.history);
+        match self.next_tick.load(Ordering::Relaxed) {
+            0 => *first = now.0,
+            next if next > now.0 => return,
+            _ => {
+                let mut after = *first;
+                samples.retain(|(tick, _)| {
+                    let after = std::mem::replace(&mut after, *tick);
+                    [MINUTE, HOUR, DAY].iter().any(|span| span.needs(after, *tick, now))
+                });
+                // There may be a million counters, so none keeps room for later samples.
+                samples.reserve_exact(1);
+                samples.push((now.0, self.sums()));
+            }
+        }
+        self.next_tick.store(now.0 + 1, Ordering::Release);
     }
 
     /// Whether anything was ever counted. Java creates the item with the first value.
     pub fn is_used(&self) -> bool {
-        self.sums() != Sums::default()
+        self.next_tick.load(Ordering::Relaxed) > 0
     }
 
-    fn sums(&self) -> Sums {
-        Sums { value: self.value(), times: self.times.load(Ordering::Relaxed) }
+    fn sums(&self) -> Sums<N> {
+        let values = self.values.each_ref().map(|value| value.load(Ordering::Relaxed));
+        Sums { values, times: self.times.load(Ordering::Relaxed) }
     }
 
-    /// Takes the samples that are due at `tick`. `before` is the tick that was expected, which is
-    /// smaller if ticks were missed.
-    pub fn sample(&self, before: u64, tick: u64) {
-        let sums = self.sums();
-        if sums == Sums::default() {
-            return;
+    /// The windows of the sum with the index `nth`; `None` if nothing was counted.
+    pub fn windows(&self, nth: usize, now: Tick) -> Option<BrokerStats> {
+        self.is_used().then(|| BrokerStats {
+            stats_minute: self.window(nth, MINUTE, now),
+            stats_hour: self.window(nth, HOUR, now),
+            stats_day: self.window(nth, DAY, now),
+        })
+    }
+
+    fn window(&self, nth: usize, span: Span, Tick(now): Tick) -> BrokerStatsItem {
+        let history = lock(&self.history);
+        // The window begins at the last sample before the first addition, if that is later.
+        let last = now / span.ticks;
+        let begin = (history.first / span.ticks).max(last.saturating_sub(span.samples));
+        if begin >= last {
+            return BrokerStatsItem::default();
         }
-        let mut windows = lock(&self.windows);
-        let Windows { minute, hour, day } = &mut *windows;
-        for (window, span) in [(minute, MINUTE), (hour, HOUR), (day, DAY)] {
-            if tick / span.ticks * span.ticks >= before {
-                window.sample(tick / span.ticks, sums, span);
+        let sums_at = |sample: u32| match sample * span.ticks {
+            tick if tick <= history.first => Sums { values: [0; N], times: 0 },
+            tick => {
+                let later = history.samples.iter().find(|(at, _)| *at >= tick);
+                later.map_or_else(|| self.sums(), |(_, sums)| *sums)
             }
-        }
-    }
-
-    pub fn windows(&self) -> BrokerStats {
-        let windows = lock(&self.windows);
-        BrokerStats {
-            stats_minute: windows.minute.shown(MINUTE),
-            stats_hour: windows.hour.shown(HOUR),
-            stats_day: windows.day.shown(DAY),
-        }
-    }
-
-    /// The value per second in the last minute.
-    pub fn per_second(&self) -> f64 {
-        lock(&self.windows).minute.shown(MINUTE).tps
-    }
-}
-
-impl Window {
-    fn sample(&mut self, at: u64, sums: Sums, span: Span) {
-        self.first.get_or_insert(at);
-        self.last = at;
-        if self.changes.back().is_none_or(|(_, before)| *before != sums) {
-            self.changes.push_back((at, sums));
-        }
-        // The newest sample that is too old has the sums at the start of the window.
-        while self.changes.get(1).is_some_and(|(at, _)| at + span.samples <= self.last) {
-            self.changes.pop_front();
-        }
-    }
-
-    fn shown(&self, span: Span) -> BrokerStatsItem {
-        let Some(first) = self.first else { return BrokerStatsItem::default() };
-        // The sample before the first counts as zero, even if the broker started later than that.
-        let begin = (first as i64 - 1).max(self.last as i64 - span.samples as i64);
-        let at_begin = self.changes.iter().rev().find(|(at, _)| *at as i64 <= begin);
-        let from = at_begin.map_or_else(Sums::default, |(_, sums)| *sums);
-        let to = self.changes.back().map_or(from, |(_, sums)| *sums);
-        let value = (to.value - from.value) as f64;
+        };
+        let (from, to) = (sums_at(begin), sums_at(last));
+        let value = (to.values[nth] - from.values[nth]) as f64;
         let times = to.times - from.times;
-        let ms = (self.last as i64 - begin) * span.ticks as i64 * TICK_MS;
+        let ms = i64::from((last - begin) * span.ticks) * TICK_MS;
         BrokerStatsItem {
             sum: value as i64,
             tps: value * 1000.0 / ms as f64,
@@ -138,53 +149,70 @@ impl Window {
     }
 }
 
+impl Item {
+    pub fn value(&self) -> u64 {
+        self.values[0].load(Ordering::Relaxed)
+    }
+
+    /// The value per second in the last minute.
+    pub fn per_second(&self, now: Tick) -> f64 {
+        self.window(0, MINUTE, now).tps
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn at(item: &Item, tick: u32) -> BrokerStats {
+        item.windows(0, Tick(tick)).expect("it is used")
+    }
+
     #[test]
     fn a_minute_is_six_samples_and_the_first_counts_from_ten_seconds_before() {
         let item = Item::default();
-        assert_eq!(item.windows(), BrokerStats::default());
-        item.add(50, 5);
-        assert_eq!(item.windows(), BrokerStats::default(), "there is no sample yet");
-        item.sample(7, 7);
-        let shown = item.windows().stats_minute;
+        assert_eq!(item.windows(0, Tick(6)), None);
+        item.add([50], 5, Tick(6));
+        assert_eq!(at(&item, 6), BrokerStats::default(), "there is no sample yet");
+        let shown = at(&item, 7).stats_minute;
         assert_eq!((shown.sum, shown.tps, shown.avgpt), (50, 5.0, 10.0));
-        for tick in 8..=12 {
-            item.sample(tick, tick);
-        }
-        let shown = item.windows().stats_minute;
+        item.add([60], 1, Tick(12));
+        let shown = at(&item, 12).stats_minute;
         assert_eq!((shown.sum, shown.tps), (50, 50.0 / 60.0));
-        item.add(60, 1);
-        item.sample(13, 13);
-        let shown = item.windows().stats_minute;
+        let shown = at(&item, 13).stats_minute;
         assert_eq!((shown.sum, shown.tps, shown.avgpt), (60, 1.0, 60.0));
-        for tick in 14..=20 {
-            item.sample(tick, tick);
-        }
-        assert_eq!(item.windows().stats_minute, BrokerStatsItem::default());
-        assert!(item.is_used());
-        assert_eq!(lock(&item.windows).minute.changes.len(), 1, "idle costs nothing");
+        assert_eq!(at(&item, 19).stats_minute, BrokerStatsItem::default());
     }
 
     #[test]
     fn hours_and_days_begin_at_their_own_samples() {
         let item = Item::default();
-        item.add(600, 1);
-        item.sample(59, 59);
-        assert_eq!(item.windows().stats_hour, BrokerStatsItem::default());
-        // Tick 60 was missed.
-        item.sample(60, 61);
-        let shown = item.windows();
+        item.add([600], 1, Tick(58));
+        assert_eq!(at(&item, 59).stats_hour, BrokerStatsItem::default());
+        let shown = at(&item, 61);
         assert_eq!((shown.stats_hour.sum, shown.stats_hour.tps), (600, 1.0));
         assert_eq!(shown.stats_day, BrokerStatsItem::default());
-        item.sample(360, 360);
-        assert_eq!(item.windows().stats_day.sum, 600);
-        for tick in (420..=360 * 30).step_by(60) {
-            item.sample(tick, tick);
-        }
-        let shown = item.windows();
+        assert_eq!(at(&item, 360).stats_day.sum, 600);
+        let shown = at(&item, 360 * 30);
         assert_eq!((shown.stats_hour.sum, shown.stats_day.sum), (0, 0));
+    }
+
+    #[test]
+    fn few_samples_give_the_same_windows_as_all_additions() {
+        for step in [1, 7, 61, 500] {
+            let item = Item::default();
+            for now in 0..360 * 27 {
+                if now % step == 0 {
+                    item.add([1], 1, Tick(now));
+                }
+                for span in [MINUTE, HOUR, DAY] {
+                    let last = now / span.ticks;
+                    let before = |sample: u32| (sample * span.ticks).div_ceil(step);
+                    let sum = before(last) - before(last.saturating_sub(span.samples));
+                    assert_eq!(item.window(0, span, Tick(now)).sum, i64::from(sum), "{step} {now}");
+                }
+                assert!(lock(&item.history).samples.len() <= 40);
+            }
+        }
     }
 }

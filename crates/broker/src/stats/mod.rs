@@ -6,14 +6,24 @@ mod item;
 mod latency;
 mod topic;
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 
 use skua_protocol::Millis;
+use skua_protocol::sync::lock;
+
+use crate::clock::is_due;
+use item::TICK_MS;
 
 pub use histogram::{DELAY_SECONDS, Distribution, MESSAGE_BYTES, TRANSACTION_SECONDS};
-pub use item::{Item, TICK_MS};
+pub use item::{Item, Tick};
 pub use latency::Latencies;
-pub use topic::{GroupStats, TopicStats};
+pub use topic::{GroupStats, QueueStats, TopicStats};
+
+const TICKS_A_MINUTE: u32 = (60_000 / TICK_MS) as u32;
+/// All windows are empty after so many ticks, so a longer jump of the clock counts as this.
+const TICKS_PASSED_MAX: i64 = 2 * DAY_MS / TICK_MS;
 
 /// The growth of a total per second, over about the last `W` milliseconds. An event changes only
 /// the total, and there is no timer.
@@ -110,24 +120,70 @@ pub struct Counters {
     /// information.
     pub put_days: Days,
     pub got_days: Days,
+    tick: AtomicU32,
+    /// When the next tick begins.
+    tick_ends: AtomicI64,
+    /// The topics that have counters for each group.
+    topics_by_group: Mutex<HashMap<Box<str>, Vec<Weak<TopicStats>>>>,
 }
 
 impl Counters {
+    pub fn new(now: Millis) -> Self {
+        Self { tick_ends: AtomicI64::new(now.plus(TICK_MS).0), ..Self::default() }
+    }
+
+    pub fn tick(&self) -> Tick {
+        Tick(self.tick.load(Ordering::Relaxed))
+    }
+
+    /// Begins the next tick if that is due, and notes the totals at midnight. Returns when to call
+    /// this again; `None` if nothing was counted yet.
+    pub fn tick_due(&self, now: Millis) -> Option<Millis> {
+        let ends = || Millis(self.tick_ends.load(Ordering::Relaxed));
+        if is_due(ends(), TICK_MS, now) {
+            self.end_tick(ends(), now);
+        }
+        let all =
+            [&self.broker_puts, &self.broker_gets, &self.consumer_beats, &self.producer_beats];
+        all.iter().any(|item| item.is_used()).then(ends)
+    }
+
+    fn end_tick(&self, ends: Millis, now: Millis) {
+        // If the clock was set back, the tick ends now.
+        let late_ms = now.since(ends).max(0);
+        let passed = (late_ms / TICK_MS + 1).min(TICKS_PASSED_MAX) as u32;
+        let before = self.tick.fetch_add(passed, Ordering::Relaxed);
+        if (before + passed) / TICKS_A_MINUTE > before / TICKS_A_MINUTE {
+            self.put_latency.end_minute();
+        }
+        self.note_day(now);
+        self.tick_ends.store(now.plus(TICK_MS - late_ms % TICK_MS).0, Ordering::Relaxed);
+    }
+
+    /// The counters of a group in a topic. They are made at their first use.
+    pub fn of_group(&self, topic: &Arc<TopicStats>, group: &str) -> Arc<GroupStats> {
+        topic.find_group(group).unwrap_or_else(|| {
+            let mut topics_by_group = lock(&self.topics_by_group);
+            let topics = topics_by_group.entry(group.into()).or_default();
+            if topics.len() == topics.capacity() {
+                topics.retain(|topic| topic.strong_count() > 0);
+                topics.reserve(topics.len());
+            }
+            topics.push(Arc::downgrade(topic));
+            topic.add_group(group)
+        })
+    }
+
+    /// Removes the counters of a deleted group.
+    pub fn forget_group(&self, group: &str) {
+        let topics = lock(&self.topics_by_group).remove(group).unwrap_or_default();
+        topics.iter().filter_map(Weak::upgrade).for_each(|topic| topic.forget_group(group));
+    }
+
     /// Counts stored messages.
     pub fn put(&self, messages: u64, bytes: u64, now: Millis) {
         self.put.add(messages, now);
         self.put_bytes.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    pub fn items(&self) -> [&Item; 6] {
-        [
-            &self.broker_puts,
-            &self.broker_gets,
-            &self.user_puts,
-            &self.user_gets,
-            &self.consumer_beats,
-            &self.producer_beats,
-        ]
     }
 
     /// Call this from time to time, so that no midnight is missed.

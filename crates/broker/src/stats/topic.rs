@@ -21,17 +21,12 @@ pub struct TopicStats {
     /// Seconds from the send of each timer message to its delivery time.
     pub delays: Histogram,
     pub timer_deliveries: AtomicU64,
-    queues: RwLock<BTreeMap<i32, Arc<QueuePuts>>>,
+    queues: RwLock<BTreeMap<i32, Arc<QueueStats>>>,
     groups: RwLock<HashMap<Box<str>, Arc<GroupStats>>>,
 }
 
-/// Sends to one queue.
-#[derive(Default)]
-pub struct QueuePuts {
-    pub nums: Item,
-    pub size: Item,
-    pub latency: Item,
-}
+/// The sends to one queue, or the reads of a group from it: messages, bytes and milliseconds.
+pub type QueueStats = Item<3>;
 
 /// The messages of a topic that a group has read.
 #[derive(Default)]
@@ -47,32 +42,20 @@ pub struct GroupStats {
     /// Check points and acknowledgements, in this order, that were written to the revive topic.
     pub pop_entries_written: [AtomicU64; 2],
     pub pop_entries_read: [AtomicU64; 2],
-    queues: RwLock<BTreeMap<i32, Arc<QueueGets>>>,
-}
-
-/// The messages of a queue that a group has read.
-#[derive(Default)]
-pub struct QueueGets {
-    pub nums: Item,
-    pub size: Item,
-    pub latency: Item,
+    queues: RwLock<BTreeMap<i32, Arc<QueueStats>>>,
 }
 
 impl TopicStats {
-    pub fn with_queue(&self, queue: i32, count: impl FnOnce(&QueuePuts)) {
+    pub fn with_queue(&self, queue: i32, count: impl FnOnce(&QueueStats)) {
         of_queue(&self.queues, queue, count);
     }
 
-    pub fn find_queue(&self, queue: i32) -> Option<Arc<QueuePuts>> {
+    pub fn find_queue(&self, queue: i32) -> Option<Arc<QueueStats>> {
         read_lock(&self.queues).get(&queue).cloned()
     }
 
-    pub fn group(&self, group: &str) -> Arc<GroupStats> {
-        if let Some(there) = self.find_group(group) {
-            return there;
-        }
-        let mut groups = write_lock(&self.groups);
-        groups.entry(group.into()).or_default().clone()
+    pub(super) fn add_group(&self, group: &str) -> Arc<GroupStats> {
+        write_lock(&self.groups).entry(group.into()).or_default().clone()
     }
 
     pub fn find_group(&self, group: &str) -> Option<Arc<GroupStats>> {
@@ -85,42 +68,18 @@ impl TopicStats {
         groups.iter().map(|(name, stats)| (name.clone(), stats.clone())).collect()
     }
 
-    pub fn forget_group(&self, group: &str) {
+    pub(super) fn forget_group(&self, group: &str) {
         write_lock(&self.groups).remove(group);
-    }
-
-    pub fn sample(&self, before: u64, tick: u64) {
-        self.put_nums.sample(before, tick);
-        self.put_size.sample(before, tick);
-        for queue in read_lock(&self.queues).values() {
-            for item in [&queue.nums, &queue.size, &queue.latency] {
-                item.sample(before, tick);
-            }
-        }
-        for group in read_lock(&self.groups).values() {
-            group.sample(before, tick);
-        }
     }
 }
 
 impl GroupStats {
-    pub fn with_queue(&self, queue: i32, count: impl FnOnce(&QueueGets)) {
+    pub fn with_queue(&self, queue: i32, count: impl FnOnce(&QueueStats)) {
         of_queue(&self.queues, queue, count);
     }
 
-    pub fn find_queue(&self, queue: i32) -> Option<Arc<QueueGets>> {
+    pub fn find_queue(&self, queue: i32) -> Option<Arc<QueueStats>> {
         read_lock(&self.queues).get(&queue).cloned()
-    }
-
-    fn sample(&self, before: u64, tick: u64) {
-        for item in [&self.get_nums, &self.get_size, &self.get_latency, &self.send_back] {
-            item.sample(before, tick);
-        }
-        for queue in read_lock(&self.queues).values() {
-            for item in [&queue.nums, &queue.size, &queue.latency] {
-                item.sample(before, tick);
-            }
-        }
     }
 }
 

@@ -354,7 +354,7 @@ fn agreed(test: &TestBroker, request: Command) -> Command {
         Err(mut waiting) => {
             for _ in 0..5 {
                 agree(&test.store);
-                test.broker.run_due(test.now);
+                crate::test_broker::run_all(&test.broker, test.now);
                 if let Poll::Ready(answer) = poll(&mut waiting) {
                     return answer;
                 }

@@ -70,11 +70,12 @@ fn changes_are_told_once_and_carry_the_version() {
     let before = table.version();
     table.auto_create(asked("T", 4), true, Millis(2_000)).expect("saved");
     let (version, topics) = table.take_unregistered();
+    let topics = topics.expect("not all have changed");
     assert_eq!(version.counter, before.counter + 1);
     assert_eq!(version.timestamp, 2_000);
     assert_eq!(topics.len(), 1);
     assert_eq!(topics[0].config.topic_name, "T");
-    assert!(table.take_unregistered().1.is_empty());
+    assert!(table.take_unregistered().1.is_some_and(|topics| topics.is_empty()));
 }
 
 #[test]

@@ -161,7 +161,7 @@ impl BrokerRuntime for Alone {
         now(None)
     }
 
-    fn wake(&self, _: Millis) {}
+    fn wake(&self, _: skua_broker::TimedWork, _: Millis) {}
 
     fn master_is_at(&self, _: &str, _: Option<&str>) {}
 
@@ -284,7 +284,9 @@ pub fn requests(data: &[u8]) {
         ask(&broker, &peer, request);
         while store.dispatch() > 0 {}
     }
-    broker.run_due(NOW.plus(1_000));
+    for work in skua_broker::TimedWork::ALL {
+        broker.run_due(work, NOW.plus(1_000));
+    }
     broker.closed(peer.id(), NOW);
     broker.shutdown(NOW);
     drop(broker);

@@ -44,11 +44,15 @@ pub fn sql92(data: &[u8]) {
 pub fn consumer_filters(data: &[u8]) {
     let bloom = Bloom::new(20, 4).expect("measures in range");
     let mut filters = ConsumerFilters::new(bloom);
+    let encode = |filters: &mut ConsumerFilters| {
+        filters.mark_changed();
+        json::to_vec(&filters.copy_if_changed())
+    };
     if let Ok(file) = json::from_slice(data) {
         filters.load(file, Millis(1_000_000));
-        let written = filters.encode();
+        let written = encode(&mut filters);
         let mut again = ConsumerFilters::new(bloom);
         again.load(json::from_trusted(&written).expect("what was written"), Millis(1_000_000));
-        assert_eq!(again.encode(), written);
+        assert_eq!(encode(&mut again), written);
     }
 }

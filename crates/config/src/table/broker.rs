@@ -216,7 +216,7 @@ config_table! {
     live open filter_support_retry "filterSupportRetry": bool = false;
     /// Milliseconds between two writes of earlier offsets.
     ignored open "flushConsumerOffsetHistoryInterval": i32 = 60_000;
-    /// Milliseconds between two writes of changed consumer offsets.
+    /// Milliseconds between two writes of `consumerOffset.json`, but at least 10 s for each MB of it. The commit log has each change.
     live open flush_consumer_offset_interval "flushConsumerOffsetInterval": i32 = 5000, in 1..=INT_MAX;
     /// Always registers all topics. Otherwise the broker registers only where a name server has an older version.
     restart open force_register "forceRegister": bool = true;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use skua_config::{Editor, Properties, Settings};
 use skua_controller::request::{self, Answer, Handler};
 use skua_controller::{Change, Controller, Log, LogError, Refusal};
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode};
@@ -141,7 +142,7 @@ impl ControllerService {
         if !is_due || self.store.dispatched() != self.store.appended() {
             return true;
         }
-        let opened = runtime.block_in_place(|| Log::open(self.store.clone()));
+        let opened = block_in_place(|| Log::open(self.store.clone()));
         let mut state = lock(&self.state);
         match opened {
             Ok((log, table)) => {
@@ -173,7 +174,7 @@ impl ControllerService {
         }
         let table = state.controller.table()?;
         let append = || log.append(&changes, table, runtime.now());
-        match runtime.block_in_place(|| self.group.append_in(epoch, append)) {
+        match block_in_place(|| self.group.append_in(epoch, append)) {
             Some(Ok(())) => {}
             Some(Err(error)) => {
                 state.fail(&error, runtime.instant());

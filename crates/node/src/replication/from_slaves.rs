@@ -25,6 +25,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use skua_broker::{MasterAddresses, SlaveView};
 use skua_config::Settings;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::body::ClusterInfo;
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::GetBrokerClusterInfo;
@@ -396,7 +397,7 @@ impl LogCompletion {
         if self.lacks == MissingLog::Everything {
             self.must = true;
             ensure!(runtime.disk().exists(&self.root.join(FILLING)), "an operator must decide");
-            runtime.disk().sync_dir(&self.root)?;
+            block_in_place(|| runtime.disk().sync_dir(&self.root))?;
         }
         let last_file = survey.end - survey.end % store.commit_log_file_size();
         if was_empty && !survey.is_skua && survey.min < last_file {
@@ -442,7 +443,7 @@ impl LogCompletion {
                 runtime.sleep(LOOK).await;
             }
             tables::complete_from(&self.shared, addr, survey.is_skua).await?;
-            runtime.disk().remove(&self.root.join(FILLING))?;
+            block_in_place(|| runtime.disk().remove(&self.root.join(FILLING)))?;
             self.must = false;
         }
         tracing::warn!(slave = addr, from, to = to.0, "the log was completed from a slave");

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use skua_config::FlushDiskType;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 use skua_store::Disk;
 
@@ -61,7 +62,7 @@ impl Holders {
 
 /// The number of slaves in the file; `None` if this broker never had one.
 pub(super) fn noted(runtime: &Runtime, root: &Path) -> Option<usize> {
-    let hosts = runtime.disk().read_whole(&root.join(NAME)).ok()??;
+    let hosts = block_in_place(|| runtime.disk().read_whole(&root.join(NAME))).ok()??;
     Some(hosts.split(|byte| *byte == b'\n').filter(|host| !host.is_empty()).count())
 }
 

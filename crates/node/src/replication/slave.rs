@@ -11,6 +11,7 @@ use bytes::BytesMut;
 use skua_broker::{MasterCalls, SlaveView};
 use skua_config::{FlushDiskType, SlaveRefill};
 use skua_ha::{LinkError, ReconnectPause, RefillRule, SlaveAct, SlaveLink, SlaveRules, Span};
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Flushed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -321,7 +322,7 @@ impl Slave {
                 }
                 if is_empty {
                     is_empty = false;
-                    store.begin_at(offset)?;
+                    block_in_place(|| store.begin_at(offset))?;
                     if offset.0 > 0 && link.is_skua() && !self.is_master {
                         shared.lacks_ended_queues.store(true, Ordering::SeqCst);
                         // The task `tables` asks for them now, and not after its pause.

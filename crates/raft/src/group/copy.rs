@@ -4,7 +4,8 @@
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, SnapshotStatus, StateRole};
-use skua_protocol::{Millis, PhysicalOffset, TopicQueue};
+use skua_protocol::blocking::block_in_place;
+use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{EndedQueue, ReplicateError};
 
 use super::Group;
@@ -16,8 +17,8 @@ use crate::index::Base;
 
 /// Milliseconds without an answer before the member asks for a piece again.
 const ASK_MS: i64 = 500;
-/// The number of queues that the leader checks per tick for a member that it fills.
-const QUEUES_AT_ONCE: usize = 256;
+/// The most topics that one tick looks at in an [`EndedQueueScan`].
+const TOPICS_AT_ONCE: usize = 64;
 /// Milliseconds without a request before the leader makes the member a new offer.
 const SILENCE_MS: i64 = 3000;
 
@@ -47,7 +48,8 @@ pub(super) struct OutgoingCopy {
 #[derive(Debug)]
 struct EndedQueueScan {
     min: u64,
-    left: Vec<TopicQueue<String>>,
+    /// The topics that were not looked at yet.
+    left: Vec<std::sync::Arc<str>>,
     ended: Vec<EndedQueue>,
 }
 
@@ -104,8 +106,8 @@ impl Group {
                 log.save(true)?;
                 // The copy has all later entries that were committed.
                 let applied = log.applied;
-                log.index.truncate(applied + 1)?;
-                self.store.truncate_to(PhysicalOffset(log.index.end()))?;
+                block_in_place(|| log.index.truncate(applied + 1))?;
+                block_in_place(|| self.store.truncate_to(PhysicalOffset(log.index.end())))?;
             }
             begins
         };
@@ -126,13 +128,13 @@ impl Group {
         if self.store.appended() > end {
             // An earlier leader offered a longer log.
             if end < self.store.min_physical_offset() {
-                self.store.restart_log(PhysicalOffset(0), &[])?;
+                block_in_place(|| self.store.restart_log(PhysicalOffset(0), &[]))?;
             } else if end < self.store.confirmed().max(self.store.dispatched()) {
                 tracing::error!(%end, "a leader offers a log without committed records; it is ignored");
                 self.copying = None;
                 return Ok(());
             } else {
-                self.store.truncate_to(end)?;
+                block_in_place(|| self.store.truncate_to(end))?;
             }
         }
         let mut at = self.store.appended().0;
@@ -200,7 +202,7 @@ impl Group {
         if chunk.at == 0 && at > 0 && at == self.store.min_physical_offset().0 && !knows_start {
             // This leader still has the log from offset 0.
             self.clear_log()?;
-            self.store.restart_log(PhysicalOffset(0), &[])?;
+            block_in_place(|| self.store.restart_log(PhysicalOffset(0), &[]))?;
             at = 0;
         }
         let file = self.store.commit_log_file_size();
@@ -230,7 +232,7 @@ impl Group {
             (log.state.committed, log.state.committed_end) = (0, 0);
             log.applied = 0;
             log.save(true)?;
-            log.index.clear(Base::default())?;
+            block_in_place(|| log.index.clear(Base::default()))?;
         }
         self.rebuild()
     }
@@ -250,7 +252,7 @@ impl Group {
         }
         if at < min {
             if outgoing.scan.as_ref().is_none_or(|scan| scan.min != min) {
-                let left = self.store.queue_list()?;
+                let left = block_in_place(|| self.store.topics(""))?;
                 outgoing.scan = Some(EndedQueueScan { min, left, ended: Vec::new() });
             }
             return Ok(());
@@ -311,10 +313,10 @@ impl Group {
         let mut done = Vec::new();
         for (id, outgoing) in &mut self.outgoing {
             let Some(scan) = &mut outgoing.scan else { continue };
-            for _ in 0..QUEUES_AT_ONCE {
-                let Some(TopicQueue { topic, queue }) = scan.left.pop() else { break };
+            for _ in 0..TOPICS_AT_ONCE {
+                let Some(topic) = scan.left.pop() else { break };
                 let min = PhysicalOffset(scan.min);
-                scan.ended.extend(self.store.ended_queue(&topic, queue, min)?);
+                scan.ended.extend(block_in_place(|| self.store.ended_queues(&topic, min))?);
             }
             if scan.left.is_empty()
                 && let Some(EndedQueueScan { min, ended, .. }) = outgoing.scan.take()

@@ -2,6 +2,7 @@
 
 use raft::StateRole;
 use skua_protocol::PhysicalOffset;
+use skua_protocol::blocking::block_in_place;
 use skua_store::Epoch;
 
 use super::Group;
@@ -58,7 +59,7 @@ impl Group {
             self.outgoing.clear();
             let end = self.log.lock().index.end();
             // Bytes that were never proposed exist only here.
-            self.store.truncate_to(PhysicalOffset(end))?;
+            block_in_place(|| self.store.truncate_to(PhysicalOffset(end)))?;
         }
         if leads && self.leading.is_none() {
             self.draw_origin()?;

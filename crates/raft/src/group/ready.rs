@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use raft::Ready;
 use raft::eraftpb::{Entry, Message, MessageType, Snapshot};
 use skua_protocol::PhysicalOffset;
+use skua_protocol::blocking::block_in_place;
 use skua_store::ReplicateError;
 
 use super::{AwaitedSync, Effect, Group};
@@ -108,7 +109,7 @@ impl Group {
                     entry.index, log.applied
                 )));
             }
-            log.index.truncate(entry.index)?;
+            block_in_place(|| log.index.truncate(entry.index))?;
         }
         log.index.make_room()?;
         let slot = log.slot_for(entry)?;
@@ -125,7 +126,7 @@ impl Group {
             EntryKind::Change => {
                 let change = log.change(entry)?;
                 let first = log.index.first();
-                log.changes.put(entry.index, entry.term, &change, first)?;
+                block_in_place(|| log.changes.put(entry.index, entry.term, &change, first))?;
             }
             EntryKind::Data if leads => {
                 let end = self.store.appended().0;
@@ -160,9 +161,9 @@ impl Group {
             return Ok(());
         }
         if at < self.store.appended() && at >= self.store.confirmed() {
-            self.store.truncate_to(at)?;
+            block_in_place(|| self.store.truncate_to(at))?;
         } else {
-            self.store.restart_log(at, &[])?;
+            block_in_place(|| self.store.restart_log(at, &[]))?;
         }
         Ok(())
     }
@@ -216,11 +217,11 @@ impl Group {
             let cause = format!("a snapshot up to entry {} without its bytes", metadata.index);
             return Err(GroupError::Broken(cause));
         };
-        self.store.flush_now()?;
+        block_in_place(|| self.store.flush_now())?;
         let base = Base { index: metadata.index, term: metadata.term, end: offer.end };
         {
             let mut log = self.log.lock();
-            log.index.clear(base)?;
+            block_in_place(|| log.index.clear(base))?;
             let state = &mut log.state;
             state.base = base;
             state.members = offer.members;

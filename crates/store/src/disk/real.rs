@@ -12,8 +12,8 @@ use std::time::UNIX_EPOCH;
 
 use memmap2::MmapOptions;
 use rustix::fs::{FallocateFlags, FlockOperation};
-use skua_protocol::blocking::block_in_place;
 use skua_protocol::Millis;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 
 use super::{
@@ -406,7 +406,8 @@ impl DiskFile for RealFile {
     fn read_at(&self, into: &mut [u8], offset: u64) -> DiskResult<()> {
         // Only a read that really needs the disk makes a worker give its tasks away.
         self.read_cached(into, offset).or_else(|_| {
-            block_in_place(|| self.file.read_exact_at(into, offset)).map_err(|e| self.error("read", e))
+            block_in_place(|| self.file.read_exact_at(into, offset))
+                .map_err(|e| self.error("read", e))
         })
     }
 

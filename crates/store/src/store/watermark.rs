@@ -25,21 +25,20 @@ fn no_space_or(failed: &dyn Fn(DiskError) -> Failure) -> impl Fn(DiskError) -> R
 }
 
 impl Store {
-    /// Returns the queue and its next offset if it had messages and all of them are before `min`.
-    pub fn ended_queue(
-        &self,
-        topic: &str,
-        queue_id: QueueId,
-        min: PhysicalOffset,
-    ) -> DiskResult<Option<EndedQueue>> {
+    /// Returns the queues of a topic that have had messages, if all of these are before `min`.
+    pub fn ended_queues(&self, topic: &str, min: PhysicalOffset) -> DiskResult<Vec<EndedQueue>> {
         if self.queues.is_batch(topic) {
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        let queue = self.queues.get(topic, queue_id)?;
-        let next = queue.max();
-        let ended = next > 0 && queue.physical_end() <= min.0;
-        let topic = topic.to_owned();
-        Ok(ended.then_some(EndedQueue { topic, queue_id, next: QueueOffset(next) }))
+        let queues = self.queues.of_topic(topic)?.into_iter();
+        let ended = queues.filter(|queue| queue.max() > 0 && queue.physical_end() <= min.0);
+        Ok(ended
+            .map(|queue| EndedQueue {
+                topic: topic.to_owned(),
+                queue_id: queue.id,
+                next: QueueOffset(queue.max()),
+            })
+            .collect())
     }
 
     /// Returns true in a group that elects its master.

@@ -82,7 +82,7 @@ impl Members {
             }
             self.waits_since = None;
             broker.escaped.set_complete(began.plus(timeout_ms));
-            broker.runtime.wake(broker.clock.now());
+            broker.clock.wake_all(broker.clock.now());
         }
         let is_lowest = listed.is_some_and(|listed| listed.values().next() == Some(own));
         let is_complete = broker.escaped.is_complete(began);

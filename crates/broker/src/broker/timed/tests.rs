@@ -145,7 +145,8 @@ fn counters_are_sampled() {
     let mut test = with_topic();
     test.pass(8 * HOUR_MS);
     send(&test, "", "x");
+    test.broker.counters.tick_due(test.now);
     test.pass(-8 * HOUR_MS);
-    let next = test.broker.stats().sample_due(test.now).expect("something was counted");
+    let next = test.broker.counters.tick_due(test.now).expect("something was counted");
     assert!(next <= test.now.plus(60_000));
 }

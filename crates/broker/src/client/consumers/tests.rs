@@ -1,6 +1,10 @@
+use std::cell::Cell;
+
 use skua_protocol::command::Language;
+use skua_protocol::service::Peer;
 
 use super::*;
+use crate::client::notices::PAUSE_MS;
 use crate::test_peer::TestPeer;
 
 const NOW: Millis = Millis(1_000);
@@ -26,7 +30,11 @@ fn beat<'a>(group: &'a str, subscriptions: &'a [SubscriptionData]) -> ConsumerBe
     }
 }
 
-fn notices(peer: &TestPeer) -> Vec<String> {
+/// The notices that a client has got when all pauses have ended.
+fn notices(consumers: &Consumers, peer: &TestPeer) -> Vec<String> {
+    thread_local!(static TIME: Cell<i64> = const { Cell::new(0) });
+    TIME.set(TIME.get() + PAUSE_MS);
+    consumers.send_notices(Millis(TIME.get()));
     let told = peer.take_notified();
     told.iter()
         .map(|request| request.fields.get("consumerGroup").unwrap_or("").to_owned())
@@ -39,14 +47,17 @@ fn joining_and_leaving_is_told_to_everyone_in_the_group() {
     let (one, two) = (TestPeer::new(1), TestPeer::new(2));
     let subscriptions = [subscription("T", 1)];
     consumers.beat(member(&one, "c1", NOW), &beat("g", &subscriptions), NOW);
-    assert_eq!(notices(&one), ["g"]);
+    assert_eq!(notices(&consumers, &one), ["g"]);
     consumers.beat(member(&two, "c2", NOW), &beat("g", &subscriptions), NOW);
-    assert_eq!((notices(&one), notices(&two)), (vec!["g".into()], vec!["g".into()]));
+    assert_eq!(
+        (notices(&consumers, &one), notices(&consumers, &two)),
+        (vec!["g".into()], vec!["g".into()])
+    );
     consumers.beat(member(&two, "c2", NOW), &beat("g", &subscriptions), NOW);
-    assert_eq!(notices(&one), [""; 0], "nothing changed");
-    consumers.closed(two.id(), |_| true);
-    assert_eq!(notices(&one), ["g"]);
-    assert_eq!(notices(&two), [""; 0]);
+    assert_eq!(notices(&consumers, &one), [""; 0], "nothing changed");
+    consumers.closed(two.id(), true);
+    assert_eq!(notices(&consumers, &one), ["g"]);
+    assert_eq!(notices(&consumers, &two), [""; 0]);
     consumers.unregister("g", one.id(), true);
     assert!(consumers.get("g").is_none());
 }
@@ -66,7 +77,7 @@ fn broadcasting_and_muted_groups_are_not_told() {
         &ConsumerBeat { notify: false, ..beat("m", &[subscription("T", 1)]) },
         NOW,
     );
-    assert_eq!(notices(&peer), [""; 0]);
+    assert_eq!(notices(&consumers, &peer), [""; 0]);
 }
 
 #[test]
@@ -74,10 +85,10 @@ fn a_changed_topic_set_is_a_change_and_a_newer_expression_is_taken_over() {
     let consumers = Consumers::new(120_000);
     let peer = TestPeer::new(1);
     consumers.beat(member(&peer, "c", NOW), &beat("g", &[subscription("T", 5)]), NOW);
-    notices(&peer);
+    notices(&consumers, &peer);
     let newer = SubscriptionData { sub_string: "TagA".into(), ..subscription("T", 6) };
     consumers.beat(member(&peer, "c", NOW), &beat("g", &[newer]), NOW);
-    assert_eq!(notices(&peer), [""; 0]);
+    assert_eq!(notices(&consumers, &peer), [""; 0]);
     let sub_string =
         || consumers.subscription("g", "T").expect("subscribed").data.sub_string.clone();
     assert_eq!(sub_string(), "TagA");
@@ -85,8 +96,14 @@ fn a_changed_topic_set_is_a_change_and_a_newer_expression_is_taken_over() {
     consumers.beat(member(&peer, "c", NOW), &beat("g", &[older]), NOW);
     assert_eq!(sub_string(), "TagA");
     consumers.beat(member(&peer, "c", NOW), &beat("g", &[subscription("U", 7)]), NOW);
-    assert_eq!(notices(&peer), ["g"]);
+    assert_eq!(notices(&consumers, &peer), ["g"]);
     assert!(consumers.subscription("g", "T").is_none());
+    assert_eq!(
+        (consumers.groups_of_topic("T").len(), consumers.groups_of_topic("U").len()),
+        (0, 1)
+    );
+    consumers.closed(peer.id(), true);
+    assert!(lock(&consumers.writer).subscribers.is_empty());
 }
 
 #[test]
@@ -112,12 +129,12 @@ fn a_silent_client_is_removed_after_two_minutes_and_its_connection_closed() {
     consumers.beat(member(&alive, "c2", NOW), &beat("g", &subscriptions), NOW);
     let later = NOW.plus(60_000);
     consumers.beat(member(&alive, "c2", later), &beat("g", &subscriptions), later);
-    notices(&alive);
+    notices(&consumers, &alive);
     assert!(consumers.run_due(NOW.plus(120_000), |_| true).is_some());
     assert_eq!(consumers.get("g").expect("alive").members.len(), 2);
     consumers.run_due(NOW.plus(130_001), |_| true);
     assert_eq!(consumers.get("g").expect("alive").members.len(), 1);
     assert!(silent.is_closed() && !alive.is_closed());
-    assert_eq!(notices(&alive), ["g"]);
+    assert_eq!(notices(&consumers, &alive), ["g"]);
     assert_eq!(consumers.run_due(NOW.plus(400_000), |_| true), None, "nobody is left");
 }

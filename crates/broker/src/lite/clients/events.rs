@@ -151,7 +151,7 @@ impl LiteClients {
     }
 
     pub(super) fn schedule(&mut self, round: Round, after_ms: i64, now: Millis) {
-        if self.rounds.iter().all(|(_, scheduled)| *scheduled != round) {
+        if self.scheduled.insert(round.clone()) {
             self.rounds.insert((now.plus(after_ms.max(AGAIN_MIN_MS)), round));
         }
     }
@@ -271,6 +271,7 @@ impl LiteClients {
         while self.rounds.first().is_some_and(|(due, _)| *due <= now)
             && let Some((_, round)) = self.rounds.pop_first()
         {
+            self.scheduled.remove(&round);
             match round {
                 Round::Client((client, group)) => self.round_of_client(&client, &group, at),
                 Round::Wildcard { group } => self.round_of_wildcard(&group, at),

@@ -55,20 +55,18 @@ fn number(count: usize) -> i32 {
 /// Groups by the topic that they are bound to.
 fn groups_of_parents(broker: &Broker) -> BTreeMap<String, std::collections::BTreeSet<String>> {
     let mut by_topic: BTreeMap<String, std::collections::BTreeSet<String>> = BTreeMap::new();
-    for (name, config) in broker.tables.groups.snapshot().subscription_group_table {
-        if let Some(topic) = lite::bound_topic(&config) {
-            by_topic.entry(topic.to_owned()).or_default().insert(name);
+    broker.tables.groups.for_each(|config| {
+        if let Some(topic) = lite::bound_topic(config) {
+            by_topic.entry(topic.to_owned()).or_default().insert(config.group_name.clone());
         }
-    }
+    });
     by_topic
 }
 
 pub fn broker_info(call: &Call<'_>, _: Command) -> Answer {
     let broker = call.broker;
     let topics = broker.store.topics("")?;
-    let parents = broker.tables.topics.snapshot().topic_config_table.into_keys();
-    let parents = parents.filter_map(|name| broker.tables.topics.get(&name));
-    let parents = parents.filter(|topic| lite::is_parent(topic));
+    let parents = broker.tables.topics.all().into_iter().filter(|topic| lite::is_parent(topic));
     let (subscriptions, events) =
         broker.lite.read(|clients| (clients.subscriptions(), clients.clients_with_events()));
     let body = BrokerLiteInfo {

@@ -30,6 +30,7 @@ use crate::pop::receipt::Receipt;
 use crate::pop::record::MESSAGES_MAX;
 use crate::request::call::{Call, Served, check_kept};
 use crate::request::pop::{check_invisible_time, first_offset, park_in};
+use crate::runtime::TimedWork;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
 
@@ -307,7 +308,7 @@ fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, no
     let counts = orders.popped(key, &popped, now);
     add_counts(&mut attempt.counts, &counts, offsets.len());
     if let Some(at) = now.0.checked_add(pop.invisible_time) {
-        broker.clock.wake_at(Millis(at));
+        broker.clock.wake_at(TimedWork::Deliveries, Millis(at));
     }
     attempt.messages += offsets.len();
     broker.counters.get(offsets.len() as u32, now);
@@ -460,7 +461,7 @@ pub fn change_invisible_time(
     } else {
         orders.change(key, header.offset, receipt.pop_time, visible_at);
     }
-    broker.clock.wake_at(visible_at);
+    broker.clock.wake_at(TimedWork::Deliveries, visible_at);
     Ok(Command::success().with_header(&ChangeMessageInvisibleTimeResponse {
         pop_time: receipt.pop_time,
         invisible_time: visible_at.since(Millis(receipt.pop_time)),

@@ -22,6 +22,7 @@ use crate::pop::receipt::{ORDERED, Receipt, Texts, may_be_shared};
 use crate::pop::record::{self, CheckPoint, is_retried_for, is_retried_for_other};
 use crate::request::bounds::{max_of, min_of};
 use crate::request::starts;
+use crate::runtime::TimedWork;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
 use crate::topic_table::attributes::{MESSAGE_TYPE, MESSAGE_TYPE_PRIORITY, PRIORITY_FACTOR};
@@ -116,6 +117,10 @@ pub fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Atte
         failed: None,
         ordered: pop.ordered,
     };
+    // The offsets may be too old. The end of the recovery wakes the pops that wait.
+    if !broker.pop.is_recovered() {
+        return attempt;
+    }
     // The first queue changes with each pop, and so does the order of the topic and its retry
     // topic.
     let turn = broker.round_robin.next_queue(100);
@@ -333,7 +338,7 @@ fn take(
         attempt.texts.add_counts(topic, queue, &counts.each, counts.least);
         broker.tables.offsets.commit(key, start, now);
         if let Some(at) = now.0.checked_add(pop.invisible_time) {
-            broker.clock.wake_at(Millis(at));
+            broker.clock.wake_at(TimedWork::Deliveries, Millis(at));
         }
     } else {
         let check_point =

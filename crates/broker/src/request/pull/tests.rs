@@ -477,6 +477,8 @@ fn filters_for_bit_maps_survive_a_restart_and_come_alive_with_their_group() {
     test.run_after(100_000);
     assert!(test.broker.filters.find("T", "g").is_some(), "its group is there");
     test.broker.clone().closed(skua_protocol::service::ConnectionId(1), test.now);
+    // The next scan finds that the group has ended.
+    test.run_after(10_000);
     test.run_after(50_000);
     assert!(test.broker.filters.find("T", "g").is_some());
     test.run_after(20_000);

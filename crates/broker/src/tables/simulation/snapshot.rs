@@ -100,7 +100,7 @@ impl Tables {
     pub fn of(group: &TestGroup, nth: usize) -> Self {
         let broker = &group.at(nth).broker;
         let mut tables = Self { topics_at: broker.tables.topics.version(), ..Self::default() };
-        broker.tables.topics.for_each(|topic| {
+        broker.tables.topics.all().iter().for_each(|topic| {
             let config = &topic.config;
             tables.topics.insert(config.topic_name.clone(), config.read_queue_nums.get());
         });

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use skua_config::Settings;
 use skua_protocol::ResponseCode;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::request::{
     ControllerApplyBrokerId, ControllerGetNextBrokerId, ControllerRegisterBroker,
 };
@@ -44,7 +45,9 @@ impl Identity {
     /// The id and the check code in a file.
     fn read(&self, path: &Path) -> anyhow::Result<Option<(i64, String)>> {
         let runtime = &self.runtime;
-        let Some(text) = runtime.disk().read_text(path)? else { return Ok(None) };
+        let Some(text) = block_in_place(|| runtime.disk().read_text(path))? else {
+            return Ok(None);
+        };
         let parsed = text.trim().strip_prefix(&self.prefix()).and_then(|rest| {
             let (id, code) = rest.split_once('#').unwrap_or((rest, ""));
             Some((id.parse().ok().filter(|id| *id > 0)?, code.to_owned()))
@@ -58,7 +61,7 @@ impl Identity {
     fn write(&self, path: &Path, rest: &str) -> anyhow::Result<()> {
         let runtime = &self.runtime;
         let text = self.prefix() + rest;
-        Ok(runtime.disk().replace(path, text.as_bytes())?)
+        Ok(block_in_place(|| runtime.disk().replace(path, text.as_bytes()))?)
     }
 
     /// Tells the controller this broker's address, and returns the broker's id.
@@ -116,12 +119,12 @@ impl Identity {
         if let Err(error) = controllers.call(&apply, Vec::new()).await {
             if refusal(&error) == Some(ResponseCode::ControllerBrokerIdInvalid) {
                 // Another broker was faster.
-                runtime.disk().remove(&temp)?;
+                block_in_place(|| runtime.disk().remove(&temp))?;
             }
             return Err(error);
         }
         self.write(&self.path, &id.to_string())?;
-        runtime.disk().remove(&temp)?;
+        block_in_place(|| runtime.disk().remove(&temp))?;
         Ok(id)
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use skua_config::{Settings, SlaveRefill};
+use skua_protocol::blocking::block_in_place;
 use skua_store::{OpenError, Store};
 use tokio::sync::Notify;
 
@@ -40,7 +41,7 @@ pub fn replace_store(
         while !member.status().diverged {
             runtime.sleep(LOOK_EVERY).await;
         }
-        match runtime.block_in_place(|| request(&runtime)) {
+        match block_in_place(|| request(&runtime)) {
             Ok(()) => {
                 tracing::error!("{CAUSE}; it moves its store to a folder and starts again");
                 restart.notify_one();

@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 use skua_raft::{
     Change, ChangeError, ColdReader, Effect, Group, GroupError, LogRead, PeerId, Role, Status,
@@ -159,7 +160,7 @@ impl Inbox for Handle {
         if is_quick {
             self.work();
         } else {
-            self.0.runtime.block_in_place(|| self.0.core.work_waiting(|core| self.0.turn(core)));
+            block_in_place(|| self.0.core.work_waiting(|core| self.0.turn(core)));
         }
     }
 

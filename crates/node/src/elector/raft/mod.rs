@@ -102,7 +102,7 @@ impl Raft {
         let preferred = peers::preferred(settings)?;
         let (host, port) = (&settings.server.bind_address, peers::own_port(&options)?);
         let listener = runtime.network().listen(host, port).context("dLegerPeers")?;
-        let address = role.broker.registration().header.broker_addr.to_string();
+        let address = role.broker.unregistration().broker_addr.to_string();
         let (id, syncs) = (options.id, options.sync);
         let is_in_doubt = role.last_run.may_lack_records();
         let (member, net, changes) =
