@@ -51,7 +51,9 @@ struct Marks {
     pending: bool,
     /// The offset was set back, and the group's log does not say so yet.
     back: bool,
-    /// The offset is from the log, and nobody has compared it with the end of its queue yet.
+    /// Nobody has committed the offset since this broker became master.
+    inherited: bool,
+    /// The offset is inherited, and may be after the end of its queue.
     unchecked: bool,
 }
 
@@ -59,7 +61,7 @@ impl Marks {
     /// Sets the committed offset and returns the old one.
     fn commit(&mut self, offset: i64, journals: bool) -> Option<i64> {
         let before = self.committed.replace(offset);
-        self.unchecked = false;
+        (self.inherited, self.unchecked) = (false, false);
         self.back |= journals && before.is_some_and(|before| offset < before);
         before
     }
@@ -300,17 +302,32 @@ impl ConsumerOffsets {
 
     /// Commits an offset. It may be smaller than the one before.
     pub fn commit(&self, key: GroupQueue<&str>, offset: i64, now: Millis) {
+        self.commit_if(key, offset, |_| true, now);
+    }
+
+    /// Commits an offset if `is_wanted` holds for the queue, in one step. Returns whether it did.
+    fn commit_if(
+        &self,
+        key: GroupQueue<&str>,
+        offset: i64,
+        is_wanted: impl FnOnce(&Marks) -> bool,
+        now: Millis,
+    ) -> bool {
         let GroupQueue { topic, group, queue } = key;
         let local = self.keeps_local.load(Ordering::Relaxed);
         let journals = self.journal.is_kept();
-        let (before, is_new) = self.with_mut(group, topic, |progress| {
+        let committed = self.with_mut(group, topic, |progress| {
+            if !is_wanted(&progress.marks(queue)) {
+                return None;
+            }
             let marks = progress.marks_mut(queue);
             marks.local = local;
             let before = marks.commit(offset, journals);
             let has_it = marks.logged && before == Some(offset);
             marks.logged &= journals;
-            (before, journals && !has_it && marks.is_for_log())
+            Some((before, journals && !has_it && marks.is_for_log()))
         });
+        let Some((before, is_new)) = committed else { return false };
         if is_new {
             self.journal.push(key);
         }
@@ -324,6 +341,26 @@ impl ConsumerOffsets {
         if (self.commits.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(self.version_step) {
             lock(&self.version).bump(now);
         }
+        true
+    }
+
+    /// Moves an offset forward to `next`, because the log shows pops up to there. Does nothing if a
+    /// client has committed since this broker became master, or if it is not master any more.
+    pub fn resume_at(&self, key: GroupQueue<&str>, next: i64, now: Millis) -> bool {
+        let is_older = |marks: &Marks| {
+            self.journal.is_kept()
+                && marks.committed.is_none_or(|old| marks.inherited && old < next)
+        };
+        let is_moved = self.commit_if(key, next, is_older, now);
+        if is_moved {
+            self.with_mut(key.group, key.topic, |progress| {
+                let marks = progress.marks_mut(key.queue);
+                // Another revive queue may show later pops.
+                marks.inherited = marks.committed == Some(next);
+                marks.unchecked = marks.inherited;
+            });
+        }
+        is_moved
     }
 
     /// The next offset that the group wants: the reset offset if there is one, else the committed
@@ -343,12 +380,14 @@ impl ConsumerOffsets {
         pulled.or_else(|| self.committed(key))
     }
 
-    /// Forgets pulls from the time as a slave, because they say nothing about this master's
-    /// messages.
-    pub fn forget_pulls(&self) {
+    /// This broker becomes master, and inherits the offsets. Pulls from its time as a slave say nothing
+    /// about the master's messages.
+    pub fn inherit(&self) {
         for shard in &self.shards {
             for progress in lock(shard).values_mut().flat_map(|groups| groups.values_mut()) {
-                progress.queues.iter_mut().for_each(|marks| marks.pulled = None);
+                for marks in &mut progress.queues {
+                    (marks.pulled, marks.inherited) = (None, true);
+                }
             }
         }
     }
@@ -513,12 +552,7 @@ impl ConsumerOffsets {
 
     /// Sets an unchecked offset to `end` if it is greater. Returns true in that case.
     pub fn check(&self, key: GroupQueue<&str>, end: i64, now: Millis) -> bool {
-        let marks = self.with(key.group, key.topic, |progress| progress.marks(key.queue));
-        let is_wrong = marks.is_some_and(|marks| marks.unchecked && marks.committed > Some(end));
-        if is_wrong {
-            self.commit(key, end, now);
-        }
-        is_wrong
+        self.commit_if(key, end, |marks| marks.unchecked && marks.committed > Some(end), now)
     }
 
     /// Topics in which the group has a committed offset.

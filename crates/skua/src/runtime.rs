@@ -62,6 +62,15 @@ impl Tokio {
     }
 }
 
+/// Lets other tasks go on during `work`. The runtime of the thread `heal` has no other thread for them,
+/// and tokio would panic there.
+pub fn block_in_place(work: &mut dyn FnMut()) {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
 impl Executor for Tokio {
     fn now(&self) -> Millis {
         clock::now()
@@ -275,5 +284,16 @@ impl System for Linux {
 
     fn size_group(&self, options: &mut GroupOptions) {
         options.window = options.window.min(self.memory().raft_in_flight() / options.message_bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_runtime_with_one_thread_may_block_in_place() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+        let mut has_run = false;
+        runtime.block_on(async { super::block_in_place(&mut || has_run = true) });
+        assert!(has_run);
     }
 }

@@ -537,7 +537,7 @@ async fn until_signal_or(mut signals: Signals, wants_restart: impl Future<Output
 
 fn run<T>(role: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     files::raise_open_file_limit();
-    skua_protocol::blocking::set_block_in_place(|work| tokio::task::block_in_place(work));
+    skua_protocol::blocking::set_block_in_place(crate::runtime::block_in_place);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let workers_max = Memory::get().budget.workers();
     if workers_max < environment::cores() {

@@ -552,6 +552,8 @@ impl Store {
     /// the same name. This broker must not append meanwhile.
     pub fn empty_deleted_topic(&self, topic: &str, end: PhysicalOffset) -> DiskResult<()> {
         {
+            // A running checkpoint could save the old bounds after they are removed.
+            let _flushing = lock(&self.flushing_queues);
             let _dispatcher = lock(&self.dispatcher);
             self.queues.empty_before(topic, end.0)?;
         }

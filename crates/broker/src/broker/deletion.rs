@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde::{Deserialize, Serialize};
 use skua_protocol::names::{RETRY_PREFIX, TABLES_TOPIC};
 use skua_protocol::record::{NewRecord, Record};
-use skua_protocol::sync::{lock, try_lock};
+use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{ReadLimits, Receipt, Store};
 
@@ -225,6 +225,11 @@ impl Deleter<'_> {
 
     /// Finishes the oldest deletion if its record is confirmed. Returns when to call this again.
     pub(super) fn run_deletions(&self, now: Millis) -> Option<Millis> {
+        if !self.deletions.has_any.load(Ordering::SeqCst) {
+            return None;
+        }
+        // The role cannot change from master to slave and back meanwhile.
+        let _turn = lock(&self.deletions.turn);
         {
             let mut all = lock(&self.deletions.all);
             self.deletions.has_any.store(!all.is_empty(), Ordering::SeqCst);
@@ -239,8 +244,6 @@ impl Deleter<'_> {
             }
             first.not_before = now.plus(AGAIN_MS);
         }
-        // A request may be doing the work.
-        let Some(_turn) = try_lock(&self.deletions.turn) else { return Some(now.plus(AGAIN_MS)) };
         if let Err(error) = self.finish_oldest(now) {
             tracing::warn!(%error, "a deletion is not finished yet");
         }

@@ -69,6 +69,10 @@ impl LossGuard<'_> {
             }
             _ => Ok(i64::MAX),
         };
+        // The loads come first, because other groups may have offsets from the log in these queues.
+        self.tables
+            .offsets
+            .begin_checks(|key, is_logged| end_of(key.topic, key.queue, is_logged).map(drop))?;
         let mut corrected = 0;
         let mut example = None;
         self.tables.offsets.begin_checks(|key, is_logged| {

@@ -137,8 +137,8 @@ impl Pops<'_> {
         (!self.recover(&mut recovery, now)).then_some(now)
     }
 
-    /// Does the rest of the recovery. Call this before a request moves or deletes offsets, so that the
-    /// recovery does not undo that.
+    /// Does the rest of the recovery. Call this before offsets are copied, deleted or saved for the next
+    /// start.
     pub(crate) fn finish_recovery(&self, now: Millis) {
         while !self.recover(&mut lock(&self.pop.recovery), now) {}
     }
@@ -162,10 +162,17 @@ impl Pops<'_> {
         for resume in std::mem::take(recovery) {
             for (GroupQueue { topic, group, queue }, next) in resume.next_offsets() {
                 let key = GroupQueue::<&str> { topic, group, queue: *queue };
-                if self.tables.offsets.committed(key).is_none_or(|committed| committed < next) {
-                    self.tables.offsets.commit(key, next, now);
-                    self.scheduler.wake_to_save_offsets(now);
+                if !self.tables.offsets.resume_at(key, next, now) {
+                    continue;
                 }
+                // Other queues are checked when they are loaded.
+                if let Ok(id) = u32::try_from(*queue).map(QueueId)
+                    && self.store.is_queue_loaded(topic, id)
+                    && let Ok(end) = self.store.end_of_queue(topic, id)
+                {
+                    self.tables.offsets.check(key, end.0 as i64, now);
+                }
+                self.scheduler.wake_to_save_offsets(now);
             }
         }
         self.count_pending();
@@ -192,11 +199,6 @@ impl Pops<'_> {
             revival
         };
         (0..self.pop.revivals.len() as i32).map(read).collect()
-    }
-
-    /// Another broker may be master now, so this one must not move offsets any more.
-    pub(crate) fn cancel_recovery(&self) {
-        lock(&self.pop.recovery).clear();
     }
 
     /// Writes a mark, so that earlier check points no longer say where groups go on.

@@ -128,7 +128,6 @@ impl Broker {
         }
         self.role.set(Role::Neither(id), |next| next.holds_epoch = false);
         self.durability().update_high_watermark();
-        self.pops().cancel_recovery();
         self.agreement().yield_tables();
         drop(self.scheduler().register_all());
         self.store.set_timer_delivers(false);
@@ -197,7 +196,7 @@ impl Broker {
                 self.tables.locks.clear();
             }
             self.tables.offsets.become_master();
-            self.tables.offsets.forget_pulls();
+            self.tables.offsets.inherit();
             self.delay.rescan();
             // The consumer offsets may be older than the last pops.
             let was_killed = self.store.recovered().was_killed;
@@ -222,7 +221,7 @@ impl Broker {
                 "messages may have been lost, so consumers that pull get newer messages only after a pause"
             );
         }
-        // Before the next messages, so that whoever has those knows of the pause and the corrections.
+        // Before the next messages, so that whoever has those knows of the pause and these corrections.
         self.tables.progress.sample(&self.delay, &self.store);
         agreement.log_tables(now);
         Ok(())
@@ -249,7 +248,6 @@ impl Broker {
             self.role.note_loss();
         }
         self.store.set_timer_delivers(false);
-        self.pops().cancel_recovery();
         self.agreement().yield_tables();
         self.tables.offsets.keep_local_commits();
         self.role.set(Role::Slave(id), |next| next.holds_epoch = false);

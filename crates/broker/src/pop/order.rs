@@ -425,33 +425,29 @@ impl Orders {
         &self,
         end_of: impl Fn(&str, i32) -> Result<i64, E>,
     ) -> Result<usize, E> {
-        let mut table = lock(&self.table);
-        let (mut gone, mut failed) = (0, None);
-        table.retain(.., |key, queue, info| {
-            let Some((topic, _)) = key.split_once(SEPARATOR) else { return true };
-            let Some(last) = info.queue_offsets().max() else { return true };
-            match end_of(topic, queue) {
-                Ok(end) if last >= end => {
+        let mut gone = 0;
+        // A copy, because `end_of` may wait for the disk.
+        for (key, queues) in self.snapshot().table {
+            let Some((topic, group)) = key.split_once(SEPARATOR) else { continue };
+            for (queue, info) in queues {
+                if let Some(last) = info.queue_offsets().max()
+                    && last >= end_of(topic, queue)?
+                {
+                    self.clear(GroupQueue { topic, group, queue });
                     gone += 1;
-                    false
-                }
-                Ok(_) => true,
-                Err(error) => {
-                    failed.get_or_insert(error);
-                    true
                 }
             }
-        });
-        failed.map_or(Ok(gone), Err)
+        }
+        Ok(gone)
     }
 
     /// Frees the queue, because an operator has set the group's offset.
     pub fn clear(&self, group_queue: GroupQueue<&str>) {
         let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
-        if let Some(queues) = table.infos.get_mut(&key(topic, group))
-            && queues.remove(&queue).is_some()
-        {
+        let name = name(&key(topic, group), queue);
+        if table.at(&name).is_some() {
+            table.set(&name, None);
             table.note(group_queue);
         }
     }

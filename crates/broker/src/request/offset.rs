@@ -12,7 +12,7 @@ use skua_protocol::request::{
 use skua_protocol::{Command, Millis, ResponseCode, json};
 use skua_store::Boundary;
 
-use super::bounds::{min_of, offset_at, readable, readable_max_of};
+use super::bounds::{max_of, min_of, offset_at, readable, readable_max_of};
 use super::call::{Answer, Call, Served, reply};
 use super::{starts, to_client};
 use crate::broker::Broker;
@@ -32,6 +32,8 @@ pub fn query(call: &Call<'_>, request: Command) -> Served {
         |offset| Ok(Command::success().with_header(&QueryConsumerOffsetResponse { offset }));
     let QueryConsumerOffset { consumer_group, topic, queue_id, set_zero_if_not_found } = header;
     let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
+    // This loads the queue, which corrects an offset after its end.
+    max_of(broker, &topic, queue_id);
     broker.tables.offsets.log_committed(key);
     Ok(match broker.tables.offsets.committed(key) {
         Some(offset) if offset >= 0 => reply(found(readable(broker, &topic, queue_id, offset))),
@@ -222,7 +224,6 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
     broker.tables.offsets.make_room(group, topic, queues.clone(), || peer.holder())?;
     let mut body = ResetOffsets::default();
     let marked = if let [(queue, _)] = targets[..] { Some(queue) } else { None };
-    broker.pops().finish_recovery(now);
     // A pop between these steps would count as earlier than the reset.
     let guards = broker.pop.lock_queues(topic, group, queues);
     // The topic may have been deleted during the search.

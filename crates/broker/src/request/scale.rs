@@ -342,6 +342,22 @@ fn after_a_crash_only_pops_wait_for_the_open_pops() {
 }
 
 #[test]
+fn the_recovery_of_pops_does_not_undo_a_commit() {
+    let mut it = Installation::of(1, &[]);
+    it.test = TestBroker::with("reviveQueueNum=1\n");
+    for _ in 0..600 {
+        send(&mut it, 0);
+        pop(&mut it, 0, "");
+    }
+    it.test = it.test.crash();
+    assert!(!it.test.broker.pop.is_recovered());
+    commit(&mut it, 0);
+    it.test.broker.pops().finish_recovery(it.test.now);
+    let key = crate::group_queue::GroupQueue { topic: "T0", group: "G0", queue: 0 };
+    assert_eq!(it.test.broker.tables.offsets.committed(key), Some(0));
+}
+
+#[test]
 fn a_start_loads_no_queue_and_still_corrects_the_offset_of_a_lost_queue() {
     let commit: Operation = |it, nth| {
         let fields = "consumerGroup=G# topic=T# queueId=0 commitOffset=1";

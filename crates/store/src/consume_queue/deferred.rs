@@ -5,6 +5,7 @@
 //! lost. The entries of the other queues wait in memory until the queue is used, or until the next
 //! checkpoint needs them.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -24,6 +25,8 @@ pub(super) struct Deferral {
     loads: usize,
     /// The number of further entries that may wait.
     room: usize,
+    /// Whether a topic had a folder when recovery met it first.
+    has_folder: HashMap<Arc<str>, bool>,
     /// Some of these may be loaded by now.
     pub queues: Vec<Arc<Queue>>,
 }
@@ -33,6 +36,7 @@ impl Queues {
     pub(crate) fn defer_after(&self, loads: Option<usize>) {
         let mut deferral = lock(&self.deferral);
         deferral.loads = loads.unwrap_or(0);
+        deferral.has_folder = HashMap::new();
         deferral.room = if loads.is_some() && !self.extends { ENTRIES_MAX } else { 0 };
     }
 
@@ -63,6 +67,10 @@ impl Queues {
         if !follows || queue.is_batch() || slots.len() > deferral.room {
             return false;
         }
+        // Recovery must see that gap now, so that one pass over the log fills it for all queues.
+        if deferred.is_none() && first > 0 && !self.has_folder(&queue.topic, &mut deferral) {
+            return false;
+        }
         deferral.room -= slots.len();
         let deferred = deferred.get_or_insert_with(|| {
             deferral.queues.push(Arc::clone(queue));
@@ -73,6 +81,11 @@ impl Queues {
         deferred.slots.extend_from_slice(slots);
         queue.state().physical_end = slots.last().map_or(0, Slot::end);
         true
+    }
+
+    fn has_folder(&self, topic: &Arc<str>, deferral: &mut Deferral) -> bool {
+        let look = || self.disk.exists(&self.topic_dir(topic, false));
+        *deferral.has_folder.entry(Arc::clone(topic)).or_insert_with(look)
     }
 
     /// Loads all queues whose entries wait. A checkpoint must do this first.

@@ -88,12 +88,11 @@ impl Queues {
             self.load_entries(queue, deferred.as_deref())?;
         }
         *deferred = None;
-        let end = QueueOffset(queue.max());
+        if let Some(LoadListener(tell)) = self.on_load.get() {
+            tell(&queue.topic, queue.id, QueueOffset(queue.max()));
+        }
         queue.set_loaded(true);
         self.note_changed(queue);
-        if let Some(LoadListener(tell)) = self.on_load.get() {
-            tell(&queue.topic, queue.id, end);
-        }
         Ok(())
     }
 

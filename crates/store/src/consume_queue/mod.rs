@@ -310,7 +310,7 @@ impl Queues {
         }
         if !is_storable_topic(topic)
             || topic.len() > skua_protocol::names::PREFIXED_TOPIC_LEN_MAX
-            || is_lmq(topic) && !self.has_files(&self.topic_dir(topic, false))?
+            || is_lmq(topic) && !self.exists(topic, id, &self.topic_dir(topic, false))?
         {
             let queue = Queue::new(topic.into(), id, NO_OWNER, false);
             queue.set_loaded(true);
@@ -323,15 +323,18 @@ impl Queues {
     pub(crate) fn existing(&self, topic: &str, id: QueueId) -> DiskResult<Option<Arc<Queue>>> {
         let dir = || self.topic_dir(topic, self.is_batch(topic)).join(id.to_string());
         match self.get_loaded(topic, id) {
-            None if is_storable_topic(topic) && self.has_files(&dir())? => {
+            None if is_storable_topic(topic) && self.exists(topic, id, &dir())? => {
                 self.get(topic, id).map(Some)
             }
             loaded => Ok(loaded),
         }
     }
 
-    fn has_files(&self, dir: &Path) -> DiskResult<bool> {
-        Ok(!block_in_place(|| self.disk.list(dir))?.is_empty())
+    /// Whether a queue that is not loaded has files in `dir`, or entries that wait for its load.
+    fn exists(&self, topic: &str, id: QueueId, dir: &Path) -> DiskResult<bool> {
+        let is_known = by_name::find(&read_lock(self.shard(topic)), topic)
+            .is_some_and(|queues| queues.binary_search_by_key(&id, |queue| queue.id).is_ok());
+        Ok(is_known || !block_in_place(|| self.disk.list(dir))?.is_empty())
     }
 
     /// Returns the queue if it is loaded.

@@ -111,8 +111,13 @@ impl Timer {
         if is_lost {
             tracing::warn!(last, end = log.end(), "the timer wheel is rebuilt from its log");
             // Until the new wheel is durable, every start must rebuild it.
-            saved.log_flushed = 0;
-            saved.version.bump(now);
+            if is_known {
+                // The flushed end stays, or the next start would take a damaged unit for that end.
+                saved.write_slots(&*checkpoint_file, u32::MAX)?;
+            } else {
+                saved.log_flushed = 0;
+                saved.version.bump(now);
+            }
             saved.write(&*checkpoint_file)?;
             wheel.clear()?;
             add_from = log.start();

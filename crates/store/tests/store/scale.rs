@@ -180,14 +180,30 @@ fn a_start_does_the_same_for_any_number_of_queues() {
 
 #[test]
 fn a_lost_queue_that_recovery_has_not_loaded_is_rebuilt_at_its_first_use() {
+    // Recovery sees the loss of a whole topic at once.
+    for (lost, is_loaded) in [("T0050/0", false), ("T0050", true)] {
+        let mut it = Large::empty(SIZES[0]);
+        it.store.append(&message("T0050", 1, b"x"), it.now).expect("nothing fails");
+        it.send_to_all();
+        it.checkpoint();
+        it.send_to_all();
+        it.disk.remove_dir(&Path::new("/store/consumequeue").join(lost)).expect("nothing fails");
+        let it = it.restart(Crash::Process);
+        assert_eq!(it.store.is_queue_loaded("T0050", QueueId(0)), is_loaded);
+        assert_eq!(messages(&it.store, "T0050", 0).len(), 2);
+    }
+}
+
+#[test]
+fn a_new_light_queue_that_recovery_has_not_loaded_has_its_messages() {
     let mut it = Large::empty(SIZES[0]);
     it.send_to_all();
     it.checkpoint();
     it.send_to_all();
-    it.disk.remove_dir(Path::new("/store/consumequeue/T0050")).expect("nothing fails");
+    it.send("%LMQ%new", 1);
     let it = it.restart(Crash::Process);
-    assert!(!it.store.is_queue_loaded("T0050", QueueId(0)));
-    assert_eq!(messages(&it.store, "T0050", 0).len(), 2);
+    assert!(!it.store.is_queue_loaded("%LMQ%new", QueueId(0)));
+    assert_eq!(it.store.max_offset("%LMQ%new", QueueId(0)), Some(QueueOffset(1)));
 }
 
 #[test]

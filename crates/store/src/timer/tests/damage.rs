@@ -96,6 +96,11 @@ fn damaged_files_lose_no_message_and_repeat_no_old_one() {
 }
 
 #[test]
+fn a_power_cut_during_the_rebuild_of_the_wheel_loses_no_message() {
+    [1981, 2713].into_iter().for_each(run);
+}
+
+#[test]
 fn damage_is_noticed_although_the_commit_log_was_cut() {
     for is_damaged in [false, true] {
         let mut world = World::new(1);
