@@ -36,7 +36,9 @@ const OTHER_LOAD: u32 = 7000;
 const FILL_TRIES: usize = 3;
 /// Servers are quiet when they use less than this share of a core for half a second.
 const QUIET: f64 = 0.1;
-const QUIET_LOOKS_MAX: usize = 40;
+const QUIET_LOOKS_MAX: usize = 120;
+/// The longest time between two checkpoints of Skua.
+const CHECKPOINT_EVERY: Duration = Duration::from_secs(60);
 
 /// The servers that several steps share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,6 +116,11 @@ impl Site {
             is_whole
         };
         (0..FILL_TRIES).find(fill).expect("a message in each queue");
+        if kind == Kind::Skua && shape.topics > BUSY_TOPICS {
+            // An installation of this size has its files already. Skua makes them at a checkpoint.
+            thread::sleep(CHECKPOINT_EVERY);
+            site.settle();
+        }
         site
     }
 
@@ -140,7 +147,7 @@ impl Site {
         cpu_seconds(&self.pids())
     }
 
-    /// Waits until the brokers have done the work that earlier load has left, at most 20 seconds.
+    /// Waits until the brokers have done the work that earlier load has left, at most a minute.
     pub fn settle(&self) {
         let look = Duration::from_millis(500);
         for _ in 0..QUIET_LOOKS_MAX {

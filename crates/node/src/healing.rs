@@ -17,7 +17,7 @@ use skua_protocol::request::ReadLog;
 use skua_protocol::sync::lock;
 use skua_protocol::{PhysicalOffset, ReplicaSetId, ResponseCode};
 use skua_remoting::CallError;
-use skua_store::{CHECKSUMS_FOLDER, Fetched, OtherCopies, Store, StoreOptions};
+use skua_store::{Fetched, OtherCopies, Store, StoreOptions};
 
 use crate::name_servers::NameServers;
 use crate::replica_set::{ReplicaSet, id_at, origin_at};
@@ -252,9 +252,7 @@ impl Copies {
     /// Runs the store's scrub from the time when its log is first replicated.
     pub async fn scrub(self: Arc<Self>, broker: Arc<Broker>, store: Arc<Store>) {
         let runtime = &self.runtime;
-        let settings = broker.current_settings();
-        let root = Path::new(&settings.store.store_path_root_dir);
-        let has_sums = runtime.disk().exists(&root.join(CHECKSUMS_FOLDER));
+        let has_sums = store.has_checksums();
         let slaves = || broker.slaves().0.len();
         while !(has_sums || store.is_raft() || store.is_copy() || slaves() > 0) {
             runtime.sleep(ROUND).await;

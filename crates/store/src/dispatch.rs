@@ -361,6 +361,8 @@ impl Dispatcher {
                     Vec::new()
                 };
                 queues.put_with(queue, row[0].queue_offset, &self.slots, &units)?;
+                let last = &row[row.len() - 1];
+                queue.note_store_time(last.slot.end(), last.store_timestamp);
             }
             arrivals.clear();
             arrivals.extend(row.iter().map(|pending| Arrival {

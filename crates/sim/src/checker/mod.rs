@@ -467,8 +467,13 @@ impl Checker {
         }
         let deletion = self.deletions.get(&message.topic);
         if deletion.is_some_and(|Deletion { begins, ends }| {
+            // An operator who restores an older copy of the store asks for its topics.
+            let undoes = |(since, until, is_promotion): &(i64, i64, bool)| {
+                !is_promotion && (since..=until).contains(&begins)
+            };
             // An attempt without an answer may arrive much later.
             message.acknowledged.is_some_and(|acked| acked < *begins)
+                && !self.removals.iter().any(undoes)
                 && ends.is_some()
                 && message.sends == 1
         }) {

@@ -12,7 +12,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use serde::{Deserialize, Serialize};
@@ -135,8 +134,6 @@ pub(super) struct KnownBounds {
     /// Locked while the file is written, and before `table`.
     file: Mutex<File>,
     table: Mutex<Table>,
-    /// Queues have changed without being noted, because the log had no checksums.
-    lacks_queues: AtomicBool,
 }
 
 impl KnownBounds {
@@ -156,7 +153,7 @@ impl KnownBounds {
             }
         }
         let (file, table) = (Mutex::new(file), Mutex::new(table));
-        Ok(Self { dir, file, table, lacks_queues: AtomicBool::new(false) })
+        Ok(Self { dir, file, table })
     }
 
     pub fn of(&self, queue: &Queue) -> Option<Bounds> {
@@ -219,16 +216,9 @@ impl Queues {
         lock(&self.bounds.table).get(topic, id.0).filter(|saved| saved.end <= self.log.appended())
     }
 
-    /// Saves the bounds of the `changed` queues, if the log has checksums.
-    pub(super) fn save_bounds(&self, mut changed: Vec<Arc<Queue>>) -> DiskResult<()> {
-        let (known, has_sums) = (&self.bounds, self.log.summed() > 0);
-        let lacks_queues = known.lacks_queues.swap(!has_sums, Ordering::SeqCst);
-        if !has_sums {
-            return Ok(());
-        }
-        if lacks_queues {
-            changed = self.loaded();
-        }
+    /// Saves the bounds of the `changed` queues.
+    pub(super) fn save_bounds(&self, changed: Vec<Arc<Queue>>) -> DiskResult<()> {
+        let known = &self.bounds;
         let bounds = |queue: &Queue| {
             let state = queue.state();
             let (id, start, end) = (queue.id.0, queue.physical_start(), state.physical_end);
@@ -243,7 +233,7 @@ impl Queues {
                 part.entry(queue.topic.to_string()).or_default().push(bounds);
             }
         }
-        let is_saved = part.is_empty() && matches!(*file, File::Intact { .. });
+        let is_saved = part.is_empty() && *file != File::Unknown;
         if is_saved || known.append(&*self.disk, &mut file, part) {
             return Ok(());
         }

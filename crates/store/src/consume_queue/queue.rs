@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use skua_protocol::sync::lock;
-use skua_protocol::{QueueId, QueueOffset};
+use skua_protocol::{Millis, QueueId, QueueOffset};
 
 use super::entry::Slot;
 use crate::commit_log::QueueOffsets;
@@ -43,6 +43,8 @@ pub(super) struct QueueState {
     pub files: Range<u64>,
     /// Offset after the last record that has an entry.
     pub physical_end: u64,
+    /// The end and the store time of a record. They count while that end is `physical_end`.
+    pub newest: (u64, Millis),
     /// The newest entries, up to `max`.
     pub tail: VecDeque<Slot>,
     /// How many of the newest entries are only in memory. They count as dirty. Their files may not
@@ -93,6 +95,22 @@ impl Queue {
 
     pub(crate) fn topic(&self) -> &str {
         &self.topic
+    }
+
+    /// Keeps the store time of the record that ends at `end`, if that is the newest one. Monitoring asks
+    /// for this time in every queue, and should not need the disk for it.
+    pub(crate) fn note_store_time(&self, end: u64, time: Millis) {
+        let mut state = self.state();
+        if state.physical_end == end {
+            state.newest = (end, time);
+        }
+    }
+
+    /// The store time of the message `index`, if it is the newest one and its time was noted.
+    pub(crate) fn noted_store_time(&self, index: u64) -> Option<Millis> {
+        let state = self.state();
+        let (end, time) = state.newest;
+        (index + 1 == self.max() && end > 0 && end == state.physical_end).then_some(time)
     }
 
     pub(crate) fn id(&self) -> QueueId {

@@ -96,6 +96,11 @@ impl Scrub {
 }
 
 impl Store {
+    /// Whether a part of the log has checksums, because it is or was replicated.
+    pub fn has_checksums(&self) -> bool {
+        self.log.summed() > 0
+    }
+
     /// Searches the log for records of a queue after its last entry. For a caller who knows that the
     /// queue was longer. Call this before the store dispatches or appends.
     pub fn heal_end_of_queue(&self, topic: &str, queue: skua_protocol::QueueId) -> DiskResult<()> {

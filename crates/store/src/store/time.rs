@@ -79,7 +79,7 @@ impl Store {
         if offset.0 < queue.min() || offset.0 >= queue.max() {
             return None;
         }
-        told(self.stored(&queue, offset.0)).flatten()
+        queue.noted_store_time(offset.0).or_else(|| told(self.stored(&queue, offset.0)).flatten())
     }
 
     /// Returns the store time of the newest message in the first `queues` queues of a topic. Reads
@@ -133,7 +133,11 @@ impl Store {
         let mut bytes = Vec::new();
         let size = Some(entry.size as usize);
         match self.log.record_at(entry.physical_offset.0, size, &mut bytes) {
-            Ok(()) => Ok(Record::parse(&bytes).ok().map(|record| record.store_timestamp())),
+            Ok(()) => {
+                let time = Record::parse(&bytes).ok().map(|record| record.store_timestamp());
+                let end = entry.physical_offset.0 + u64::from(entry.size);
+                Ok(time.inspect(|time| queue.note_store_time(end, *time)))
+            }
             Err(ReadError::Disk(cause)) => Err(cause),
             Err(_) => Ok(None),
         }

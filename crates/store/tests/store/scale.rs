@@ -44,12 +44,10 @@ impl Large {
         Self { disk, store, topics: (0..size).map(|nth| format!("T{nth:04}")).collect(), now: NOW }
     }
 
-    /// Each topic has one message. The log has checksums, so the bounds of the queues are saved.
+    /// Each topic has one message.
     fn new(size: usize) -> Self {
         let mut it = Self::empty(size);
         it.send_to_all();
-        it.store.flush_now().expect("nothing fails");
-        it.store.scrub(0).expect("nothing fails");
         it.checkpoint();
         it.disk.take_work();
         it
@@ -204,6 +202,27 @@ fn a_new_light_queue_that_recovery_has_not_loaded_has_its_messages() {
     let it = it.restart(Crash::Process);
     assert!(!it.store.is_queue_loaded("%LMQ%new", QueueId(0)));
     assert_eq!(it.store.max_offset("%LMQ%new", QueueId(0)), Some(QueueOffset(1)));
+}
+
+#[test]
+fn the_time_of_the_newest_message_is_read_at_most_once() {
+    let it = Large::new(SIZES[0]);
+    let calls = |it: &Large| {
+        assert_eq!(it.store.store_time("T0001", QueueId(0), QueueOffset(0)), Some(NOW));
+        it.disk.take_work().calls
+    };
+    assert_eq!(calls(&it), 0);
+    let it = it.restart(Crash::Process);
+    assert!(calls(&it) > 0);
+    assert_eq!(calls(&it), 0);
+}
+
+#[test]
+fn a_damaged_last_entry_is_rebuilt_although_the_log_has_no_copy() {
+    let it = Large::new(SIZES[0]);
+    it.disk.damage(Path::new("/store/consumequeue/T0001/0/00000000000000000000"), 4, &[1]);
+    let it = it.restart(Crash::Process);
+    assert_eq!(messages(&it.store, "T0001", 0).len(), 1);
 }
 
 #[test]
