@@ -170,7 +170,7 @@ fn member_among_strangers(sim: &Scenario) -> Server {
     let ours = sim.raft_group(3, "");
     send(&ours, 0..260);
     sim.wait_same_logs(&ours.members);
-    sim.until("the checksums", || ours.members[0].store().has_checksums());
+    sim.until("the checksums", || ours.members[0].inside().store.has_checksums());
     ours.members.iter().for_each(Server::kill);
     let theirs = sim.raft_group(3, "");
     send(&theirs, 0..260);
