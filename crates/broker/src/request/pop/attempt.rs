@@ -121,6 +121,11 @@ pub fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Atte
     if !broker.pop.is_recovered() {
         return attempt;
     }
+    // A new group must be in the log before its check points. Otherwise a power cut could keep only
+    // those, and their messages would not be delivered again.
+    if broker.tables.has_config_changes() {
+        broker.agreement().log_tables(now);
+    }
     // The first queue changes with each pop, and so does the order of the topic and its retry
     // topic.
     let turn = broker.round_robin.next_queue(100);

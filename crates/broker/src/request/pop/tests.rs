@@ -286,6 +286,20 @@ fn a_pop_of_large_messages_does_not_read_all_queues() {
 }
 
 #[test]
+fn a_new_group_is_in_the_log_before_its_first_check_point() {
+    let test = with_topic("reviveQueueNum=1\n");
+    test.send("T", 0, "", "x");
+    assert_eq!(popped(&test.request(&request(1))).len(), 1);
+    test.dispatch();
+    let records = test.stored(skua_protocol::names::TABLES_TOPIC, 0);
+    let has_group = |record: &&Message| String::from_utf8_lossy(&record.body).contains(r#""g":{"#);
+    let group = records.iter().find(has_group).expect("the group is in the log");
+    assert!(
+        group.physical_offset < test.stored(&test.broker.pop.revive_topic, 0)[0].physical_offset
+    );
+}
+
+#[test]
 fn waiting_pops_are_woken_by_arrivals_one_each() {
     let test = with_topic("");
     let (mut one, mut two) = (waiting(&test, &test.peer), waiting(&test, &test.peer));
