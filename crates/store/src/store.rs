@@ -375,14 +375,6 @@ impl Store {
         FlushMark::wait(&self.end.mark, end)
     }
 
-    /// Returns true if a send to the queue, or a question for its offsets, reads no file. Otherwise
-    /// [`min_offset`](Self::min_offset) loads the queue.
-    pub fn is_queue_in_memory(&self, topic: &str, queue_id: QueueId) -> bool {
-        self.queues.get_loaded(topic, queue_id).is_some_and(|queue| {
-            self.withheld_from(&queue).is_none() && self.compacted(&queue, Wait::Never).is_ok()
-        })
-    }
-
     /// Returns true if a send to the queue reads no file.
     pub fn is_queue_loaded(&self, topic: &str, queue_id: QueueId) -> bool {
         self.queues.get_loaded(topic, queue_id).is_some()

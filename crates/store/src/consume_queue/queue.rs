@@ -15,7 +15,7 @@ use crate::commit_log::QueueOffsets;
 #[derive(Debug)]
 pub(crate) struct Queue {
     pub(super) topic: Arc<str>,
-    pub id: QueueId,
+    pub(super) id: QueueId,
     /// Identifies the queue's files among the open files.
     pub(super) owner: u64,
     /// The queue has the entries of `batch.rs`.

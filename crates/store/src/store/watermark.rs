@@ -35,7 +35,7 @@ impl Store {
         Ok(ended
             .map(|queue| EndedQueue {
                 topic: topic.to_owned(),
-                queue_id: queue.id,
+                queue_id: queue.id(),
                 next: QueueOffset(queue.max()),
             })
             .collect())

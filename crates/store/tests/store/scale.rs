@@ -232,7 +232,7 @@ fn loading_a_queue_takes_few_calls() {
     assert_eq!(it.store.max_offset("T0050", QueueId(0)), Some(QueueOffset(1)));
     let work = it.disk.take_work();
     assert!(work.calls <= 8 && work.syncs == 0, "{work:?}");
-    assert!(it.store.is_queue_in_memory("T0050", QueueId(0)));
+    assert!(it.store.is_queue_loaded("T0050", QueueId(0)));
 }
 
 #[test]
