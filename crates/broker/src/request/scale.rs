@@ -17,8 +17,9 @@ use crate::test_peer::TestPeer;
 
 const SMALL: usize = 32;
 const LARGE: usize = 512;
-/// The median of so many operations counts, because a table that doubles makes one of them expensive.
-const TIMES: usize = 5;
+/// The median of so many operations counts. A few of them pay for a checkpoint, for a new window of the
+/// log, or for a table that doubles.
+const TIMES: usize = 11;
 const CONF: &str = "enablePropertyFilter=true\nenableLmq=true\nenableMultiDispatch=true\n";
 const HALF: &str = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}PG\u{2}";
 
