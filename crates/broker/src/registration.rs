@@ -32,7 +32,7 @@ pub struct Registration {
     pub version: DataVersion,
 }
 
-/// What a body depends on, beside the entries of the tables.
+/// The values that a registration's body needs in addition to the tables.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BodySource {
     pub version: DataVersion,

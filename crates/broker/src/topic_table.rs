@@ -57,7 +57,7 @@ pub fn note_new_topics<T>(work: impl FnOnce() -> T) -> (T, bool) {
 
 pub struct TopicTable {
     topics: SwapMap<Topic>,
-    /// Those of `topics` that are compacted or have batch queues.
+    /// The topics that are compacted or have batch queues. `topics` has them, too.
     special: SwapMap<Topic>,
     changes: Mutex<Changes>,
     /// Some changes are not in the group's log yet.

@@ -1,4 +1,4 @@
-//! What all loads that send have in common: placeholders, bodies and the codes of answers.
+//! Shared code of the loads that send messages: placeholders, bodies and response codes.
 
 use skua_protocol::ResponseCode;
 

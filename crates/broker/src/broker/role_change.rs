@@ -221,7 +221,7 @@ impl Broker {
                 "messages may have been lost, so consumers that pull get newer messages only after a pause"
             );
         }
-        // Before the next messages, so that whoever has those knows of the pause and these corrections.
+        // The pause and these corrections go into the log before any new message.
         self.tables.progress.sample(&self.delay, &self.store);
         agreement.log_tables(now);
         Ok(())

@@ -40,7 +40,7 @@ pub const INVISIBLE_MS_MAX: i64 = 3 * 24 * 60 * 60 * 1000;
 /// Number of locks for queues. Two queues may share a lock.
 const STRIPES: usize = 1024;
 
-/// What each revive queue has said so far about the offsets of groups. Empty if the committed offsets
+/// The offsets of groups that were found so far in each revive queue. Empty if the committed offsets
 /// are known to be as new as the check points.
 pub type Recovery = Vec<Resume>;
 

@@ -47,7 +47,7 @@ impl LastEntries {
     }
 }
 
-/// What must be done after the bounds of a queue are found.
+/// The repairs that a queue needs after its bounds are found.
 struct Findings {
     /// Later entries are damaged. They must be rebuilt from this offset of the log on.
     damaged_from: Option<u64>,

@@ -60,7 +60,7 @@ pub struct Stall {
     pub saves_first: bool,
 }
 
-/// What a disk has been asked to do. Tests compare this at two sizes of a store.
+/// Counts the calls of a disk. Tests compare this at two sizes of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskWork {
     /// All calls, also those that sync.
