@@ -19,8 +19,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Buf;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec, VERSION_WITHOUT_GO_AWAY};
 use skua_protocol::pushes::Outbox;
 use skua_protocol::service::{ConnectionId, Outcome, Peer};
@@ -36,7 +34,7 @@ use crate::proxy_protocol::{self, Preamble};
 use crate::read_buffer::ReadBuffer;
 use crate::shared::{Registration, Shared, Stage};
 use crate::tls::{self, Mode, Stream};
-use crate::under_way::{BlockingJob, Finished, Ticket, UnderWay, Work, panic_text};
+use crate::under_way::{BlockingJob, Finished, Requests, Ticket, UnderWay, Work, panic_text};
 use crate::write_queue::WriteQueue;
 use crate::{AnswerCodec, Limits, Metrics};
 use accounting::Tally;
@@ -63,9 +61,9 @@ struct Connection {
     read: ReadBuffer,
     write: WriteQueue,
     /// Blocking jobs, and requests with short answers. Their results need no further memory.
-    under_way: FuturesUnordered<UnderWay>,
+    under_way: Requests,
     /// Requests that may make a long answer when they are polled.
-    long_answers: FuturesUnordered<UnderWay>,
+    long_answers: Requests,
     /// The next request, if it waits for a turn.
     deferred: Option<Box<(Ticket, Command)>>,
     /// Jobs above `Limits::blocking_per_connection_max`.
@@ -120,8 +118,8 @@ pub(crate) fn spawn(
         socket,
         read: ReadBuffer::default(),
         write: WriteQueue::default(),
-        under_way: FuturesUnordered::new(),
-        long_answers: FuturesUnordered::new(),
+        under_way: Requests::default(),
+        long_answers: Requests::default(),
         deferred: None,
         blocking_waiting: VecDeque::new(),
         blocking_started: 0,
@@ -218,7 +216,7 @@ impl Connection {
             };
             // After serving, because a future must be polled once before it can wake the task.
             self.drive_under_way(cx);
-            let held_back = self.answers_full() || matches!(served, Ok(Buffered::Left));
+            let (was_full, are_left) = (self.answers_full(), matches!(served, Ok(Buffered::Left)));
             let wrote = self.write.poll_write(cx, &mut self.socket, &mut self.tally.bytes_out);
             if std::mem::take(&mut self.served_in_round) {
                 self.shared().service.round_ended();
@@ -232,7 +230,8 @@ impl Connection {
                 Poll::Ready(Err(error)) => return Err(error.into()),
                 Poll::Pending => false,
             };
-            let has_more = self.has_outgoing || held_back && !self.requests_full();
+            // A connection with full answers has not asked for its turn, so nothing else would wake it.
+            let has_more = self.has_outgoing || was_full || are_left && !self.requests_full();
             if has_more && !self.answers_full() {
                 continue;
             }
@@ -297,12 +296,12 @@ impl Connection {
     fn drive_under_way(&mut self, cx: &mut Context<'_>) {
         loop {
             self.start_blocking(cx);
-            let mut next = self.under_way.poll_next_unpin(cx);
+            let mut next = self.under_way.poll_next(cx);
             if !matches!(next, Poll::Ready(Some(_)))
                 && !self.long_answers.is_empty()
                 && self.has_turn(cx)
             {
-                next = self.long_answers.poll_next_unpin(cx);
+                next = self.long_answers.poll_next(cx);
             }
             let Poll::Ready(Some(finished)) = next else { return };
             let Finished { ticket, was_blocking, outcome, lease } = finished;
@@ -501,7 +500,8 @@ impl Connection {
     fn put_under_way(&mut self, mut ticket: Ticket, work: Work) {
         ticket.has_waited = true;
         self.memory.hold(&ticket);
-        let requests = if ticket.needs_turn() { &self.long_answers } else { &self.under_way };
+        let requests =
+            if ticket.needs_turn() { &mut self.long_answers } else { &mut self.under_way };
         requests.push(UnderWay { ticket: Some(ticket), work });
     }
 

@@ -5,6 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use skua_protocol::RequestCode;
 use skua_protocol::command::{Command, HeaderCodec};
 use skua_protocol::service::{BoxFuture, Outcome};
@@ -12,6 +14,29 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::pool::Lease;
+
+/// Requests of one connection. An empty set needs no memory until its first use, because many
+/// connections never wait for anything.
+#[derive(Default)]
+pub(crate) struct Requests(Option<FuturesUnordered<UnderWay>>);
+
+impl Requests {
+    pub fn push(&mut self, request: UnderWay) {
+        self.0.get_or_insert_default().push(request);
+    }
+
+    pub fn len(&self) -> usize {
+        self.0.as_ref().map_or(0, FuturesUnordered::len)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Finished>> {
+        self.0.as_mut().map_or(Poll::Ready(None), |requests| requests.poll_next_unpin(cx))
+    }
+}
 
 /// The data of a request that its answer needs.
 pub(crate) struct Ticket {

@@ -9,6 +9,8 @@ use crate::link::Link;
 use crate::pool::{Lease, Pace, Pools, SHORT_LEN_MAX, Stalled, WaitsFor};
 use crate::under_way::Ticket;
 
+/// The longest request with a filter: its expression, and the rest of its header.
+const FILTERED_LEN_MAX: usize = (64 << 10) + SHORT_LEN_MAX;
 /// The memory that an unanswered short request needs besides its frame.
 const REQUEST_OVERHEAD: u64 = 1024;
 
@@ -112,14 +114,14 @@ impl Memory {
     /// Counts a request that is not answered at once.
     pub fn hold(&mut self, ticket: &Ticket) {
         match ticket.bytes as u64 {
-            bytes if ticket.bytes > SHORT_LEN_MAX => self.long_bytes += bytes,
+            bytes if is_long(ticket) => self.long_bytes += bytes,
             bytes => self.short_bytes += bytes + REQUEST_OVERHEAD,
         }
     }
 
     pub fn release(&mut self, ticket: &Ticket) {
         match ticket.bytes as u64 {
-            bytes if ticket.bytes > SHORT_LEN_MAX => {
+            bytes if is_long(ticket) => {
                 self.long_bytes -= bytes;
                 self.moved += bytes;
             }
@@ -165,4 +167,9 @@ impl Memory {
         self.request_pace.check(&pools.long_requests, now)?;
         self.answer_pace.check(&pools.answers, now)
     }
+}
+
+/// Whether an unanswered request must leave its pool soon. A long poll may stay, also with a long filter.
+fn is_long(ticket: &Ticket) -> bool {
+    ticket.bytes > if ticket.needs_turn() { FILTERED_LEN_MAX } else { SHORT_LEN_MAX }
 }

@@ -237,9 +237,9 @@ async fn a_connection_with_too_many_requests_under_way_is_not_read() {
         let running = start(limits);
         let metrics = running.metrics();
         let mut client = running.client().await;
-        let request_len = 5000 - encoded(0, raw(PARK, "")).len();
+        let request_len = 5000 - encoded(0, raw(PARK_SEND, "")).len();
         for opaque in 0..100 {
-            client.send(opaque, raw(PARK, vec![0; request_len])).await;
+            client.send(opaque, raw(PARK_SEND, vec![0; request_len])).await;
         }
         until("the pause", || metrics.connections_paused_now.load(SeqCst) == 1).await;
         let served = metrics.requests.load(SeqCst);

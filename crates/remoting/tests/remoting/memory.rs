@@ -122,6 +122,31 @@ async fn a_client_that_does_not_read_loses_its_answers_to_one_that_waits() {
 }
 
 #[tokio::test]
+async fn a_notice_does_not_cost_a_connection_its_turn() {
+    let (running, pools) = start_small(NEVER);
+    let mut client = running.client().await;
+    client.ask(1, raw(WHO, "")).await;
+    let mut others = pools.answers.lease();
+    others.set(pools.answers.limit());
+    client.send(2, raw(ECHO, "late")).await;
+    until("the wait for a turn", || pools.answers.waiting() == 1).await;
+    let peer = running.service.peers.lock().expect("no panic").remove(0);
+    assert!(peer.notify(raw(CALL_BACK, "notice")));
+    assert_eq!(client.receive().await.expect("the notice").body, "notice");
+    drop(others);
+    assert_eq!(client.answer().await.body, "late");
+}
+
+#[tokio::test]
+async fn a_long_poll_with_a_long_filter_does_not_count_as_a_long_request() {
+    let (running, pools) = start_small(NEVER);
+    let mut client = running.client().await;
+    client.send(1, raw(PARK, vec![1; 60_000])).await;
+    until("the poll", || pools.short_requests.held() > 60_000).await;
+    assert_eq!(pools.long_requests.held(), 0);
+}
+
+#[tokio::test]
 async fn a_connection_with_more_than_its_share_of_waiting_requests_is_not_read() {
     let (running, pools) = start_small(Duration::from_millis(100));
     let mut others = pools.short_requests.lease();

@@ -23,6 +23,8 @@ use tokio::sync::oneshot;
 pub const ECHO: i32 = 10_001;
 /// Answers when the test releases the request's opaque.
 pub const PARK: i32 = 10_002;
+/// Like [`PARK`], but the server does not take it for a long poll.
+pub const PARK_SEND: i32 = RequestCode::SendBatchMessage as i32;
 /// Answers with as many bytes as the body says.
 pub const BIG: i32 = 10_003;
 pub const PANIC: i32 = 10_004;
@@ -103,7 +105,7 @@ impl Service for TestService {
         let number = || std::str::from_utf8(&body).expect("text").parse().expect("a number");
         match request.code {
             ECHO => Outcome::Reply(Command::success().with_body(body)),
-            PARK => {
+            PARK | PARK_SEND => {
                 let released = self.park(request.opaque);
                 Outcome::Later(Box::pin(async move {
                     let _ = released.await;
