@@ -13,7 +13,11 @@ pub enum LinkError {
     #[error(
         "the epochs show that the master does not have the slave's records from offset {at} on"
     )]
-    Parted { at: u64 },
+    Parted {
+        at: u64,
+        /// The master has copied this log up to `at`. If `at` is 0, it knows that it has lost nothing.
+        has_followed: bool,
+    },
     #[error("the master has epoch {master}, but the controller has started epoch {known}")]
     OldMaster { master: i32, known: i32 },
     #[error("a frame is unexpected; enableControllerMode must be the same at master and slave")]

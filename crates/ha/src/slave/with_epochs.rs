@@ -81,14 +81,17 @@ impl SlaveLink {
         if master < known && !rules.master_is_java {
             return Err(LinkError::OldMaster { master, known });
         }
-        let at = match rules.own.common_end(self.own.end, &epochs, end) {
+        let common_end = rules.own.common_end(self.own.end, &epochs, end);
+        let at = match common_end {
             Some(at) => at.max(self.own.min),
             None if rules.master_is_java && rules.own.last().is_some() => self.own.min,
             // A Skua master compares the bytes, too. As in Java, a log without epochs is not cut.
             None => self.own.end,
         };
         if at < self.own.end {
-            return Err(LinkError::Parted { at });
+            // A Java master keeps its epochs if it has lost its whole log. A Skua master does not.
+            let has_followed = common_end == Some(at) && !rules.master_is_java;
+            return Err(LinkError::Parted { at, has_followed });
         }
         self.master_epochs = Some(epochs);
         Ok(())

@@ -10,10 +10,15 @@ use super::link::End;
 use super::truncation::{self, Cut};
 use super::{EpochLog, Shared};
 
-pub(super) async fn cut(shared: &Arc<Shared>, log: &Arc<EpochLog>, at: u64) -> Cut {
+pub(super) async fn cut(
+    shared: &Arc<Shared>,
+    log: &Arc<EpochLog>,
+    at: u64,
+    has_followed: bool,
+) -> Cut {
     let is_visible = at < shared.store.confirmed().0;
     // After a start, the broker does not know how far its log was confirmed.
-    if (is_visible || !log.is_complete()) && !may_cut_confirmed(shared, at) {
+    if (is_visible || !log.is_complete()) && !may_cut_confirmed(shared, at, has_followed) {
         let why = "this may be the only copy of acknowledged messages; slaveRefill=DIVERGED moves \
                    them to a folder";
         return Cut::Refused(Some(why.to_owned()));
@@ -60,10 +65,10 @@ async fn cut_invisible(shared: &Shared, log: Arc<EpochLog>, at: u64) -> Result<C
 
 /// True if `slaveRefill` allows the removal of confirmed records. A master that has lost its log must
 /// not make its slaves lose theirs.
-fn may_cut_confirmed(shared: &Shared, at: u64) -> bool {
+fn may_cut_confirmed(shared: &Shared, at: u64, has_followed: bool) -> bool {
     match shared.settings.store.slave_refill {
         SlaveRefill::Never => false,
-        SlaveRefill::Behind => at > shared.store.min_physical_offset().0,
+        SlaveRefill::Behind => has_followed || at > shared.store.min_physical_offset().0,
         SlaveRefill::Diverged => true,
     }
 }

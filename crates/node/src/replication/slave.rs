@@ -153,8 +153,10 @@ impl Slave {
     /// it. Returns the reason if the log must stay as it is.
     async fn cut_back(&mut self, addr: &str, end: &End) -> Cut {
         let runtime = &self.shared.runtime;
-        if let (End::Link(LinkError::Parted { at }), Some(log)) = (end, &self.shared.epoch_log) {
-            return parted::cut(&self.shared, log, *at).await;
+        if let (End::Link(LinkError::Parted { at, has_followed }), Some(log)) =
+            (end, &self.shared.epoch_log)
+        {
+            return parted::cut(&self.shared, log, *at, *has_followed).await;
         }
         let rule = self.refill_rule();
         let (End::Link(link_error), Some(master)) = (end, self.master) else {

@@ -155,6 +155,10 @@ pub(super) async fn begin(shared: &Arc<Shared>, id: i64, view: View) -> anyhow::
 fn begin_epoch(shared: &Shared, id: i64, view: View) -> anyhow::Result<()> {
     let Parts { store, log, .. } = &shared.parts;
     let (mut epochs, end) = (log.epochs(), store.appended().0);
+    if end == 0 && !log.is_complete() {
+        // The log may be lost. With a common epoch, the slaves would remove all their records too.
+        epochs = Epochs::default();
+    }
     epochs.expire(store.min_physical_offset().0);
     epochs.begin(view.epoch, end);
     log.save(epochs).context("the epoch file")?;

@@ -193,6 +193,32 @@ fn a_replica_that_has_lost_records_does_not_wipe_the_others() {
 }
 
 #[test]
+fn a_slave_that_comes_late_keeps_its_log_if_the_master_has_lost_all() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "maxWaitForReplicasMillis=1000");
+        let master = cluster.wait_in_sync(2);
+        let slave = cluster.brokers.iter().find(|one| **one != master).expect("two brokers");
+        assert_eq!(master.send(TOPIC), Success);
+        slave.stop();
+        assert_eq!(master.send("alone"), Success);
+        master.kill();
+        ["/store/checkpoint", "/store/checksums"]
+            .iter()
+            .filter(|known| master.exists(known))
+            .for_each(|known| master.remove(known));
+        master.write(log_file(0), vec![0; master.read(&log_file(0)).len()]);
+        master.write("/store/lastRun", "of an earlier boot");
+        master.launch();
+        master.wait_send("later");
+
+        slave.launch();
+        slave.wait_logged("diverged");
+        assert!(count_in(slave, "/store/commitlog", TOPIC) > 0);
+        assert_eq!(count_in(slave, "/store/commitlog", "later"), 0);
+    });
+}
+
+#[test]
 fn without_waiting_for_slaves_a_returning_master_sets_its_last_messages_aside() {
     scenario(|sim| {
         let cluster = sim.controlled(2, "allAckInSyncStateSet=false enableMasterLease=false");

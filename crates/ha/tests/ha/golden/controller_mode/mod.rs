@@ -128,7 +128,7 @@ fn both_dialects_copy_the_log_and_find_where_logs_part() {
         let rules = || epoch_rules(epochs_until(0), is_java);
         assert_eq!(run(1371, rules()), Ok(true));
         assert_eq!(run(0, EpochRules { is_learner: true, ..rules() }), Ok(false));
-        assert_eq!(run(2290, rules()), Err(LinkError::Parted { at: 1829 }));
+        assert_eq!(run(2290, rules()), Err(LinkError::Parted { at: 1829, has_followed: !is_java }));
     }
     let newer = EpochRules { master_epoch: 6, ..epoch_rules(epochs_until(0), false) };
     assert_eq!(run(2290, newer), Err(LinkError::OldMaster { master: 5, known: 6 }));
