@@ -1,14 +1,13 @@
 //! Users and access rules, which administrators change with requests (Java:
 //! `AuthenticationMetadataManager`, `AuthorizationMetadataManager`).
 //!
-//! Every change of a [`AclTable`] returns a new one. So decisions that are in progress use the old
-//! ACL table, and a change that cannot be saved has no effect. The texts of errors are those of Java.
+//! Every change of an [`AclTable`] returns a new one, which shares the other users with the old one. So
+//! decisions that are in progress use the old ACL table. The texts of errors are those of Java.
 
 mod decide;
 mod json;
 
-use std::collections::BTreeMap;
-
+use rpds::RedBlackTreeMapSync;
 use skua_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 
 use crate::ip::{Network, NetworkError};
@@ -172,9 +171,9 @@ pub struct AclTable {
     pub version: i64,
     /// The first version above 0. A master that has lost its ACL table begins with another one.
     pub origin: i64,
-    users: BTreeMap<String, User>,
+    users: RedBlackTreeMapSync<String, User>,
     /// By the user's name.
-    policies: BTreeMap<String, Vec<Policy>>,
+    policies: RedBlackTreeMapSync<String, Vec<Policy>>,
 }
 
 const USER_PREFIX: &str = "User:";
@@ -194,6 +193,11 @@ impl AclTable {
         self.users.get(name)
     }
 
+    /// The number of users.
+    pub fn count(&self) -> usize {
+        self.users.size()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.users.is_empty()
     }
@@ -207,9 +211,12 @@ impl AclTable {
     /// Adds a user if the name is free. The users from the configuration are added in this way. An
     /// existing user gets the new password only in place of a placeholder.
     pub fn with_user(mut self, user: User) -> Self {
-        let known = self.users.entry(user.name.clone()).or_insert_with(|| user.clone());
-        if known.has_placeholder() {
-            (known.password, known.key) = (user.password, user.key);
+        match self.users.get_mut(&user.name) {
+            Some(known) if known.has_placeholder() => {
+                (known.password, known.key) = (user.password, user.key);
+            }
+            Some(_) => {}
+            None => self.users.insert_mut(user.name.clone(), user),
         }
         self
     }
@@ -223,10 +230,24 @@ impl AclTable {
 
     /// Makes a user and its rules the same as in `from`. Removes the user if `from` lacks it.
     pub fn copy_user(&mut self, name: &str, from: &Self) {
-        self.users.remove(name);
-        self.policies.remove(name);
-        self.users.extend(from.user(name).map(|user| (name.to_owned(), user.clone())));
-        self.policies.extend(from.policies.get(name).map(|rules| (name.to_owned(), rules.clone())));
+        self.users.remove_mut(name);
+        self.policies.remove_mut(name);
+        if let Some(user) = from.user(name) {
+            self.users.insert_mut(name.to_owned(), user.clone());
+        }
+        if let Some(rules) = from.policies.get(name) {
+            self.policies.insert_mut(name.to_owned(), rules.clone());
+        }
+    }
+
+    /// The user whose rules a request changes. The subject in the body counts before the one in the
+    /// header.
+    pub fn user_of_rules<'a>(
+        subject: Option<&'a str>,
+        body: Option<&'a AclInfo>,
+    ) -> Option<&'a str> {
+        let named = body.and_then(|body| subject_name(body.subject.as_deref()?));
+        named.or(subject.and_then(subject_name))
     }
 
     /// The users that only one table has, or that differ in their data or rules.
@@ -273,7 +294,7 @@ impl AclTable {
         if self.users.contains_key(name) {
             return Err(AclTableError::UserExists);
         }
-        if self.users.len() >= USERS_MAX {
+        if self.users.size() >= USERS_MAX {
             return Err(AclTableError::Full { what: "users", limit: USERS_MAX });
         }
         let password = info.password.as_deref().unwrap_or_default();
@@ -323,8 +344,8 @@ impl AclTable {
             return Err(AclTableError::UpdateSuper);
         }
         let mut acl_table = self.clone();
-        acl_table.users.remove(name);
-        acl_table.policies.remove(name);
+        acl_table.users.remove_mut(name);
+        acl_table.policies.remove_mut(name);
         Ok(acl_table)
     }
 
@@ -334,9 +355,7 @@ impl AclTable {
         if info.policies.is_empty() {
             return Err(AclTableError::NoAcl);
         }
-        // The subject in the body is used before the subject in the header.
-        let named = info.subject.as_deref().and_then(subject_name);
-        let name = named.or(subject.and_then(subject_name)).ok_or(AclTableError::NoSubject)?;
+        let name = Self::user_of_rules(subject, Some(info)).ok_or(AclTableError::NoSubject)?;
         let given = policies(&info.policies)?;
         if given.is_empty() {
             return Err(AclTableError::NoPolicies);
@@ -352,8 +371,7 @@ impl AclTable {
         if !self.users.contains_key(name) {
             return Err(AclTableError::NoSubjectOf(format!("{USER_PREFIX}{name}")));
         }
-        let mut acl_table = self.clone();
-        let own = acl_table.policies.entry(name.to_owned()).or_default();
+        let mut own = self.policies.get(name).cloned().unwrap_or_default();
         for policy in given {
             let at = match own.iter().position(|of| of.kind == policy.kind) {
                 Some(at) => at,
@@ -373,7 +391,7 @@ impl AclTable {
                 return Err(AclTableError::Full { what: "rules of this user", limit: ENTRIES_MAX });
             }
         }
-        Ok(acl_table)
+        Ok(Self { policies: self.policies.insert(name.to_owned(), own), ..self.clone() })
     }
 
     /// Removes the rule about `resource`, or all rules of the subject.
@@ -383,7 +401,7 @@ impl AclTable {
         kind: Option<PolicyType>,
         resource: Option<&Resource>,
     ) -> Result<Self, AclTableError> {
-        let name = subject.and_then(subject_name).ok_or(AclTableError::NoSubject)?;
+        let name = Self::user_of_rules(subject, None).ok_or(AclTableError::NoSubject)?;
         if !self.users.contains_key(name) {
             return Err(AclTableError::SubjectNotThere);
         }
@@ -400,7 +418,7 @@ impl AclTable {
             }
         }
         if own.is_empty() {
-            acl_table.policies.remove(name);
+            acl_table.policies.remove_mut(name);
         }
         Ok(acl_table)
     }

@@ -141,6 +141,7 @@ impl Broker {
         users.add_configured(&settings.auth)?;
         let tables = Tables::open(&settings, trace_topic, users, file, store.appended(), now)?;
         if takes_files {
+            tables.load_large_files()?;
             tables.take_files(&store);
         }
         let role = role_at_start(&settings, &store);
@@ -231,7 +232,7 @@ impl Broker {
             whole_registration: WholeBody::default(),
             settings: LiveSettings::new(settings, now),
         };
-        let is_from_log = broker.agreement().open_tables();
+        let is_from_log = broker.agreement().open_tables()?;
         let emptied =
             broken.settle(is_from_log, |name| options::config_file(&broker.store, name))?;
         let topics = &broker.tables.topics;

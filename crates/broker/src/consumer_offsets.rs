@@ -11,14 +11,14 @@ mod popped;
 mod room;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use skua_protocol::body::{ConsumerOffsets as File, DataVersion};
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, PhysicalOffset, json};
+use skua_protocol::{Millis, PhysicalOffset, by_name, json};
 use skua_store::is_lmq;
+use smol_str::SmolStr;
 
 use crate::files::{ConfigFile, LoadError};
 use crate::group_queue::GroupQueue;
@@ -83,6 +83,21 @@ pub struct LocalCommit {
     pub offset: i64,
 }
 
+/// The queues of a topic in which a group has committed an offset.
+pub struct GroupProgress {
+    pub topic: SmolStr,
+    pub group: SmolStr,
+    pub queues: Vec<QueueProgress>,
+}
+
+#[derive(Clone, Copy)]
+pub struct QueueProgress {
+    pub queue: i32,
+    pub committed: i64,
+    /// See [`ConsumerOffsets::pulled`].
+    pub pulled: i64,
+}
+
 #[derive(Default)]
 struct GroupOffsets {
     /// Sorted by queue id.
@@ -125,13 +140,12 @@ impl GroupOffsets {
 }
 
 /// By topic, then by group, so that a look-up builds no key.
-type Shard = HashMap<Box<str>, HashMap<Box<str>, GroupOffsets>>;
+type Shard = HashMap<SmolStr, HashMap<SmolStr, GroupOffsets>>;
 
 pub struct ConsumerOffsets {
     shards: Box<[Mutex<Shard>]>,
     /// The topics that the shards have for each group. Lock the shard first.
     topics_by_group: Mutex<HashMap<Box<str>, BTreeSet<Box<str>>>>,
-    hasher: RandomState,
     version: Mutex<DataVersion>,
     commits: AtomicU64,
     /// Commits between two changes of the data version (`consumerOffsetUpdateVersionStep`).
@@ -153,7 +167,6 @@ impl ConsumerOffsets {
         Self {
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
             topics_by_group: Mutex::default(),
-            hasher: RandomState::new(),
             version: Mutex::new(DataVersion::new(now)),
             commits: AtomicU64::new(0),
             version_step: version_step.max(1),
@@ -194,8 +207,17 @@ impl ConsumerOffsets {
                 }
             });
         }
-        *lock(&self.version) = file.data_version;
+        self.set_version(file.data_version);
         Ok(true)
+    }
+
+    /// RocketMQ compares this to find the broker with the newer offsets (`BrokerPreOnlineService`).
+    pub fn version(&self) -> DataVersion {
+        *lock(&self.version)
+    }
+
+    pub fn set_version(&self, version: DataVersion) {
+        *lock(&self.version) = version;
     }
 
     /// The answer to a slave: the file's content. If that does not fit into a frame, the answer has
@@ -216,7 +238,7 @@ impl ConsumerOffsets {
     }
 
     fn file(&self, confirmed: PhysicalOffset) -> File {
-        let mut file = File { data_version: *lock(&self.version), ..File::default() };
+        let mut file = File { data_version: self.version(), ..File::default() };
         let light = self.light.load(Ordering::Relaxed);
         for shard in &self.shards {
             for (topic, groups) in lock(shard).iter() {
@@ -275,16 +297,16 @@ impl ConsumerOffsets {
         self.log_committed(key);
     }
 
-    fn shard(&self, group: &str, topic: &str) -> &Mutex<Shard> {
-        &self.shards[self.hasher.hash_one((group, topic)) as usize % SHARDS]
+    fn shard(&self, topic: &str) -> &Mutex<Shard> {
+        &self.shards[by_name::mix(0, topic) as usize % SHARDS]
     }
 
     fn with<T>(&self, group: &str, topic: &str, f: impl FnOnce(&GroupOffsets) -> T) -> Option<T> {
-        lock(self.shard(group, topic)).get(topic)?.get(group).map(f)
+        lock(self.shard(topic)).get(topic)?.get(group).map(f)
     }
 
     fn with_mut<T>(&self, group: &str, topic: &str, f: impl FnOnce(&mut GroupOffsets) -> T) -> T {
-        let mut shard = lock(self.shard(group, topic));
+        let mut shard = lock(self.shard(topic));
         if !shard.contains_key(topic) {
             shard.insert(topic.into(), HashMap::new());
         }
@@ -395,7 +417,7 @@ impl ConsumerOffsets {
     /// Notes the first offset of the next pull, if there is an entry for the queue
     /// ([`make_room`](Self::make_room)).
     pub fn note_pull(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>, next: i64) {
-        let mut shard = lock(self.shard(group, topic));
+        let mut shard = lock(self.shard(topic));
         let progress = shard.get_mut(topic).and_then(|groups| groups.get_mut(group));
         if let Some(progress) = progress
             && let Ok(at) = progress.find(queue)
@@ -467,11 +489,9 @@ impl ConsumerOffsets {
     }
 
     fn drop_topic(&self, topic: &str) {
-        for shard in &self.shards {
-            let mut shard = lock(shard);
-            for (group, progress) in shard.remove(topic).into_iter().flatten() {
-                self.forget_pair(topic, &group, &progress);
-            }
+        let mut shard = lock(self.shard(topic));
+        for (group, progress) in shard.remove(topic).into_iter().flatten() {
+            self.forget_pair(topic, &group, &progress);
         }
         self.note_change();
     }
@@ -495,7 +515,7 @@ impl ConsumerOffsets {
 
     fn drop_group(&self, group: &str) {
         for topic in self.known_topics(group) {
-            let mut shard = lock(self.shard(group, &topic));
+            let mut shard = lock(self.shard(&topic));
             let Some(groups) = shard.get_mut(&*topic) else { continue };
             if let Some(progress) = groups.remove(group) {
                 self.forget_pair(&topic, group, &progress);
@@ -513,19 +533,41 @@ impl ConsumerOffsets {
         topics_by_group.get(group).into_iter().flatten().map(|topic| topic.to_string()).collect()
     }
 
+    /// Calls `map` for each group in each topic, and returns what it finds. No lock is held between two
+    /// items.
+    fn find_all<T>(
+        &self,
+        map: impl Fn(&str, &str, &mut GroupOffsets) -> Option<T> + Copy,
+    ) -> impl Iterator<Item = T> {
+        self.shards.iter().flat_map(move |shard| {
+            let mut found = Vec::new();
+            for (topic, groups) in lock(shard).iter_mut() {
+                found.extend(groups.iter_mut().filter_map(|(group, it)| map(topic, group, it)));
+            }
+            found
+        })
+    }
+
     /// All pairs of topic and group that have a committed offset.
     pub fn committed_pairs(&self) -> Vec<(Box<str>, Box<str>)> {
-        let mut pairs = Vec::new();
-        for shard in &self.shards {
-            for (topic, groups) in lock(shard).iter() {
-                for (group, progress) in groups {
-                    if progress.has_commits() {
-                        pairs.push((topic.clone(), group.clone()));
-                    }
-                }
-            }
-        }
-        pairs
+        self.find_all(|topic, group, it| it.has_commits().then(|| (topic.into(), group.into())))
+            .collect()
+    }
+
+    /// The same pairs, with their offsets.
+    pub fn all_progress(&self) -> impl Iterator<Item = GroupProgress> {
+        self.find_all(|topic, group, offsets| {
+            let progress = |marks: &Marks| {
+                let (queue, committed) = (marks.queue, marks.committed?);
+                let pulled = marks.pulled.or(marks.reset).unwrap_or(committed);
+                Some(QueueProgress { queue, committed, pulled })
+            };
+            offsets.has_commits().then(|| GroupProgress {
+                topic: topic.into(),
+                group: group.into(),
+                queues: offsets.queues.iter().filter_map(progress).collect(),
+            })
+        })
     }
 
     /// Marks all offsets above 0 as unchecked, and gives each of their queues to `visit`, with true if
@@ -534,15 +576,16 @@ impl ConsumerOffsets {
         &self,
         mut visit: impl FnMut(GroupQueue<&str>, bool) -> Result<(), E>,
     ) -> Result<(), E> {
-        for (topic, group) in self.committed_pairs() {
-            let queues: Vec<_> = self.with_mut(&group, &topic, |progress| {
-                let ahead = progress.queues.iter_mut().filter(|marks| marks.committed > Some(0));
-                let mark = |marks: &mut Marks| {
-                    marks.unchecked = true;
-                    (marks.queue, marks.logged)
-                };
-                ahead.map(mark).collect()
-            });
+        let marked = self.find_all(|topic, group, progress| {
+            let ahead = progress.queues.iter_mut().filter(|marks| marks.committed > Some(0));
+            let mark = |marks: &mut Marks| {
+                marks.unchecked = true;
+                (marks.queue, marks.logged)
+            };
+            let queues: Vec<_> = ahead.map(mark).collect();
+            (!queues.is_empty()).then(|| (SmolStr::new(topic), SmolStr::new(group), queues))
+        });
+        for (topic, group, queues) in marked {
             for (queue, is_logged) in queues {
                 visit(GroupQueue { topic: &topic, group: &group, queue }, is_logged)?;
             }
@@ -564,14 +607,10 @@ impl ConsumerOffsets {
 
     /// Groups that have a committed offset in the topic.
     pub fn groups_of(&self, topic: &str) -> BTreeSet<String> {
-        let mut found = BTreeSet::new();
-        for shard in &self.shards {
-            let shard = lock(shard);
-            let groups = shard.get(topic).into_iter().flatten();
-            let groups = groups.filter(|(_, progress)| progress.has_commits());
-            found.extend(groups.map(|(group, _)| group.to_string()));
-        }
-        found
+        let shard = lock(self.shard(topic));
+        let groups = shard.get(topic).into_iter().flatten();
+        let groups = groups.filter(|(_, progress)| progress.has_commits());
+        groups.map(|(group, _)| group.to_string()).collect()
     }
 }
 

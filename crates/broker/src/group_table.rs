@@ -62,8 +62,8 @@ pub enum GroupError {
 }
 
 impl GroupTable {
-    /// Loads the system's groups, and then the file, which may replace them.
-    pub fn open(file: ConfigFile, now: Millis) -> Result<Self, LoadError> {
+    /// A table with the system's groups.
+    pub fn new(file: ConfigFile, now: Millis) -> Self {
         let table = Self {
             groups: SwapMap::default(),
             forbidden: SwapMap::default(),
@@ -75,15 +75,20 @@ impl GroupTable {
         for group in names::SYSTEM_GROUPS {
             table.groups.insert(group, Arc::new(SubscriptionGroupConfig::new(group)));
         }
-        if let Some(file) = table.file.load(json::from_trusted::<SubscriptionGroupTable>)? {
+        table
+    }
+
+    /// Adds the groups in the file. They may replace the system's.
+    pub fn load(&self) -> Result<(), LoadError> {
+        if let Some(file) = self.file.load(json::from_trusted::<SubscriptionGroupTable>)? {
             for (name, config) in file.subscription_group_table {
                 let config = SubscriptionGroupConfig { group_name: name.clone(), ..config };
-                table.groups.insert(&name, Arc::new(config));
+                self.groups.insert(&name, Arc::new(config));
             }
-            *lock(&table.version) = file.data_version;
-            table.add_forbidden(file.forbidden_table);
+            *lock(&self.version) = file.data_version;
+            self.add_forbidden(file.forbidden_table);
         }
-        Ok(table)
+        Ok(())
     }
 
     /// Enables light queues (Java: `LmqSubscriptionGroupManager`).
@@ -105,6 +110,11 @@ impl GroupTable {
     /// Names of all groups, sorted.
     pub fn names(&self) -> Vec<Arc<str>> {
         self.groups.entries().into_iter().map(|(name, _)| name).collect()
+    }
+
+    /// The groups whose names are greater than `after`, sorted by name.
+    pub fn after(&self, after: Option<&str>) -> impl Iterator<Item = Arc<SubscriptionGroupConfig>> {
+        self.groups.values_after(after)
     }
 
     pub fn count(&self) -> usize {
@@ -421,7 +431,9 @@ mod tests {
 
     fn open(files: &Arc<MemoryFiles>) -> GroupTable {
         let file = ConfigFile::new(files.clone(), "subscriptionGroup.json");
-        GroupTable::open(file, Millis(0)).expect("readable")
+        let table = GroupTable::new(file, Millis(0));
+        table.load().expect("readable");
+        table
     }
 
     #[test]

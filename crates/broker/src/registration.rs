@@ -22,6 +22,8 @@ use crate::topic_table::Topic;
 
 /// A longer registration is compressed, whatever the configuration says.
 const PLAIN_LEN_MAX: usize = FRAME_LEN_MAX / 2;
+/// No topic has fewer bytes in a plain registration.
+const TOPIC_LEN_MIN: usize = 140;
 
 /// Request 103, for every name server.
 #[derive(Clone, Debug)]
@@ -88,6 +90,7 @@ impl Body {
         } else {
             static_topics.version()
         };
+        let may_be_plain = !compressed && topics.len() <= PLAIN_LEN_MAX / TOPIC_LEN_MIN;
         let topics = topics.iter().map(|topic| {
             let config = &topic.config;
             let config = TopicConfig { perm: config.perm & mask, ..config.clone() };
@@ -103,7 +106,7 @@ impl Body {
                 ..TopicConfigSerializeWrapper::default()
             },
         };
-        let plain = (!compressed).then(|| json::to_vec(&body));
+        let plain = may_be_plain.then(|| json::to_vec(&body));
         // Name servers close the connection if a frame is too long.
         let plain = plain.filter(|plain| plain.len() <= PLAIN_LEN_MAX);
         let compressed = plain.is_none();

@@ -1,25 +1,32 @@
 //! A map from names to shared values. Readers take no lock.
 //!
-//! Each shard is an immutable map in an `ArcSwap`, and a change replaces one shard. The number of
+//! Each shard is a short immutable list in an `ArcSwap`, and a change replaces one shard. The number of
 //! shards grows with the map, so the cost of a change does not. The map is for tables that every
 //! request reads and that seldom change.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
-use std::ops::Range;
+use std::ops::{Bound, Range};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
-use skua_protocol::by_name;
 use skua_protocol::sync::lock;
+use smallvec::SmallVec;
+use smol_str::SmolStr;
 
 /// The number of shards of a small map. It is a power of two, and doubles.
 const SHARDS_MIN: usize = 32;
 /// The most entries of an average shard.
-const SHARD_LEN_MAX: usize = 16;
+const SHARD_LEN_MAX: usize = 4;
+/// Entries that a walk in the order of the names takes at a time.
+const WALK_LEN: usize = if cfg!(test) { 4 } else { 256 };
 
-type Shard<V> = HashMap<Arc<str>, Arc<V>>;
+/// The entries and short names are in the shard itself, because in a large map each pointer misses the
+/// CPU's cache.
+type Shard<V> = SmallVec<[Entry<V>; SHARD_LEN_MAX]>;
+/// The hash of the name, the name and the value.
+type Entry<V> = (u64, SmolStr, Arc<V>);
 type Sorted<V> = BTreeMap<Arc<str>, Arc<V>>;
 
 pub struct SwapMap<V> {
@@ -28,8 +35,7 @@ pub struct SwapMap<V> {
     sorted: Mutex<Sorted<V>>,
     len: AtomicUsize,
     changes: AtomicU64,
-    /// Random, so that other processes choose other shards.
-    seed: u64,
+    hasher: RandomState,
 }
 
 impl<V> Default for SwapMap<V> {
@@ -39,19 +45,17 @@ impl<V> Default for SwapMap<V> {
             sorted: Mutex::default(),
             len: AtomicUsize::new(0),
             changes: AtomicU64::new(0),
-            seed: RandomState::new().hash_one(0),
+            hasher: RandomState::new(),
         }
     }
 }
 
 impl<V> SwapMap<V> {
-    fn index(&self, name: &str, shards: usize) -> usize {
-        by_name::mix(self.seed, name) as usize & (shards - 1)
-    }
-
     fn with<T>(&self, name: &str, look: impl FnOnce(Option<&Arc<V>>) -> T) -> T {
-        let shards = self.shards.load();
-        look(by_name::find(&shards[self.index(name, shards.len())].load(), name))
+        let (hash, shards) = (self.hasher.hash_one(name), self.shards.load());
+        let shard = shards[hash as usize & (shards.len() - 1)].load();
+        let found = shard.iter().find(|entry| entry.0 == hash && *entry.1 == *name);
+        look(found.map(|(.., value)| value))
     }
 
     pub fn get(&self, name: &str) -> Option<Arc<V>> {
@@ -87,33 +91,32 @@ impl<V> SwapMap<V> {
     }
 
     fn set(&self, sorted: &mut Sorted<V>, name: &str, value: Option<Arc<V>>) -> Option<Arc<V>> {
-        let shards = self.shards.load();
-        let shard = &shards[self.index(name, shards.len())];
-        let mut map = Shard::clone(&shard.load());
+        let (hash, shards) = (self.hasher.hash_one(name), self.shards.load());
+        let shard = &shards[hash as usize & (shards.len() - 1)];
+        let mut entries = Shard::clone(&shard.load());
+        entries.retain(|entry| entry.0 != hash || *entry.1 != *name);
         let old = match value {
             Some(value) => {
-                let name = Arc::<str>::from(name);
-                map.insert(name.clone(), value.clone());
-                sorted.insert(name, value)
+                entries.push((hash, name.into(), value.clone()));
+                sorted.insert(name.into(), value)
             }
-            None => {
-                map.remove(name);
-                sorted.remove(name)
-            }
+            None => sorted.remove(name),
         };
-        shard.store(Arc::new(map));
+        shard.store(Arc::new(entries));
         if sorted.len() > shards.len() * SHARD_LEN_MAX {
-            self.spread(sorted, shards.len() * 2);
+            self.double(&shards);
         }
         self.len.store(sorted.len(), Ordering::SeqCst);
         self.changes.fetch_add(1, Ordering::SeqCst);
         old
     }
 
-    fn spread(&self, sorted: &Sorted<V>, count: usize) {
-        let mut shards = vec![Shard::new(); count];
-        for (name, value) in sorted {
-            shards[self.index(name, count)].insert(name.clone(), value.clone());
+    fn double(&self, old: &[ArcSwap<Shard<V>>]) {
+        let mut shards = vec![Shard::new(); 2 * old.len()];
+        for shard in old {
+            for entry in shard.load().iter() {
+                shards[entry.0 as usize & (2 * old.len() - 1)].push(entry.clone());
+            }
         }
         self.shards.store(Arc::new(shards.into_iter().map(ArcSwap::from_pointee).collect()));
     }
@@ -121,7 +124,7 @@ impl<V> SwapMap<V> {
     /// Visits all values, in any order.
     pub fn for_each(&self, mut visit: impl FnMut(&Arc<V>)) {
         for shard in self.shards.load_full().iter() {
-            shard.load().values().for_each(&mut visit);
+            shard.load().iter().for_each(|(.., value)| visit(value));
         }
     }
 
@@ -142,6 +145,24 @@ impl<V> SwapMap<V> {
     /// All entries, sorted by name.
     pub fn entries(&self) -> Vec<(Arc<str>, Arc<V>)> {
         self.page(0..usize::MAX)
+    }
+
+    /// All values, sorted by name.
+    pub fn values(&self) -> Vec<Arc<V>> {
+        lock(&self.sorted).values().cloned().collect()
+    }
+
+    /// The values whose names are greater than `after`, sorted by name.
+    pub fn values_after(&self, after: Option<&str>) -> impl Iterator<Item = Arc<V>> {
+        let mut after = after.map(Arc::<str>::from);
+        let next = move || {
+            let sorted = lock(&self.sorted);
+            let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            let next = sorted.range::<str, _>((from, Bound::Unbounded)).take(WALK_LEN);
+            after = Some(next.clone().last()?.0.clone());
+            Some(next.map(|(_, value)| value.clone()).collect::<Vec<_>>())
+        };
+        std::iter::from_fn(next).flatten()
     }
 
     /// The entries at these positions in the order of the names.
@@ -181,6 +202,7 @@ mod tests {
         map.for_each(|_| visited += 1);
         assert_eq!((visited, map.len()), (count, count));
         assert_eq!(map.page(7..9).iter().map(|(_, value)| **value).collect::<Vec<_>>(), [7, 8]);
+        assert!(map.values_after(Some("00006")).map(|value| *value).eq(7..count));
     }
 
     #[test]

@@ -140,6 +140,12 @@ impl Change {
             || self.groups.is_some()
             || self.modes.is_some()
             || self.mappings.is_some()
+            || self.users.is_some()
+    }
+
+    pub fn has_batch_topics(&self) -> bool {
+        let topics = self.topics.iter().flat_map(|topics| topics.entries.values());
+        topics.flatten().any(TopicConfig::has_batch_queues)
     }
 
     /// Applies the next record to a [whole](Self::whole) state.

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 use skua_config::Settings;
+use skua_protocol::body::DataVersion;
 use skua_protocol::names::{RETRY_PREFIX, TABLES_TOPIC};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
@@ -67,6 +68,8 @@ struct Saved {
     next: u64,
     /// See [`Tables::founded`].
     founded: u64,
+    /// The log does not have it, and a start from the log does not read the file of offsets.
+    offsets_version: Option<DataVersion>,
 }
 
 pub struct Tables {
@@ -113,6 +116,7 @@ pub struct Tables {
 }
 
 impl Tables {
+    /// Reads the files, except those of [`load_large_files`](Self::load_large_files).
     pub fn open(
         settings: &Settings,
         trace_topic: Option<&str>,
@@ -134,25 +138,21 @@ impl Tables {
             timer_wheel: stored.timer_wheel_enable,
             light_queues: stored.enable_lmq,
         };
-        let topics = TopicTable::open(file(TOPICS_FILE), &system, now)?;
-        let groups = GroupTable::open(file(GROUPS_FILE), now)?;
+        let topics = TopicTable::new(file(TOPICS_FILE), &system, now);
+        let groups = GroupTable::new(file(GROUPS_FILE), now);
 
         let step = u64::try_from(broker.consumer_offset_update_version_step).unwrap_or(1);
         let offsets = ConsumerOffsets::new(step, now);
         let offsets_file = file(consumer_offsets::FILE);
         let light_offsets_file = stored.enable_lmq.then(|| file(consumer_offsets::LIGHT_FILE));
-        let has_loaded = match &light_offsets_file {
-            Some(light) => {
-                offsets.has_light_queues();
-                groups.has_light_queues();
-                offsets.load(light)?
-            }
-            None => false,
-        };
-        if !has_loaded {
-            offsets.load(&offsets_file)?;
+        if stored.enable_lmq {
+            offsets.has_light_queues();
+            groups.has_light_queues();
         }
         let saved = file(FILE).load(json::from_trusted::<Saved>)?.unwrap_or_default();
+        if let Some(version) = saved.offsets_version {
+            offsets.set_version(version);
+        }
         let tables = Self {
             topics,
             groups,
@@ -184,6 +184,17 @@ impl Tables {
         };
         tables.logged().iter().for_each(|table| table.begin_journal());
         Ok(tables)
+    }
+
+    /// Reads the files of topics, groups and offsets. A start does not need them if the log has the tables.
+    pub fn load_large_files(&self) -> Result<(), LoadError> {
+        self.topics.load()?;
+        self.groups.load()?;
+        let light = self.light_offsets_file.as_ref();
+        if !light.map_or(Ok(false), |light| self.offsets.load(light))? {
+            self.offsets.load(&self.offsets_file)?;
+        }
+        Ok(())
     }
 
     /// From now on the tables in memory count, and not the records before `until`. Call this before
@@ -239,7 +250,8 @@ impl Tables {
 
     fn save_position(&self, next: u64) -> Result<(), SaveError> {
         let mut saved = lock(&self.saved);
-        let content = Saved { next, founded: self.founded.load(Ordering::SeqCst) };
+        let founded = self.founded.load(Ordering::SeqCst);
+        let content = Saved { next, founded, offsets_version: Some(self.offsets.version()) };
         if *saved != content {
             self.file.save(|| json::to_vec(&content))?;
             *saved = content;

@@ -209,6 +209,7 @@ impl TestBroker {
         let mut options = StoreOptions::new("/store");
         options.deleted_topics = found_deletions(&disk, "/store").unwrap_or_default();
         options.window_bytes = 1 << 17;
+        options.queue_tail_entries = 256;
         options.multi_dispatch.lmq = settings.store.enable_lmq;
         options.multi_dispatch.dispatch = settings.store.enable_multi_dispatch;
         let is_member = settings.store.enable_dleger_commit_log;

@@ -19,6 +19,7 @@ use skua_protocol::names::AUTO_CREATE_TOPIC;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueCount, QueueId, TooManyQueues, json};
 use skua_store::is_lmq;
+use smol_str::SmolStr;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::stats::TopicStats;
@@ -36,6 +37,8 @@ pub const SYS_FLAG_UNIT_SUB: i32 = 2;
 /// The configuration and the counters of a topic.
 pub struct Topic {
     pub config: TopicConfig,
+    /// The name again, because a short one needs no further access to memory here.
+    pub name: SmolStr,
     /// Stays when the configuration changes.
     pub stats: Arc<TopicStats>,
     /// Number of the topic's last change; 0 if it has not changed since the start.
@@ -57,8 +60,10 @@ pub fn note_new_topics<T>(work: impl FnOnce() -> T) -> (T, bool) {
 
 pub struct TopicTable {
     topics: SwapMap<Topic>,
-    /// The topics that are compacted or have batch queues. `topics` has them, too.
-    special: SwapMap<Topic>,
+    /// The changed topics that are or were compacted or have batch queues, until the store is told.
+    changed_kinds: Mutex<BTreeSet<String>>,
+    /// Held while they are visited, which may wait for the disk.
+    visiting_kinds: Mutex<()>,
     changes: Mutex<Changes>,
     /// Some changes are not in the group's log yet.
     has_changes: AtomicBool,
@@ -98,15 +103,12 @@ pub struct AutoCreate<'a> {
 }
 
 impl TopicTable {
-    /// Loads the system's topics, and then the file, which may replace them.
-    pub fn open(
-        file: ConfigFile,
-        system: &SystemTopicOptions<'_>,
-        now: Millis,
-    ) -> Result<Self, LoadError> {
+    /// A table with the system's topics.
+    pub fn new(file: ConfigFile, system: &SystemTopicOptions<'_>, now: Millis) -> Self {
         let table = Self {
             topics: SwapMap::default(),
-            special: SwapMap::default(),
+            changed_kinds: Mutex::default(),
+            visiting_kinds: Mutex::default(),
             changes: Mutex::new(Changes {
                 version: DataVersion::new(now),
                 count: 0,
@@ -125,14 +127,18 @@ impl TopicTable {
         for config in system.topics() {
             table.put(config);
         }
-        let stored = table.file.load(json::from_trusted::<TopicConfigSerializeWrapper>)?;
-        if let Some(file) = stored {
+        table
+    }
+
+    /// Adds the topics in the file. They may replace the system's.
+    pub fn load(&self) -> Result<(), LoadError> {
+        if let Some(file) = self.file.load(json::from_trusted::<TopicConfigSerializeWrapper>)? {
             for (name, config) in file.topic_config_table {
-                table.put(TopicConfig { topic_name: name, ..config });
+                self.put(TopicConfig { topic_name: name, ..config });
             }
-            lock(&table.changes).version = file.data_version;
+            lock(&self.changes).version = file.data_version;
         }
-        Ok(table)
+        Ok(())
     }
 
     pub fn get(&self, topic: &str) -> Option<Arc<Topic>> {
@@ -140,7 +146,12 @@ impl TopicTable {
             // Java: `LmqTopicConfigManager`.
             Some(stats) if is_lmq(topic) => {
                 let config = TopicConfig::new(topic, 1, PERM_READ | PERM_WRITE);
-                Some(Arc::new(Topic { config, stats: stats.clone(), change: 0 }))
+                Some(Arc::new(Topic {
+                    config,
+                    name: topic.into(),
+                    stats: stats.clone(),
+                    change: 0,
+                }))
             }
             _ => self.topics.get(topic),
         }
@@ -176,12 +187,33 @@ impl TopicTable {
 
     /// All topics, sorted by name.
     pub fn all(&self) -> Vec<Arc<Topic>> {
-        self.topics.entries().into_iter().map(|(_, topic)| topic).collect()
+        self.topics.values()
     }
 
-    /// Visits the topics that are compacted or have batch queues.
-    pub fn for_each_special(&self, visit: impl FnMut(&Arc<Topic>)) {
-        self.special.for_each(visit);
+    /// The topics whose names are greater than `after`, sorted by name.
+    pub fn after(&self, after: Option<&str>) -> impl Iterator<Item = Arc<Topic>> {
+        self.topics.values_after(after)
+    }
+
+    /// Visits the topics that have changed since the last call, and are or were compacted or have batch
+    /// queues. `None` is a deleted topic.
+    pub fn take_changed_kinds(&self, mut visit: impl FnMut(&str, Option<&TopicConfig>)) {
+        // The lock makes a second caller wait until its topics are visited.
+        let _visiting = lock(&self.visiting_kinds);
+        let names = std::mem::take(&mut *lock(&self.changed_kinds));
+        for name in names {
+            visit(&name, self.topics.get(&name).as_ref().map(|topic| &topic.config));
+        }
+    }
+
+    /// Notes the old or the new configuration of a changed topic.
+    fn note_kind(&self, config: &TopicConfig) {
+        if config.has_batch_queues() {
+            self.must_save.store(true, Ordering::SeqCst);
+        }
+        if config.has_batch_queues() || config.is_compacted() {
+            lock(&self.changed_kinds).insert(config.topic_name.clone());
+        }
     }
 
     /// The number of changes of entries since the start, also of those that keep the version.
@@ -215,25 +247,17 @@ impl TopicTable {
 
     fn put_changed(&self, config: TopicConfig, change: u64) -> Arc<Topic> {
         let stats = self.get(&config.topic_name).map(|topic| topic.stats.clone());
-        let name = config.topic_name.clone();
-        let topic = Arc::new(Topic { config, stats: stats.unwrap_or_default(), change });
-        if topic.config.has_batch_queues() || topic.config.is_compacted() {
-            self.special.insert(&name, topic.clone());
-        } else {
-            self.special.remove(&name);
-        }
-        let old = self.topics.insert(&name, topic.clone());
-        if old.iter().chain([&topic]).any(|topic| topic.config.has_batch_queues()) {
-            self.must_save.store(true, Ordering::SeqCst);
-        }
+        let name = SmolStr::from(&config.topic_name);
+        let topic = Arc::new(Topic { config, name, stats: stats.unwrap_or_default(), change });
+        let old = self.topics.insert(&topic.name, topic.clone());
+        old.iter().chain([&topic]).for_each(|topic| self.note_kind(&topic.config));
         topic
     }
 
     /// Removes a topic without noting a change. Returns false if it does not exist.
     fn drop_topic(&self, name: &str) -> bool {
         let Some(old) = self.topics.remove(name) else { return false };
-        self.special.remove(name);
-        self.must_save.fetch_or(old.config.has_batch_queues(), Ordering::SeqCst);
+        self.note_kind(&old.config);
         true
     }
 
@@ -614,9 +638,14 @@ impl LoggedTable for TopicTable {
                 continue;
             };
             let config = TopicConfig { topic_name: name, ..config };
-            if self.topics.get(&config.topic_name).is_none_or(|there| there.config != config) {
-                changes.unregistered.insert(config.topic_name.clone());
-                self.put(config);
+            let there = self.topics.get(&config.topic_name);
+            if there.as_ref().is_none_or(|there| there.config != config) {
+                if logged.is_whole {
+                    changes.are_all_unregistered = true;
+                } else {
+                    changes.unregistered.insert(config.topic_name.clone());
+                }
+                self.put_changed(config, there.map_or(0, |topic| topic.change));
                 is_changed = true;
             }
         }

@@ -1,7 +1,8 @@
 //! Users and their rules: those in `config/auth.json`, and those in the configuration.
 //!
-//! Java keeps both in RocksDB under `config/`. Decisions use the copy in memory. A change becomes
-//! valid when it is on the disk.
+//! Java keeps both in RocksDB under `config/`. Decisions use the copy in memory. If the users are shared,
+//! a change is in the log before its answer, and the file follows later. Otherwise a change becomes
+//! valid when the whole file is written.
 
 mod logged;
 pub mod seal;
@@ -66,7 +67,8 @@ pub enum ChangeError {
 pub struct Users {
     acl_table: Arc<ArcSwap<AclTable>>,
     file: ConfigFile,
-    changing: Mutex<()>,
+    /// Held during a change. Has the length of the users in the file.
+    changing: Mutex<usize>,
     /// `None`: users do not travel between brokers.
     seal: Option<seal::Seal>,
     /// Locked after `changing`, and never during a write.
@@ -81,13 +83,12 @@ impl Users {
     ) -> Result<Self, UsersError> {
         let acl_table = file.load(AclTable::from_json)?.unwrap_or_default();
         let users = Self {
-            acl_table: Arc::default(),
+            changing: Mutex::new(json_len(&acl_table)),
+            acl_table: Arc::new(ArcSwap::from_pointee(acl_table)),
             file,
-            changing: Mutex::default(),
             seal,
             logged: Mutex::default(),
         };
-        users.acl_table.store(Arc::new(acl_table));
         warn_of_passwords(&users.acl_table.load(), &configured_users(config)?);
         Ok(users)
     }
@@ -107,14 +108,16 @@ impl Users {
         self.seal.as_ref().is_none_or(|seal| self.acl_table.load().to_json() == seal.configured)
     }
 
-    /// Makes the change of a request. Only a change at the master gets a new version.
+    /// Makes the change of a request, which may only be about the user `name`. Only a change at the
+    /// master gets a new version.
     pub fn change_by_request(
         &self,
+        name: &str,
         is_master: bool,
         now: Millis,
         change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
     ) -> Result<(), ChangeError> {
-        let _changing = lock(&self.changing);
+        let mut len = lock(&self.changing);
         // The users in the log would undo the change later.
         if !lock(&self.logged).unreadable.is_empty() {
             return Err(ChangeError::OtherKey);
@@ -127,14 +130,31 @@ impl Users {
                 acl_table.origin = acl_table.version;
             }
         }
-        self.keep(acl_table)?;
+        let new_len =
+            (*len + acl_table.json_len_of(name)).saturating_sub(current.json_len_of(name));
+        if new_len > FILE_LEN_MAX.max(*len) {
+            return Err(ChangeError::TooLong { len: new_len });
+        }
+        if is_master && self.are_shared() {
+            self.acl_table.store(Arc::new(acl_table));
+            self.file.note_change();
+        } else {
+            self.save(acl_table)?;
+        }
+        *len = new_len;
         let journal = &mut lock(&self.logged).journal;
         // An answer needs the group's agreement even if nothing has changed.
         journal.touch();
-        for name in current.differences(&self.acl_table.load()).filter(|_| self.seal.is_some()) {
+        if self.seal.is_some()
+            && (current.user(name), self.acl_table.load().user(name)) != (None, None)
+        {
             journal.note(name);
         }
         Ok(())
+    }
+
+    pub fn count(&self) -> usize {
+        self.acl_table.load().count()
     }
 
     /// The users and rules as they are now.
@@ -147,29 +167,35 @@ impl Users {
         &self,
         change: impl FnOnce(&AclTable) -> Result<AclTable, AclTableError>,
     ) -> Result<(), ChangeError> {
-        let _changing = lock(&self.changing);
+        let mut len = lock(&self.changing);
         let acl_table = change(&self.acl_table.load())?;
+        let new_len = json_len(&acl_table);
+        if new_len > FILE_LEN_MAX {
+            return Err(ChangeError::TooLong { len: new_len });
+        }
         lock(&self.logged)
             .configured
             .extend(acl_table.differences(&self.acl_table.load()).cloned());
-        self.keep(acl_table)
+        self.save(acl_table).map(|()| *len = new_len)
     }
 
     /// See [`ConfigFile::export`].
     pub fn export(&self) -> Result<(), SaveError> {
-        let _changing = lock(&self.changing);
+        let _turn = self.file.take_turn();
         self.file.export(|| self.acl_table.load().to_json())
     }
 
-    fn keep(&self, acl_table: AclTable) -> Result<(), ChangeError> {
-        let content = acl_table.to_json();
-        if content.len() > FILE_LEN_MAX {
-            return Err(ChangeError::TooLong { len: content.len() });
-        }
-        self.file.save(|| content)?;
+    /// Makes the table valid if it can be written.
+    fn save(&self, acl_table: AclTable) -> Result<(), ChangeError> {
+        let _turn = self.file.take_turn();
+        self.file.save(|| acl_table.to_json())?;
         self.acl_table.store(Arc::new(acl_table));
         Ok(())
     }
+}
+
+fn json_len(acl_table: &AclTable) -> usize {
+    acl_table.users(None).map(|user| acl_table.json_len_of(&user.name)).sum()
 }
 
 /// Logs the stored passwords that are placeholders, or differ from those in the configuration.

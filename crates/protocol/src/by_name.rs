@@ -1,7 +1,8 @@
 //! Fast look-ups by name, for tables that every message needs.
 
+use std::borrow::Borrow;
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::hash::Hash;
 
 /// A map with up to this many entries is searched without a hash.
 const FEW: usize = 4;
@@ -9,11 +10,14 @@ const FEW: usize = 4;
 /// Like `map.get(name)`. Tables have many shards, so most maps are small. In a small map,
 /// comparing all names costs less than the safe hash of the standard library.
 #[inline]
-pub fn find<'a, V>(map: &'a HashMap<Arc<str>, V>, name: &str) -> Option<&'a V> {
+pub fn find<'a, K: Borrow<str> + Hash + Eq, V>(
+    map: &'a HashMap<K, V>,
+    name: &str,
+) -> Option<&'a V> {
     if map.len() > FEW || map.capacity() > 4 * FEW {
         return map.get(name);
     }
-    map.iter().find(|(key, _)| ***key == *name).map(|(_, value)| value)
+    map.iter().find(|(key, _)| (*key).borrow() == name).map(|(_, value)| value)
 }
 
 /// A fast hash that chooses a shard or a place in a cache. Clients can construct names with equal
@@ -40,7 +44,7 @@ mod tests {
         let mut map = HashMap::new();
         for last in 0..3 * FEW {
             assert_eq!(find(&map, &last.to_string()), None);
-            map.insert(last.to_string().into(), last);
+            map.insert(last.to_string(), last);
             assert!((0..=last).all(|number| find(&map, &number.to_string()) == Some(&number)));
         }
     }

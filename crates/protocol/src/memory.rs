@@ -54,6 +54,11 @@ impl MemoryBudget {
         self.part(32, MIB, 16 * MIB)
     }
 
+    /// The number of entries that consume queues collect for one checkpoint. Each needs about 32 bytes.
+    pub fn queue_entries(self) -> usize {
+        self.part(512, 64 * KIB, 8 * MIB)
+    }
+
     /// Entries that are on their way to one member of a Raft group.
     pub fn raft_in_flight(self) -> usize {
         self.part(64, 2 * MIB, 16 * MIB)

@@ -123,6 +123,12 @@ impl<'a> Properties<'a> {
         })
     }
 
+    /// Like [`iter`](Self::iter), but does not check that names and values are UTF-8.
+    #[inline]
+    pub fn iter_bytes(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        pairs(self.0)
+    }
+
     pub fn get(self, name: &str) -> Option<&'a str> {
         pairs(self.0)
             .filter(|(key, _)| *key == name.as_bytes())

@@ -21,7 +21,7 @@ use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 use skua_raft::GroupOptions;
 use skua_remoting::{CallError, DialError, SILENCE_LIMIT};
-use skua_store::{Step, StoreOptions, TimerOptions};
+use skua_store::{Step, StoreOptions, TimerOptions, Worker};
 
 use crate::network::{ByteStream, Endpoint, Socket};
 use crate::planted::{Planted, PlantedDisk};
@@ -107,7 +107,7 @@ impl Simulated {
         let world = self.world();
         let (signal, waker) = Woken::new();
         let planted = self.planted.filter(|_| name == TimedWork::Deliveries.thread_name());
-        let has_deadlines = name == "raft"
+        let has_deadlines = ["raft", Worker::Timer.name()].contains(&name)
             || TimedWork::ALL.iter().any(|work| work.thread_name() == name && work.has_deadlines());
         loop {
             self.wait_for_turn(name).await;

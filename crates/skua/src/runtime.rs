@@ -280,6 +280,7 @@ impl System for Linux {
         let open_files_max = usize::try_from(descriptors::max() / 4);
         options.open_files = options.open_files.min(open_files_max.unwrap_or(usize::MAX)).max(16);
         options.block_cache_bytes = self.memory().block_cache();
+        options.flush.checkpoint_entries = self.memory().queue_entries();
     }
 
     fn size_group(&self, options: &mut GroupOptions) {

@@ -19,6 +19,9 @@ use crate::signal::Signal;
 
 /// Page size for the flush rules.
 const PAGE: u64 = 4096;
+/// A checkpoint writes a page for each busy queue. So it waits for this many bytes of log for each of
+/// them, or it would cost more than the messages did.
+const LOG_BYTES_PER_QUEUE: u64 = 16 * PAGE;
 
 /// The flushed offset, and who waits for it.
 #[derive(Debug, Default)]
@@ -158,6 +161,13 @@ pub(crate) enum CheckpointWork {
     Checkpoint,
 }
 
+/// The queues with entries that are not durable, and the number of their entries since the last flush.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Dirty {
+    pub queues: usize,
+    pub entries: usize,
+}
+
 /// Decides when to flush the queues and to write the checkpoint (Java: `FlushConsumeQueueService`).
 #[derive(Debug)]
 pub(crate) struct CheckpointClock {
@@ -172,13 +182,12 @@ impl CheckpointClock {
         Self { rules, looked: now, thorough: now, checkpointed }
     }
 
-    /// Returns what is due at `now`, and counts it as done. `dirty_queues` have entries that are not
-    /// durable.
+    /// Returns what is due at `now`, and counts it as done.
     pub(crate) fn due(
         &mut self,
         now: Millis,
         dispatched: u64,
-        dirty_queues: usize,
+        dirty: Dirty,
     ) -> Option<CheckpointWork> {
         if !is_over(self.looked, self.rules.queue_interval_ms, now) {
             return None;
@@ -186,10 +195,14 @@ impl CheckpointClock {
         self.looked = now;
         let thorough = is_over(self.thorough, self.rules.queue_thorough_ms, now);
         let behind = dispatched.saturating_sub(self.checkpointed);
-        let are_few = dirty_queues <= self.rules.few_queues;
-        let most =
-            if are_few { self.rules.checkpoint_few_bytes } else { self.rules.checkpoint_bytes };
-        if behind > most || (thorough && behind > 0) {
+        let are_few = dirty.queues <= self.rules.few_queues;
+        let most = if are_few {
+            self.rules.checkpoint_few_bytes
+        } else {
+            self.rules.checkpoint_bytes.max(dirty.queues as u64 * LOG_BYTES_PER_QUEUE)
+        };
+        let is_much = behind > most || dirty.entries > self.rules.checkpoint_entries;
+        if is_much || (thorough && behind > 0) {
             (self.thorough, self.checkpointed) = (now, dispatched);
             return Some(CheckpointWork::Checkpoint);
         }
@@ -306,21 +319,38 @@ mod tests {
     const CHECKPOINT: Option<CheckpointWork> = Some(CheckpointWork::Checkpoint);
     const QUEUES: Option<CheckpointWork> = Some(CheckpointWork::Queues { least_pages: 2 });
 
+    fn dirty(queues: usize) -> Dirty {
+        Dirty { queues, entries: queues }
+    }
+
+    #[test]
+    fn with_very_many_queues_the_checkpoint_waits_for_more_bytes_or_entries() {
+        let mut clock = CheckpointClock::new(FlushRules::default(), Millis(0), 0);
+        assert_eq!(clock.due(Millis(1000), 6 << 30, dirty(100_000)), None);
+        assert_eq!(clock.due(Millis(2000), 7 << 30, dirty(100_000)), CHECKPOINT);
+        let small_messages = Dirty { queues: 100_000, entries: 9 << 20 };
+        assert_eq!(clock.due(Millis(3000), 8 << 30, small_messages), CHECKPOINT);
+    }
+
     #[test]
     fn the_checkpoint_follows_time_or_bytes() {
         let mut clock = CheckpointClock::new(FlushRules::default(), Millis(0), 0);
-        assert_eq!(clock.due(Millis(1000), 100, 8), QUEUES);
-        assert_eq!(clock.due(Millis(2000), 1 << 30, 1000), CHECKPOINT);
-        assert_eq!(clock.due(Millis(61_000), 1 << 30, 8), QUEUES, "nothing is new");
-        assert_eq!(clock.due(Millis(122_000), (1 << 30) + 1, 1000), CHECKPOINT);
+        assert_eq!(clock.due(Millis(1000), 100, dirty(8)), QUEUES);
+        assert_eq!(clock.due(Millis(2000), 1 << 30, dirty(1000)), CHECKPOINT);
+        assert_eq!(clock.due(Millis(61_000), 1 << 30, dirty(8)), QUEUES, "nothing is new");
+        assert_eq!(clock.due(Millis(122_000), (1 << 30) + 1, dirty(1000)), CHECKPOINT);
     }
 
     #[test]
     fn with_few_queues_to_flush_the_checkpoint_comes_sooner() {
         let mut clock = CheckpointClock::new(FlushRules::default(), Millis(0), 0);
-        assert_eq!(clock.due(Millis(1000), 100 << 20, 1000), None, "many wait for the checkpoint");
-        assert_eq!(clock.due(Millis(1500), 100 << 20, 8), None, "once a second");
-        assert_eq!(clock.due(Millis(2000), 100 << 20, 8), CHECKPOINT);
-        assert_eq!(clock.due(Millis(3000), 110 << 20, 8), QUEUES, "too little is new");
+        assert_eq!(
+            clock.due(Millis(1000), 100 << 20, dirty(1000)),
+            None,
+            "many wait for the checkpoint"
+        );
+        assert_eq!(clock.due(Millis(1500), 100 << 20, dirty(8)), None, "once a second");
+        assert_eq!(clock.due(Millis(2000), 100 << 20, dirty(8)), CHECKPOINT);
+        assert_eq!(clock.due(Millis(3000), 110 << 20, dirty(8)), QUEUES, "too little is new");
     }
 }

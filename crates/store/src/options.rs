@@ -84,9 +84,11 @@ pub struct FlushRules {
     /// (`flushConsumeQueueThoroughInterval`).
     pub queue_thorough_ms: u64,
     /// Bytes of log after which all queues are flushed and the checkpoint is written as well. This
-    /// limits how much a start after a crash reads.
+    /// limits how much a start after a crash reads. It grows with thousands of busy queues.
     pub checkpoint_bytes: u64,
-    /// The same limit while only a few queues have something to flush.
+    /// The number of new queue entries that cause a checkpoint. This limits their memory.
+    pub checkpoint_entries: usize,
+    /// The limit of bytes while only a few queues have something to flush.
     pub checkpoint_few_bytes: u64,
     /// Up to this number, queues count as few. Only few queues are written between checkpoints, or
     /// loaded by recovery.
@@ -104,6 +106,7 @@ impl Default for FlushRules {
             queue_least_pages: 2,
             queue_thorough_ms: 60_000,
             checkpoint_bytes: 512 << 20,
+            checkpoint_entries: MemoryBudget::AMPLE.queue_entries(),
             checkpoint_few_bytes: 64 << 20,
             few_queues: 256,
         }
@@ -326,7 +329,7 @@ impl StoreOptions {
             hot_windows: 2,
             block_cache_bytes: MemoryBudget::AMPLE.block_cache(),
             open_files: 1024,
-            queue_tail_entries: 256,
+            queue_tail_entries: 2048,
             sync_at_once_from: 256,
         }
     }

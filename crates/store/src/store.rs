@@ -69,11 +69,19 @@ pub enum Worker {
     Checkpoint,
     Files,
     Timer,
+    TimerFlush,
 }
 
 impl Worker {
-    pub const ALL: [Self; 6] =
-        [Self::Dispatch, Self::Index, Self::Flush, Self::Checkpoint, Self::Files, Self::Timer];
+    pub const ALL: [Self; 7] = [
+        Self::Dispatch,
+        Self::Index,
+        Self::Flush,
+        Self::Checkpoint,
+        Self::Files,
+        Self::Timer,
+        Self::TimerFlush,
+    ];
 
     /// The name of the worker's thread.
     pub fn name(self) -> &'static str {
@@ -84,6 +92,7 @@ impl Worker {
             Self::Checkpoint => "checkpoint",
             Self::Files => "files",
             Self::Timer => "timer",
+            Self::TimerFlush => "timer-flush",
         }
     }
 }
@@ -394,19 +403,26 @@ impl Store {
         (queue.max() > 0).then(|| QueueOffset(queue.max()))
     }
 
-    /// The end of a queue for metrics and lists. It comes from the last checkpoint if the queue is
-    /// not in use, because loading all queues would take many seconds.
-    pub fn end_for_sums(&self, topic: &str, queue_id: QueueId) -> u64 {
-        if let Some(queue) = self.queues.get_loaded(topic, queue_id) {
-            return queue.max();
-        }
-        let saved = self.queues.unused_bounds(topic, queue_id).map(|saved| saved.max);
-        saved.or_else(|| Some(self.max_offset(topic, queue_id)?.0)).unwrap_or(0)
+    /// The ends of some queues of a topic, for metrics and lists. An end comes from the last checkpoint
+    /// if its queue is not in use, because loading all queues would take many seconds.
+    pub fn ends_for_sums(
+        &self,
+        topic: &str,
+        ids: impl Iterator<Item = QueueId> + Clone,
+    ) -> impl Iterator<Item = u64> {
+        let loaded = self.queues.loaded_ends(topic, ids.clone());
+        ids.zip(loaded).map(move |(id, loaded)| {
+            let saved = loaded.or_else(|| Some(self.queues.unused_bounds(topic, id)?.max));
+            saved.or_else(|| Some(self.max_offset(topic, id)?.0)).unwrap_or(0)
+        })
     }
 
-    /// Like [`end_for_sums`](Self::end_for_sums), for the first offset. Loads the queue if some of its
-    /// messages may have expired since the checkpoint.
+    /// Like [`ends_for_sums`](Self::ends_for_sums), for the first offset of one queue. Loads the queue if
+    /// some of its messages may have expired since the checkpoint.
     pub fn start_for_sums(&self, topic: &str, queue_id: QueueId) -> u64 {
+        if let Some(queue) = self.queues.get_loaded(topic, queue_id) {
+            return self.first_offset(&queue);
+        }
         match self.queues.unused_bounds(topic, queue_id) {
             Some(saved) if saved.start >= self.log.min() => saved.min,
             _ => self.min_offset(topic, queue_id).map_or(0, |min| min.0),
@@ -594,6 +610,7 @@ impl Store {
             Worker::Checkpoint => Some(self.checkpoint_step(context, clock)),
             Worker::Files => Some(self.files_step(context, clock)),
             Worker::Timer => self.timer_step(context, clock),
+            Worker::TimerFlush => self.timer_flush_step(context, clock),
         }
     }
 
@@ -618,6 +635,7 @@ impl Store {
         self.index_wanted.wake();
         if let Some(timer) = &self.timer {
             timer.wanted.wake();
+            timer.flush_wanted.wake();
         }
         self.end.mark.wanted.wake();
         self.close_wanted.wake();

@@ -25,6 +25,13 @@ impl AclTable {
         })
     }
 
+    /// About the bytes that a user and its rules add to [`to_json`](Self::to_json).
+    pub fn json_len_of(&self, name: &str) -> usize {
+        let user = self.user(name).map(|user| json::to_vec(&user.info_with_password()));
+        let rules = self.policies.get(name).map(|rules| json::to_vec(&acl_info(name, rules)));
+        user.into_iter().chain(rules).map(|json| json.len() + 1).sum()
+    }
+
     /// # Errors
     /// If the JSON is invalid, or if a user or rule is. Loading only the valid part could
     /// allow or deny access against the administrator's intention.
@@ -44,14 +51,14 @@ impl AclTable {
                 return Err(broken(format!("user {name}: type or status is unknown")));
             };
             let user = User { status, ..User::new(name, password, kind) };
-            acl_table.users.insert(name.clone(), user);
+            acl_table.users.insert_mut(name.clone(), user);
         }
         for info in &stored.acls {
             let name = info.subject.as_deref().and_then(subject_name);
             let name = name.ok_or_else(|| broken("rules without a subject".into()))?;
             let own = policies(&info.policies)
                 .map_err(|error| broken(format!("rules of {name}: {error}")))?;
-            acl_table.policies.insert(name.to_owned(), own);
+            acl_table.policies.insert_mut(name.to_owned(), own);
         }
         Ok(acl_table)
     }

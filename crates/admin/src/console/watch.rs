@@ -44,6 +44,8 @@ struct State {
     changed: Option<Instant>,
     /// The brokers refuse the account.
     refused: bool,
+    /// A broker has accepted it at some time.
+    was_accepted: bool,
     ended: bool,
 }
 
@@ -191,7 +193,10 @@ impl Pace {
             let begun = Instant::now();
             let answer = accepted(cluster).await;
             let refused = answer.as_ref().is_err_and(is_denied);
-            self.with(|state| state.refused = refused)?;
+            self.with(|state| {
+                state.refused = refused;
+                state.was_accepted |= answer.is_ok();
+            })?;
             if answer.is_ok() || (last.is_some() && !refused) {
                 last = Some(Arc::new(Health::after(&last.unwrap_or_default(), cluster).await));
                 self.with(|state| state.health.clone_from(&last))?;
@@ -208,8 +213,8 @@ impl Pace {
     async fn count(&self, cluster: &Cluster) -> Option<()> {
         let mut meter = Meter::default();
         loop {
-            while self.with(|state| state.health.is_none() || state.refused)? {
-                tokio::time::sleep(TICK).await;
+            while self.with(|state| !state.was_accepted || state.refused)? {
+                tokio::time::sleep(TICK / 4).await;
             }
             let begun = Instant::now();
             if let Ok(metrics) = meter.measure(cluster).await {

@@ -24,7 +24,7 @@ use super::scheduler::{GATHER_MS, Scheduler};
 use crate::clock::{Clock, earlier};
 use crate::consumer_offsets::LocalCommit;
 use crate::delay::DelayLevels;
-use crate::files::SaveError;
+use crate::files::{LoadError, SaveError};
 use crate::group_queue::GroupQueue;
 use crate::identity::Identity;
 use crate::replica_set::{Quorum, ReplicaSetRules};
@@ -90,6 +90,13 @@ impl From<Unconfirmed> for NotLogged {
     fn from(_: Unconfirmed) -> Self {
         Self::Lost
     }
+}
+
+/// The newest snapshot of a log.
+struct Restored {
+    snapshot: Option<Snapshot>,
+    /// Its state with all later changes. `None` if there is none, or if a record is damaged.
+    whole: Option<(Change, Lens)>,
 }
 
 /// Writes table changes to the log, or applies the changes in the log.
@@ -362,7 +369,12 @@ impl Agreement<'_> {
         let wanted_from = self.tables.snapshot_wanted_from.load(Ordering::SeqCst);
         let due_at = log.snapshot_due_at(self.store.commit_log_file_size(), wanted_from);
         self.tables.snapshot_due_at.store(due_at, Ordering::Relaxed);
-        if log.draft.is_none() && self.store.appended().0 >= due_at {
+        let is_due = log.draft.is_none() && self.store.appended().0 >= due_at;
+        let monotonic = self.clock.monotonic(now);
+        if is_due && log.is_snapshot_early(due_at, monotonic) && !self.store.lacks_space() {
+            self.scheduler.wake_to_log_tables(now);
+        } else if is_due {
+            log.drafted = Some(monotonic);
             // The list takes long, and answers need the lock. Later changes are in later records.
             let (snapshot, epoch) = (self.next_snapshot(&log), self.epoch());
             drop(log);
@@ -410,7 +422,7 @@ impl Agreement<'_> {
     }
 
     /// Takes the tables from the log at a start. Returns false if they are still those of the files.
-    pub(super) fn open_tables(&self) -> bool {
+    pub(super) fn open_tables(&self) -> Result<bool, LoadError> {
         let mut log = lock(&self.tables.log);
         self.keep_snapshot(&log);
         let lacks_some =
@@ -426,10 +438,30 @@ impl Agreement<'_> {
                 );
             }
         }
-        if records_in(self.store) >= self.records_in_files() {
+        let (records, has_files) = (self.records(), log.source == Source::Files);
+        let is_current = records.end >= self.records_in_files();
+        let restored = (is_current && !has_files).then(|| self.read_snapshot(records.clone()));
+        let restored = restored.flatten().filter(|it| it.whole.is_some());
+        // The store has taken the topics with batch queues from the file, so it must be intact.
+        let whole = restored.as_ref().and_then(|it| it.whole.as_ref());
+        if !has_files && whole.is_none_or(|(whole, _)| whole.has_batch_topics()) {
+            self.tables.load_large_files()?;
+        }
+        if let Some(restored) = restored {
+            log.took(records.end);
+            // The files are written again, which also repairs them.
+            let has_new_topics = self.restore(&mut log, restored);
+            self.publish(&log, has_new_topics);
+            self.scheduler.wake_to_save_offsets(self.clock.now());
+        } else if is_current {
             self.follow_tables(&mut log, 0);
         }
-        log.source == Source::Log
+        Ok(log.source == Source::Log)
+    }
+
+    /// The queue offsets of the records that can be read.
+    fn records(&self) -> Range<u64> {
+        self.store.min_offset(TABLES_TOPIC, QUEUE).map_or(0, |min| min.0)..records_in(self.store)
     }
 
     /// Applies the whole log. Returns true if the log has a snapshot, and so all tables.
@@ -455,8 +487,7 @@ impl Agreement<'_> {
         if log.is_leader() {
             return;
         }
-        let min = self.store.min_offset(TABLES_TOPIC, QUEUE).map_or(0, |min| min.0);
-        let max = records_in(self.store);
+        let Range { start: min, end: max } = self.records();
         if log.bound(min, max) {
             // The missing records may have set offsets back.
             self.tables.offsets.forget_local();
@@ -473,10 +504,18 @@ impl Agreement<'_> {
             log.source = Source::Unchecked;
         }
         let restores = log.source == Source::Unchecked && next >= least.max(1);
-        if restores {
-            has_new_topics |= self.restore(log, min);
+        if restores && let Some(restored) = self.read_snapshot(min..next) {
+            has_new_topics |= self.restore(log, restored);
         }
-        self.tables.followed.store(next, Ordering::SeqCst);
+        self.publish(log, has_new_topics);
+        if restores || next > from {
+            self.scheduler.wake_to_save_offsets(self.clock.now());
+        }
+    }
+
+    /// Tells the other parts of the broker that records were applied.
+    fn publish(&self, log: &TableLog, has_new_topics: bool) {
+        self.tables.followed.store(log.next(), Ordering::SeqCst);
         if has_new_topics {
             if let Err(error) = self.tables.topics.changed() {
                 tracing::error!(%error, "topics from the log are not saved");
@@ -488,22 +527,19 @@ impl Agreement<'_> {
         if log.source == Source::Log {
             self.tables.progress.publish(self.delay, self.store, self.clock.now());
         }
-        if restores || next > from {
-            self.scheduler.wake_to_save_offsets(self.clock.now());
-        }
     }
 
-    /// Replaces the tables by the newest snapshot and the records after it. The queue begins at `min`.
-    /// Returns true if topics have changed. Does nothing if a record cannot be read yet.
-    fn restore(&self, log: &mut TableLog, min: u64) -> bool {
-        let (next, mut named) = (log.next(), None);
+    /// Reads the newest snapshot of these records, and the records after it. `None` if a record cannot
+    /// be read yet.
+    fn read_snapshot(&self, Range { start: min, end: next }: Range<u64>) -> Option<Restored> {
+        let mut named = None;
         // The last records may be void.
         for at in (min..next).rev() {
             let name = |change: Change, record: &Message| {
                 named = Some(change.snapshot.filter(|_| self.counts(record)));
             };
             if self.read_records(at..at + 1, name).0 == at {
-                return false;
+                return None;
             }
             if named.is_some() {
                 break;
@@ -514,31 +550,34 @@ impl Agreement<'_> {
         if let Some(Snapshot { from, .. }) = snapshot.filter(|it| (min..next).contains(&it.from)) {
             let (end, is_intact) = self.read_records(from..next, |change, message| {
                 lens.replay += message.body.len() as u64;
+                lens.later_records += u64::from(lens.snapshot > 0);
                 if lens.snapshot == 0 && change.snapshot == snapshot {
                     lens.snapshot = lens.replay;
                 }
                 whole.add(change);
             });
             if end < next {
-                return false;
+                return None;
             }
             is_read = is_intact;
         }
+        Some(Restored { snapshot, whole: is_read.then_some((whole, lens)) })
+    }
+
+    /// Replaces the tables if the snapshot could be read. Returns true if topics have changed.
+    fn restore(&self, log: &mut TableLog, Restored { snapshot, whole }: Restored) -> bool {
         let is_first = log.kept_snapshot().is_none();
-        log.restored(snapshot, is_read.then_some(lens));
+        log.restored(snapshot, whole.as_ref().map(|(_, lens)| *lens));
         self.keep_snapshot(log);
-        let mut has_new_topics = false;
-        if is_read {
-            has_new_topics = self.apply(whole);
-            if is_first {
-                tracing::info!(
-                    bytes = lens.replay,
-                    "the tables are taken from the commit log, and changes by hand in config/ are \
-                     ignored; to use them, create the file config/useFiles before a start"
-                );
-            }
+        let Some((whole, lens)) = whole else { return false };
+        if is_first {
+            tracing::info!(
+                bytes = lens.replay,
+                "the tables are taken from the commit log, and changes by hand in config/ are \
+                 ignored; to use them, create the file config/useFiles before a start"
+            );
         }
-        has_new_topics
+        self.apply(whole)
     }
 
     /// Gives the valid records in `range` to `visit`. Returns the offset of the first record that it

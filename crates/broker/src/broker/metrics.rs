@@ -10,15 +10,16 @@ use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId, QueueOffset};
 use skua_store::Store;
+use smol_str::{SmolStr, StrExt};
 
 use super::Broker;
 use crate::client::{Consumers, Member, Producers};
+use crate::consumer_offsets::{GroupProgress, QueueProgress};
 use crate::group_queue::GroupQueue;
 use crate::pop::PopState;
 use crate::role::RoleState;
 use crate::stats::{DELAY_SECONDS, Distribution, MESSAGE_BYTES, TRANSACTION_SECONDS};
-use crate::tables::Tables;
-use crate::topic_table::Topic;
+use crate::topic_table::{Topic, queue_id};
 
 /// Most lags whose age is looked up, the largest first. Each look-up reads the log.
 const AGES_MAX: usize = 100;
@@ -83,9 +84,9 @@ pub struct ReviveQueue {
 /// The messages that a topic got since the start.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sent {
-    pub topic: String,
+    pub topic: SmolStr,
     /// The name in RocketMQ's metrics: `normal`, `fifo`, `delay`, …
-    pub message_type: String,
+    pub message_type: SmolStr,
     pub is_system: bool,
     pub messages: u64,
     pub bytes: u64,
@@ -96,8 +97,8 @@ pub struct Sent {
 /// The messages of a topic that a group got since the start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HandedOut {
-    pub topic: String,
-    pub group: String,
+    pub topic: SmolStr,
+    pub group: SmolStr,
     pub is_retry: bool,
     pub is_system: bool,
     pub messages: u64,
@@ -113,8 +114,8 @@ pub struct HandedOut {
 /// How far a group is behind in a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lag {
-    pub group: String,
-    pub topic: String,
+    pub group: SmolStr,
+    pub topic: SmolStr,
     /// The topic is a retry topic.
     pub is_retry: bool,
     pub messages: u64,
@@ -133,11 +134,13 @@ pub struct Lag {
 impl Broker {
     /// The numbers of now. Reads the disk.
     pub fn metrics(&self, now: Millis) -> BrokerMetrics {
-        let mut lags: Vec<_> = (self.tables.offsets.committed_pairs().iter())
-            .filter(|(_, group)| !names::is_system_group(group))
-            .filter_map(|(topic, group)| lag(&self.tables, &self.store, &self.pop, topic, group))
+        let mut lags: Vec<_> = (self.tables.offsets.all_progress())
+            .filter(|it| {
+                !names::is_system_group(&it.group) && self.tables.topics.contains(&it.topic)
+            })
+            .map(|progress| lag(&self.store, &self.pop, progress))
             .collect();
-        lags.sort_by(|a, b| {
+        lags.sort_unstable_by(|a, b| {
             b.messages
                 .cmp(&a.messages)
                 .then_with(|| (&a.group, &a.topic).cmp(&(&b.group, &b.topic)))
@@ -150,31 +153,28 @@ impl Broker {
                 Some(now.since(stored).max(0))
             });
         }
-        let topics = self.tables.topics.all();
-        let (sent, handed_out) = traffic(&topics, &self.system_topics);
+        let mut open = self.transactions.open_by_topic(&self.transaction_context());
+        let mut of_topics = BrokerMetrics::default();
+        let topics = self.tables.topics.after(None);
+        topics.for_each(|topic| of_topics.add_topic(&topic, &self.system_topics, &mut open));
+        for (topic, open) in open {
+            let commits = Distribution { ranges: Vec::new(), sum: 0.0 };
+            of_topics.transactions.push(TopicTransactions { topic, open, commits, rollbacks: 0 });
+        }
         BrokerMetrics {
-            topics: topics.len(),
+            topics: self.tables.topics.count(),
             groups: self.tables.groups.count(),
             permission: self.settings().broker.broker_permission,
             connections: connections(&self.producers, &self.consumers),
             parked_pulls: self.waiting.pulls.parked(),
             parked_pulls_max: self.waiting.pulls.parked_max(),
             lags,
-            sent,
-            handed_out,
             sends_failed: self.counters.put_failed.load(Ordering::Relaxed),
             commits_dropped: self.tables.offsets.dropped(),
             send_latency_ms: self.counters.put_latency.within(0.99),
-            transactions: transaction_metrics(
-                &topics,
-                self.transactions.open_by_topic(&self.transaction_context()),
-            ),
-            delays: (topics.iter().map(|of| (of, of.stats.delays.read(&DELAY_SECONDS))))
-                .filter(|(_, delays)| delays.count() > 0)
-                .map(|(of, delays)| (of.config.topic_name.clone(), delays))
-                .collect(),
             revivals: revive_metrics(&self.pop, &self.store, &self.role, now),
             reserved_ms: first_store_time(&self.store).map(|first| now.since(first).max(0)),
+            ..of_topics
         }
     }
 }
@@ -208,27 +208,6 @@ fn first_store_time(store: &Store) -> Option<Millis> {
     Some(Record::parse(&first).ok()?.store_timestamp())
 }
 
-fn transaction_metrics(
-    topics: &[Arc<Topic>],
-    mut open: BTreeMap<String, u64>,
-) -> Vec<TopicTransactions> {
-    let mut all = Vec::new();
-    for topic in topics {
-        let open = open.remove(&topic.config.topic_name).unwrap_or(0);
-        let commits = topic.stats.commits.read(&TRANSACTION_SECONDS);
-        let rollbacks = topic.stats.rollbacks.load(Ordering::Relaxed);
-        if open + commits.count() + rollbacks > 0 {
-            let topic = topic.config.topic_name.clone();
-            all.push(TopicTransactions { topic, open, commits, rollbacks });
-        }
-    }
-    for (topic, open) in open {
-        let commits = Distribution { ranges: Vec::new(), sum: 0.0 };
-        all.push(TopicTransactions { topic, open, commits, rollbacks: 0 });
-    }
-    all
-}
-
 /// Only a master reads the revive queues.
 fn revive_metrics(
     pop: &PopState,
@@ -249,50 +228,63 @@ fn revive_metrics(
     metrics.collect()
 }
 
-/// The messages that each topic got, and the messages that groups got from it.
-fn traffic(topics: &[Arc<Topic>], system_topics: &SystemTopics) -> (Vec<Sent>, Vec<HandedOut>) {
-    let (mut sent, mut handed_out) = (Vec::new(), Vec::new());
-    let read = |pair: &[AtomicU64; 2]| pair.each_ref().map(|of| of.load(Ordering::Relaxed));
-    for topic in topics {
-        let name = &topic.config.topic_name;
-        let of = &topic.stats;
+impl BrokerMetrics {
+    /// Adds the counters of a topic, and takes its transactions from those that are `open`.
+    fn add_topic(
+        &mut self,
+        topic: &Topic,
+        system: &SystemTopics,
+        open: &mut BTreeMap<String, u64>,
+    ) {
+        let (name, of) = (topic.name.as_str(), &topic.stats);
         if of.put_nums.is_used() {
             let message_type = topic.config.attributes.get("message.type");
-            sent.push(Sent {
-                topic: name.clone(),
-                message_type: message_type.map_or("normal".into(), |of| of.to_lowercase()),
-                is_system: system_topics.contains(name),
+            self.sent.push(Sent {
+                topic: topic.name.clone(),
+                message_type: message_type.map_or("normal".into(), |of| of.to_lowercase_smolstr()),
+                is_system: system.contains(name),
                 messages: of.put_nums.value(),
                 bytes: of.put_size.value(),
                 sizes: of.sizes.read(&MESSAGE_BYTES),
                 from_timer: of.timer_deliveries.load(Ordering::Relaxed),
             });
         }
+        let read = |pair: &[AtomicU64; 2]| pair.each_ref().map(|of| of.load(Ordering::Relaxed));
         for (group, of) in of.groups() {
-            handed_out.push(HandedOut {
-                topic: name.clone(),
+            self.handed_out.push(HandedOut {
+                topic: topic.name.clone(),
                 is_retry: name.starts_with(RETRY_PREFIX),
-                is_system: names::is_system_group(&group) || system_topics.contains(name),
+                is_system: names::is_system_group(&group) || system.contains(name),
                 messages: of.get_nums.value(),
                 bytes: of.get_size.value(),
                 dead_letters: of.dead_letters.load(Ordering::Relaxed),
                 revived: of.revived.load(Ordering::Relaxed),
                 pop_entries_written: read(&of.pop_entries_written),
                 pop_entries_read: read(&of.pop_entries_read),
-                group: group.into(),
+                group,
             });
         }
+        let (open, rollbacks) =
+            (open.remove(name).unwrap_or(0), of.rollbacks.load(Ordering::Relaxed));
+        if open + of.commits.count() + rollbacks > 0 {
+            let (topic, commits) = (name.to_owned(), of.commits.read(&TRANSACTION_SECONDS));
+            self.transactions.push(TopicTransactions { topic, open, commits, rollbacks });
+        }
+        if of.delays.count() > 0 {
+            self.delays.push((name.to_owned(), of.delays.read(&DELAY_SECONDS)));
+        }
     }
-    (sent, handed_out)
 }
 
-/// `None` if the topic does not exist.
-fn lag(tables: &Tables, store: &Store, pop: &PopState, topic: &str, group: &str) -> Option<Lag> {
-    tables.topics.get(topic)?;
+fn lag(
+    store: &Store,
+    pop: &PopState,
+    GroupProgress { topic, group, queues }: GroupProgress,
+) -> Lag {
     let is_retry = topic.starts_with(RETRY_PREFIX);
     let mut lag = Lag {
-        group: group.to_owned(),
-        topic: topic.to_owned(),
+        group,
+        topic,
         is_retry,
         messages: 0,
         age_ms: None,
@@ -302,19 +294,19 @@ fn lag(tables: &Tables, store: &Store, pop: &PopState, topic: &str, group: &str)
         oldest_ready: None,
     };
     let (mut furthest, mut most_ready) = (0, 0);
-    for (queue, committed) in tables.offsets.committed_queues(group, topic) {
-        let key = GroupQueue { topic, group, queue };
-        if pop.pending() > 0 {
+    let (topic, group, has_pops) = (&*lag.topic, &*lag.group, pop.pending() > 0);
+    let queues = queues.iter().filter(|it| it.queue >= 0);
+    let ends = store.ends_for_sums(topic, queues.clone().map(|it| queue_id(it.queue)));
+    for (&QueueProgress { queue, committed, pulled }, max) in queues.zip(ends) {
+        if has_pops {
             // A pop moves the offset at once, before the messages are acknowledged.
-            lag.messages += pop.in_flight(key) as u64;
+            lag.messages += pop.in_flight(GroupQueue { topic, group, queue }) as u64;
         }
-        let Ok(queue) = u32::try_from(queue) else { continue };
-        let max = store.end_for_sums(topic, QueueId(queue));
+        let QueueId(queue) = queue_id(queue);
         // Most queues have no lag, and need no further look-ups.
         if u64::try_from(committed).unwrap_or(0) >= max {
             continue;
         }
-        let pulled = tables.offsets.pulled(key).unwrap_or(0);
         let min = store.start_for_sums(topic, QueueId(queue));
         let wanted = u64::try_from(committed).unwrap_or(0).max(min);
         let behind = max.saturating_sub(wanted);
@@ -331,7 +323,7 @@ fn lag(tables: &Tables, store: &Store, pop: &PopState, topic: &str, group: &str)
             lag.oldest = Some((queue, wanted));
         }
     }
-    Some(lag)
+    lag
 }
 
 #[cfg(test)]

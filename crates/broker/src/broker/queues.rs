@@ -2,10 +2,12 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use skua_protocol::body::TopicConfig;
 use skua_protocol::names::SCHEDULE_TOPIC;
 use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{Store, is_lmq};
 
+use crate::consumer_offsets::GroupProgress;
 use crate::delay::DelayLevels;
 use crate::settings::LiveSettings;
 use crate::tables::Tables;
@@ -55,16 +57,13 @@ impl TopicQueues<'_> {
     /// this before it gets their first message.
     pub(crate) fn tell_store_topic_kinds(&self) {
         let compacts = self.settings.load().store.enable_compaction;
-        let mut compacted = Vec::new();
-        self.tables.topics.for_each_special(|topic| {
-            if topic.config.has_batch_queues() {
-                self.store.set_batch_topic(&topic.config.topic_name);
+        self.tables.topics.take_changed_kinds(|topic, config| {
+            if config.is_some_and(TopicConfig::has_batch_queues) {
+                self.store.set_batch_topic(topic);
             }
-            if compacts && topic.config.is_compacted() {
-                compacted.push(topic.config.topic_name.clone());
-            }
+            self.store
+                .set_compacted(topic, compacts && config.is_some_and(TopicConfig::is_compacted));
         });
-        self.store.set_compacted_topics(compacted);
     }
 
     /// Whether the topic has messages at `position` of the log or later. True if that is unknown.
@@ -83,11 +82,9 @@ impl TopicQueues<'_> {
                 needed = Some(needed.map_or(at, |least| least.min(at)));
             }
         };
-        for (topic, group) in self.tables.offsets.committed_pairs() {
+        for GroupProgress { topic, group, queues } in self.tables.offsets.all_progress() {
             if self.tables.groups.contains(&group) {
-                for (queue, next) in self.tables.offsets.committed_queues(&group, &topic) {
-                    note(&topic, queue, next);
-                }
+                queues.iter().for_each(|it| note(&topic, it.queue, it.committed));
             }
         }
         for (level, next, _) in delay.progress(self.store) {

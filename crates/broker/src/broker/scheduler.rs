@@ -12,7 +12,7 @@ use crate::tables::Tables;
 
 /// How long changes are collected if no answer waits for them.
 pub const GATHER_MS: i64 = 50;
-/// The files of topics and groups wait for one millisecond for so many entries.
+/// The files of topics, groups and users wait for one millisecond for so many entries.
 const EXPORTED_PER_MS: usize = 10;
 /// The files of offsets and ordered pops wait for one millisecond for so many bytes.
 const SAVED_BYTES_PER_MS: u64 = 100;
@@ -73,7 +73,8 @@ impl Scheduler<'_> {
 
     /// Large tables are written less often, so that the cost of a change does not grow with them.
     fn export_pause_ms(&self) -> i64 {
-        let entries = self.tables.topics.count() + self.tables.groups.count();
+        let entries =
+            self.tables.topics.count() + self.tables.groups.count() + self.tables.users.count();
         (entries / EXPORTED_PER_MS) as i64
     }
 

@@ -45,9 +45,9 @@ impl Statistics<'_> {
         stats.sizes.add(&MESSAGE_BYTES, bytes / messages.max(1));
         let took = self.clock.now().since(now).max(0) as u64;
         self.counters.put_latency.add(took);
-        stats.with_queue(queue, |of_queue| of_queue.add([messages, bytes, took], 1, tick));
+        stats.queues.add(queue, [messages, bytes, took], tick);
         self.counters.broker_puts.add([messages], 0, tick);
-        if !self.system_topics.contains(&topic.config.topic_name) {
+        if !self.system_topics.contains(&topic.name) {
             self.counters.user_puts.add([messages], 0, tick);
         }
         self.counters.put(messages, bytes, now);
@@ -62,12 +62,12 @@ impl Statistics<'_> {
         let took = self.clock.now().since(now).max(0) as u64;
         self.counters.get_latency.add(took);
         if self.settings.load().broker.enable_detail_stat {
-            stats.with_queue(queue, |of_queue| of_queue.add([messages, bytes, took], 1, tick));
+            stats.queues.add(queue, [messages, bytes, took], tick);
         } else {
             stats.get_latency.add([took], 1, tick);
         }
         self.counters.broker_gets.add([messages], 0, tick);
-        if !self.system_topics.contains(&topic.config.topic_name) {
+        if !self.system_topics.contains(&topic.name) {
             self.counters.user_gets.add([messages], 0, tick);
         }
     }
@@ -165,8 +165,13 @@ impl Statistics<'_> {
         let tick = self.counters.tick();
         let shown = |item: &Item| item.windows(0, tick);
         let has_details = self.settings.load().broker.enable_detail_stat;
-        let of_queue = |queue: Arc<QueueStats>| {
-            queue.windows(if name.ends_with("_NUMS") { MESSAGES } else { BYTES }, tick)
+        let of_queue = |queues: &QueueStats, queue: &str| {
+            let nth = match name.rsplit('_').next() {
+                Some("NUMS") => MESSAGES,
+                Some("SIZE") => BYTES,
+                _ => LATENCY,
+            };
+            queues.windows(queue.parse().ok()?, nth, tick)
         };
         let topic_of = |topic: &str| self.tables.topics.get(topic);
         let cluster = self.settings.load().broker.broker_cluster_name == key;
@@ -181,11 +186,11 @@ impl Statistics<'_> {
             "TOPIC_PUT_SIZE" => shown(&topic_of(key)?.stats.put_size),
             "TOPIC_PUT_LATENCY" => {
                 let (queue, topic) = key.split_once('@')?;
-                topic_of(topic)?.stats.find_queue(queue.parse().ok()?)?.windows(LATENCY, tick)
+                of_queue(&topic_of(topic)?.stats.queues, queue)
             }
             "QUEUE_PUT_NUMS" | "QUEUE_PUT_SIZE" if has_details => {
                 let (topic, queue) = key.split_once('@')?;
-                of_queue(topic_of(topic)?.stats.find_queue(queue.parse().ok()?)?)
+                of_queue(&topic_of(topic)?.stats.queues, queue)
             }
             "GROUP_GET_NUMS" => shown(&group_of(key)?.get_nums),
             "GROUP_GET_SIZE" => shown(&group_of(key)?.get_size),
@@ -194,12 +199,12 @@ impl Statistics<'_> {
                 let (topic, rest) = key.split_once('@')?;
                 let (queue, group) = rest.split_once('@')?;
                 let group = topic_of(topic)?.stats.find_group(group)?;
-                of_queue(group.find_queue(queue.parse().ok()?)?)
+                of_queue(&group.queues, queue)
             }
             "GROUP_GET_LATENCY" => {
                 if has_details {
                     let (queue, rest) = key.split_once('@')?;
-                    group_of(rest)?.find_queue(queue.parse().ok()?)?.windows(LATENCY, tick)
+                    of_queue(&group_of(rest)?.queues, queue)
                 } else {
                     shown(&group_of(key)?.get_latency)
                 }

@@ -118,7 +118,7 @@ impl Consumers {
 
     /// All groups, sorted by name.
     pub fn all(&self) -> Vec<Arc<ConsumerGroup>> {
-        self.groups.entries().into_iter().map(|(_, group)| group).collect()
+        self.groups.values()
     }
 
     /// The group's subscription to a topic.

@@ -101,7 +101,7 @@ impl ConsumerOffsets {
                 }
             });
         }
-        *lock(&self.version) = file.data_version;
+        self.set_version(file.data_version);
         self.note_change();
     }
 }

@@ -40,6 +40,7 @@ fn errors_become_the_codes_that_clients_act_on() {
 #[test]
 fn topics_are_printed_as_java_prints_them() {
     let topic = Topic {
+        name: "T".into(),
         config: TopicConfig {
             attributes: [("message.type".to_owned(), "DELAY".to_owned())].into(),
             ..TopicConfig::new("T", 4, 6)

@@ -23,10 +23,11 @@ fn named(name: Option<&str>) -> Result<&str, RequestError> {
 
 fn change(
     call: &Call<'_>,
+    user: &str,
     change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
 ) -> Answer {
     let Call { broker, now, .. } = *call;
-    broker.tables.users.change_by_request(broker.is_master(), now, change)?;
+    broker.tables.users.change_by_request(user, broker.is_master(), now, change)?;
     Ok(Command::success())
 }
 
@@ -43,13 +44,15 @@ pub fn create_user(call: &Call<'_>, request: Command) -> Answer {
     let name = named(header.username.as_deref())?;
     let info: UserInfo = body(&request)?;
     let wanted = AclTable::default().create_user(name, &info, None).unwrap_or_default();
-    change(call, |table| match table.create_user(name, &info, request.fields.get(ACCESS_KEY)) {
-        Err(AclTableError::UserExists)
-            if may_come_twice(call) && table.user(name) == wanted.user(name) =>
-        {
-            Ok(table.clone())
+    change(call, name, |table| {
+        match table.create_user(name, &info, request.fields.get(ACCESS_KEY)) {
+            Err(AclTableError::UserExists)
+                if may_come_twice(call) && table.user(name) == wanted.user(name) =>
+            {
+                Ok(table.clone())
+            }
+            created => created,
         }
-        created => created,
     })
 }
 
@@ -57,13 +60,15 @@ pub fn update_user(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthUpdateUser = request.header()?;
     let name = named(header.username.as_deref())?;
     let info: UserInfo = body(&request)?;
-    change(call, |acl_table| acl_table.update_user(name, &info, request.fields.get(ACCESS_KEY)))
+    change(call, name, |acl_table| {
+        acl_table.update_user(name, &info, request.fields.get(ACCESS_KEY))
+    })
 }
 
 pub fn delete_user(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthDeleteUser = request.header()?;
     let name = header.username.as_deref().unwrap_or_default();
-    change(call, |acl_table| acl_table.delete_user(name, request.fields.get(ACCESS_KEY)))
+    change(call, name, |acl_table| acl_table.delete_user(name, request.fields.get(ACCESS_KEY)))
 }
 
 /// Returns a user's data. Super users also see the password if `showPasswords` is set.
@@ -109,7 +114,8 @@ pub fn update_acl(call: &Call<'_>, request: Command) -> Answer {
 
 fn put_acl(call: &Call<'_>, subject: Option<&str>, request: &Command) -> Answer {
     let acl: AclInfo = body(request)?;
-    change(call, |acl_table| acl_table.put_acl(subject, &acl))
+    let user = AclTable::user_of_rules(subject, Some(&acl)).unwrap_or_default();
+    change(call, user, |acl_table| acl_table.put_acl(subject, &acl))
 }
 
 pub fn delete_acl(call: &Call<'_>, request: Command) -> Answer {
@@ -117,7 +123,8 @@ pub fn delete_acl(call: &Call<'_>, request: Command) -> Answer {
     let subject = header.subject.as_deref();
     let kind = header.policy_type.as_deref().and_then(PolicyType::from_name);
     let resource = header.resource.as_deref().and_then(Resource::parse);
-    change(call, |table| match table.delete_acl(subject, kind, resource.as_ref()) {
+    let user = AclTable::user_of_rules(subject, None).unwrap_or_default();
+    change(call, user, |table| match table.delete_acl(subject, kind, resource.as_ref()) {
         Err(AclTableError::AclNotThere) if may_come_twice(call) => Ok(table.clone()),
         deleted => deleted,
     })

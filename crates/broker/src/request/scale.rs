@@ -43,8 +43,12 @@ fn request(code: Code, fields: &str, body: &str, nth: usize) -> Command {
 impl Installation {
     /// Calls each of `add` for `size` items.
     fn of(size: usize, add: &[Operation]) -> Self {
+        Self::with(CONF, size, add)
+    }
+
+    fn with(conf: &str, size: usize, add: &[Operation]) -> Self {
         let peers = (0..size as u64).map(|nth| TestPeer::new(nth + 2)).collect();
-        let test = TestBroker::with(CONF);
+        let test = TestBroker::with(conf);
         let mut made = Self { test, peers, waiting: Vec::new(), halves: Vec::new() };
         let topics = (0..size).map(|nth| TopicConfig::new(format!("T{nth}"), 1, 6)).collect();
         made.test.broker.tables.topics.update(topics, made.test.now).expect("valid");
@@ -95,8 +99,12 @@ const AUTO_CREATE: crate::group_table::AutoCreateGroups =
     crate::group_table::AutoCreateGroups { users: true, systems: true };
 
 fn check(add: &[Operation], operations: &[(&str, Operation)]) {
+    check_with(CONF, add, operations);
+}
+
+fn check_with(conf: &str, add: &[Operation], operations: &[(&str, Operation)]) {
     let [small, large] = [SMALL, LARGE].map(|size| {
-        let mut installation = Installation::of(size, add);
+        let mut installation = Installation::with(conf, size, add);
         let median = |(_, operation): &(&str, Operation)| {
             let all: Vec<_> = (0..TIMES).map(|nth| installation.work_of(*operation, nth)).collect();
             std::array::from_fn::<_, 5, _>(|kind| {
@@ -199,6 +207,8 @@ fn topics_groups_queues_and_offsets() {
             ("page of groups", |it, nth| {
                 it.ask(nth, Code::GetAllSubscriptionGroupConfig, "groupSeq=0 maxGroupNum=8", "");
             }),
+            ("page of sums", |it, nth| it.ask(nth, Code::GetTopicSums, "after=T1", "")),
+            ("page of group sums", |it, nth| it.ask(nth, Code::GetGroupSums, "after=G1", "")),
             ("whole registration", |it, _| drop(it.test.broker.registration())),
             ("delete group", delete_group),
             ("delete topic", delete_topic),
@@ -302,6 +312,44 @@ fn timers_and_transactions() {
         &[timer, delay, half],
         &[("timer", timer), ("delay", delay), ("half", half), ("end", end)],
     );
+}
+
+#[test]
+fn users_and_rules() {
+    const SHARED: &str = r#"authenticationEnabled=true
+        initAuthenticationUser={"username":"admin","password":"one"}
+        innerClientAuthenticationCredentials={"accessKey":"brokers","secretKey":"two"}"#;
+    let create: Operation =
+        |it, nth| it.ask(nth, Code::AuthCreateUser, "username=U#", r#"{"password":"secret"}"#);
+    let update: Operation =
+        |it, nth| it.ask(nth, Code::AuthUpdateUser, "username=U#", r#"{"password":"other"}"#);
+    let allow: Operation = |it, nth| {
+        let body = r#"{"policies":[{"entries":[
+            {"resource":"Topic:T#","actions":["Pub"],"decision":"Allow"}]}]}"#;
+        it.ask(nth, Code::AuthCreateAcl, "subject=User:U#", body);
+    };
+    check_with(
+        SHARED,
+        &[create, allow],
+        &[
+            ("update", update),
+            ("delete rules", |it, nth| it.ask(nth, Code::AuthDeleteAcl, "subject=User:U#", "")),
+            ("add a rule", allow),
+            ("delete", |it, nth| it.ask(nth, Code::AuthDeleteUser, "username=U#", "")),
+            ("create", create),
+        ],
+    );
+}
+
+#[test]
+fn compacted_topics() {
+    let create: Operation = |it, nth| {
+        let fields = "topic=C# defaultTopic=TBW102 readQueueNums=1 writeQueueNums=1 perm=6 \
+                      topicFilterType=SINGLE_TAG order=false attributes=+cleanup.policy=COMPACTION";
+        it.ask(nth, Code::UpdateAndCreateTopic, fields, "");
+    };
+    let delete: Operation = |it, nth| it.ask(nth, Code::DeleteTopicInBroker, "topic=C#", "");
+    check(&[create], &[("delete", delete), ("create", create)]);
 }
 
 #[test]

@@ -381,7 +381,7 @@ impl Send<'_> {
             properties: &properties,
             ..self.record(header, target.queue)
         };
-        self.limit(settings, &topic.config.topic_name, 1)?;
+        self.limit(settings, &topic.name, 1)?;
         let receipt = self.append(&record, message.waits)?;
         if half {
             let offset = receipt.queue_offset.0;
@@ -507,7 +507,7 @@ impl Send<'_> {
     /// Counts the message under the topic that stored it, which may differ from the topic that the
     /// client named.
     fn count(&self, sent_to: &Topic, stored_to: &str, put: Traffic) {
-        if sent_to.config.topic_name == stored_to {
+        if sent_to.name == stored_to {
             self.broker.stats().count_put(sent_to, put, self.now);
         } else if let Some(topic) = self.broker.tables.topics.get(stored_to) {
             self.broker.stats().count_put(&topic, put, self.now);

@@ -4,15 +4,15 @@
 use std::sync::Arc;
 
 use serde::Serialize;
-use skua_protocol::body::{GroupSums, Page, TopicProgress, TopicSums};
+use skua_protocol::body::{GroupSums, Page, SubscriptionGroupConfig, TopicProgress, TopicSums};
 use skua_protocol::request::{GetGroupSums, GetTopicSums};
-use skua_protocol::{Command, Millis, QueueId, json};
+use skua_protocol::{Command, Millis, json};
 
 use super::call::{Answer, Call};
 use super::stats::keep_subscribed;
 use crate::broker::Broker;
 use crate::group_queue::GroupQueue;
-use crate::topic_table::Topic;
+use crate::topic_table::{Topic, queue_id};
 
 /// A page ends after this many rows, queues and clients. So it fits into a frame, and it comes in
 /// time even if all its queues must be loaded.
@@ -20,50 +20,47 @@ const ITEMS_MAX: usize = if cfg!(test) { 20 } else { 8192 };
 
 pub fn groups(call: &Call<'_>, request: Command) -> Answer {
     let GetGroupSums { after } = request.header()?;
-    let names = call.broker.tables.groups.names();
-    let row = |name: &Arc<str>| of_group(call.broker, name, call.now);
-    Ok(page(&names, |name| name, after.as_deref(), row))
+    let groups = call.broker.tables.groups.after(after.as_deref());
+    Ok(page(groups, |group| &group.group_name, |group| of_group(call.broker, group, call.now)))
 }
 
 pub fn topics(call: &Call<'_>, request: Command) -> Answer {
     let GetTopicSums { after } = request.header()?;
-    let topics = call.broker.tables.topics.all();
-    let row = |topic: &Arc<Topic>| of_topic(call.broker, topic);
-    Ok(page(&topics, |topic| &topic.config.topic_name, after.as_deref(), row))
+    let topics = call.broker.tables.topics.after(after.as_deref());
+    Ok(page(topics, |topic| &topic.config.topic_name, |topic| of_topic(call.broker, topic)))
 }
 
-/// `all` is sorted by name. `row` also returns the number of its queues and clients.
+/// `rest` is sorted by name. `row` also returns the number of its queues and clients.
 fn page<T, R: Serialize>(
-    all: &[T],
+    rest: impl Iterator<Item = Arc<T>>,
     name: impl Fn(&T) -> &str,
-    after: Option<&str>,
     row: impl Fn(&T) -> (R, usize),
 ) -> Command {
-    let first = all.partition_point(|one| Some(name(one)) <= after);
     let (mut page, mut items) = (Page { next: None, rows: Vec::new() }, 0);
-    for one in &all[first..] {
-        let (row, more) = row(one);
+    for one in rest {
+        let (row, more) = row(&one);
         page.rows.push(row);
         items += 1 + more;
         if items >= ITEMS_MAX {
-            page.next = Some(name(one).to_owned());
+            page.next = Some(name(&one).to_owned());
             break;
         }
     }
     Command::success().with_body(json::to_vec(&page))
 }
 
-fn end_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
-    broker.store.end_for_sums(topic, QueueId(queue as u32)) as i64
+/// The id and the end of each of the first `queues` queues.
+fn ends_of(broker: &Broker, topic: &str, queues: i32) -> impl Iterator<Item = (i32, i64)> {
+    let ends = broker.store.ends_for_sums(topic, (0..queues).map(queue_id));
+    (0..).zip(ends.map(|end| end as i64))
 }
 
-fn of_group(broker: &Broker, group: &str, now: Millis) -> (GroupSums, usize) {
+fn of_group(broker: &Broker, config: &SubscriptionGroupConfig, now: Millis) -> (GroupSums, usize) {
+    let group = &*config.group_name;
     let members = broker.consumers.get(group).map(|it| it.members.all()).unwrap_or_default();
     let clients = Some(members.iter().map(|member| member.connection()).collect());
     let mut sums = GroupSums { clients, group: group.to_owned(), ..GroupSums::default() };
-    if let Some(config) = broker.tables.groups.get(group) {
-        sums.set_config(&config);
-    }
+    sums.set_config(config);
     // Settings can have 64 KiB.
     let config_len = sums.config.as_ref().map_or(0, |config| json::to_vec(config).len());
     let mut items = members.len() + config_len / 256;
@@ -75,10 +72,10 @@ fn of_group(broker: &Broker, group: &str, now: Millis) -> (GroupSums, usize) {
             sums.per_second += counted.get_nums.per_second(broker.counters.tick());
         }
         let mut progress = TopicProgress::default();
-        for queue in 0..topic.config.read_queue_nums.get() {
+        for (queue, end) in ends_of(broker, &name, topic.config.read_queue_nums.get()) {
             let committed =
                 broker.tables.offsets.committed(GroupQueue { topic: &name, group, queue });
-            progress.add(committed.unwrap_or(0).max(0), end_of(broker, &name, queue));
+            progress.add(committed.unwrap_or(0).max(0), end);
             items += 1;
         }
         sums.topics.push(TopicProgress { topic: name, ..progress });
@@ -89,9 +86,9 @@ fn of_group(broker: &Broker, group: &str, now: Millis) -> (GroupSums, usize) {
 fn of_topic(broker: &Broker, topic: &Topic) -> (TopicSums, usize) {
     let (config, mut sums) = (&topic.config, TopicSums::new(&topic.config));
     let (name, queues) = (&config.topic_name, sums.read_queues.max(config.write_queue_nums.get()));
-    for queue in 0..queues {
-        let min = broker.store.start_for_sums(name, QueueId(queue as u32));
-        sums.add(min as i64, end_of(broker, name, queue));
+    for (queue, end) in ends_of(broker, name, queues) {
+        let min = broker.store.start_for_sums(name, queue_id(queue));
+        sums.add(min as i64, end);
     }
     if sums.kept > 0 {
         sums.last = broker.store.newest_store_time(name, queues as u32).map_or(0, |time| time.0);

@@ -94,8 +94,10 @@ impl CompiledFilter {
 
     /// Reads the properties only once, however often the expression names one.
     fn fill<'a>(&self, values: &mut [Option<&'a str>], properties: Properties<'a>) {
-        for (name, value) in properties.iter() {
-            if let Ok(at) = self.slots.binary_search_by(|(slot, _)| (**slot).cmp(name)) {
+        for (name, value) in properties.iter_bytes() {
+            if let Ok(at) = self.slots.binary_search_by(|(slot, _)| slot.as_bytes().cmp(name))
+                && let Ok(value) = std::str::from_utf8(value)
+            {
                 values[self.slots[at].1] = Some(value);
             }
         }

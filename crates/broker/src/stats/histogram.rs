@@ -37,6 +37,10 @@ impl Histogram {
         self.sum.fetch_add(value, Relaxed);
     }
 
+    pub fn count(&self) -> u64 {
+        self.counts.iter().map(|count| count.load(Relaxed)).sum()
+    }
+
     pub fn read(&self, bounds: &Bounds) -> Distribution {
         let bounds = bounds.iter().map(|bound| *bound as f64).chain([f64::INFINITY]);
         let counts = self.counts.iter().map(|count| count.load(Relaxed));

@@ -1,17 +1,22 @@
 //! The counters of a topic, of its queues, and of the groups that read it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, RwLock};
 
+use skua_protocol::body::BrokerStats;
 use skua_protocol::sync::{read_lock, write_lock};
+use smol_str::SmolStr;
 
 use super::histogram::Histogram;
-use super::item::Item;
+use super::item::{Item, Tick};
 
 /// The counters of one topic. They stay when its configuration changes.
+// The fields of a send come first, so that they share lines of the CPU's cache.
 #[derive(Default)]
+#[repr(C)]
 pub struct TopicStats {
+    pub queues: QueueStats,
     pub put_nums: Item,
     pub put_size: Item,
     pub sizes: Histogram,
@@ -21,12 +26,13 @@ pub struct TopicStats {
     /// Seconds from the send of each timer message to its delivery time.
     pub delays: Histogram,
     pub timer_deliveries: AtomicU64,
-    queues: RwLock<BTreeMap<i32, Arc<QueueStats>>>,
-    groups: RwLock<HashMap<Box<str>, Arc<GroupStats>>>,
+    groups: RwLock<HashMap<SmolStr, Arc<GroupStats>>>,
 }
 
-/// The sends to one queue, or the reads of a group from it: messages, bytes and milliseconds.
-pub type QueueStats = Item<3>;
+/// The sends to each queue, or the reads of a group from it: messages, bytes and milliseconds. Sorted by
+/// queue id.
+#[derive(Default)]
+pub struct QueueStats(RwLock<Vec<(i32, Item<3>)>>);
 
 /// The messages of a topic that a group has read.
 #[derive(Default)]
@@ -42,18 +48,10 @@ pub struct GroupStats {
     /// Check points and acknowledgements, in this order, that were written to the revive topic.
     pub pop_entries_written: [AtomicU64; 2],
     pub pop_entries_read: [AtomicU64; 2],
-    queues: RwLock<BTreeMap<i32, Arc<QueueStats>>>,
+    pub queues: QueueStats,
 }
 
 impl TopicStats {
-    pub fn with_queue(&self, queue: i32, count: impl FnOnce(&QueueStats)) {
-        of_queue(&self.queues, queue, count);
-    }
-
-    pub fn find_queue(&self, queue: i32) -> Option<Arc<QueueStats>> {
-        read_lock(&self.queues).get(&queue).cloned()
-    }
-
     pub(super) fn add_group(&self, group: &str) -> Arc<GroupStats> {
         write_lock(&self.groups).entry(group.into()).or_default().clone()
     }
@@ -63,7 +61,7 @@ impl TopicStats {
     }
 
     /// All groups that have read the topic.
-    pub fn groups(&self) -> Vec<(Box<str>, Arc<GroupStats>)> {
+    pub fn groups(&self) -> Vec<(SmolStr, Arc<GroupStats>)> {
         let groups = read_lock(&self.groups);
         groups.iter().map(|(name, stats)| (name.clone(), stats.clone())).collect()
     }
@@ -73,24 +71,32 @@ impl TopicStats {
     }
 }
 
-impl GroupStats {
-    pub fn with_queue(&self, queue: i32, count: impl FnOnce(&QueueStats)) {
-        of_queue(&self.queues, queue, count);
+impl QueueStats {
+    pub fn add(&self, queue: i32, values: [u64; 3], now: Tick) {
+        {
+            let queues = read_lock(&self.0);
+            if let Ok(at) = position(&queues, queue) {
+                return queues[at].1.add(values, 1, now);
+            }
+        }
+        let mut queues = write_lock(&self.0);
+        let at = position(&queues, queue).unwrap_or_else(|at| {
+            queues.insert(at, (queue, Item::default()));
+            at
+        });
+        queues[at].1.add(values, 1, now);
     }
 
-    pub fn find_queue(&self, queue: i32) -> Option<Arc<QueueStats>> {
-        read_lock(&self.queues).get(&queue).cloned()
+    /// See [`Item::windows`].
+    pub fn windows(&self, queue: i32, nth: usize, now: Tick) -> Option<BrokerStats> {
+        let queues = read_lock(&self.0);
+        queues[position(&queues, queue).ok()?].1.windows(nth, now)
     }
 }
 
-/// Calls `count` with the counters of a queue. They are lent, because a clone costs two atomic writes.
-fn of_queue<T: Default>(
-    queues: &RwLock<BTreeMap<i32, Arc<T>>>,
-    queue: i32,
-    count: impl FnOnce(&T),
-) {
-    if let Some(counters) = read_lock(queues).get(&queue) {
-        return count(counters);
+fn position(queues: &[(i32, Item<3>)], queue: i32) -> Result<usize, usize> {
+    match queues.get(queue as usize) {
+        Some((id, _)) if *id == queue => Ok(queue as usize),
+        _ => queues.binary_search_by_key(&queue, |(id, _)| *id),
     }
-    count(write_lock(queues).entry(queue).or_default());
 }

@@ -8,8 +8,12 @@ use crate::table_change::Snapshot;
 
 /// A snapshot is written again only after this many times its bytes, which bounds its share of the log.
 const SNAPSHOT_SPACING: u64 = 3;
+/// A snapshot that is not urgent waits one millisecond for so many bytes of the last one.
+const SNAPSHOT_BYTES_PER_MS: u64 = 200;
 /// So many bytes of records are read quickly, however small the tables are.
 const REPLAY_MIN: u64 = 1 << 20;
+/// More records after a snapshot make a start slow, because each may need its own read of the disk.
+const LATER_RECORDS_MAX: u64 = 4096;
 
 #[derive(Debug, Default)]
 pub struct TableLog {
@@ -36,6 +40,8 @@ pub struct TableLog {
     lens: Lens,
     /// Since when this follower has entries that are in no record, by the monotonic clock.
     pub differs_since: Option<Millis>,
+    /// When this leader began its last draft, by the monotonic clock.
+    pub drafted: Option<Millis>,
     /// The snapshot that this leader is writing.
     pub draft: Option<Draft>,
     pub source: Source,
@@ -46,6 +52,8 @@ pub struct TableLog {
 pub struct Lens {
     pub snapshot: u64,
     pub replay: u64,
+    /// The number of records after the snapshot.
+    pub later_records: u64,
 }
 
 /// Where the tables in memory come from.
@@ -156,10 +164,11 @@ impl TableLog {
     /// This leader has appended a record of `len` bytes that names `snapshot`.
     pub fn wrote(&mut self, snapshot: Option<Snapshot>, len: u64) {
         self.lens.replay += len;
+        self.lens.later_records += 1;
         let Some(draft) = &mut self.draft else { return };
         draft.len += len;
         if snapshot != self.snapshot {
-            self.lens = Lens { snapshot: draft.len, replay: draft.len };
+            self.lens = Lens { snapshot: draft.len, replay: draft.len, later_records: 0 };
             self.completed_at = self.next - 1;
             (self.snapshot, self.draft) = (snapshot, None);
         }
@@ -168,6 +177,7 @@ impl TableLog {
     /// This follower has applied a record of `len` bytes that names `snapshot`.
     pub fn read(&mut self, snapshot: Option<Snapshot>, len: u64) {
         self.lens.replay += len;
+        self.lens.later_records += 1;
         if snapshot != self.snapshot {
             self.source = Source::Unchecked;
         }
@@ -192,8 +202,19 @@ impl TableLog {
         if self.lens.replay > spacing.max(REPLAY_MIN) {
             return 0;
         }
+        if self.lens.later_records > LATER_RECORDS_MAX {
+            return position.saturating_add(spacing);
+        }
         let next_file = (position - position % file_len).saturating_add(file_len);
         next_file.max(position.saturating_add(spacing))
+    }
+
+    /// Whether a snapshot that is due at `due_at` should still wait. Otherwise a busy broker with large
+    /// tables would write one after the other.
+    pub fn is_snapshot_early(&self, due_at: u64, now: Millis) -> bool {
+        let pause_ms = (self.lens.snapshot / SNAPSHOT_BYTES_PER_MS) as i64;
+        self.snapshot.is_some_and(|newest| due_at > newest.position.max(1))
+            && self.drafted.is_some_and(|drafted| now.since(drafted) < pause_ms)
     }
 
     /// The newest record sets an offset back or deletes a topic.

@@ -194,6 +194,16 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
 }
 
 #[test]
+fn a_start_from_the_log_keeps_the_version_of_the_offsets() {
+    let test = TestBroker::with("consumerOffsetUpdateVersionStep=1\n");
+    assert_eq!(test.call(make_topic("T", 1)).code, 0);
+    assert_eq!(test.call(commit(1)).code, 0);
+    let version = test.broker.tables.offsets.version();
+    assert_eq!(version.counter, 1);
+    assert_eq!(test.restart().broker.tables.offsets.version(), version);
+}
+
+#[test]
 fn a_member_that_was_killed_reads_on_where_its_files_end() {
     let leader = leader();
     let mut follower = TestBroker::with(MEMBER);

@@ -21,7 +21,9 @@ fn system() -> SystemTopicOptions<'static> {
 
 fn open(files: &Arc<MemoryFiles>) -> TopicTable {
     let file = ConfigFile::new(files.clone(), "topics.json");
-    TopicTable::open(file, &system(), NOW).expect("readable")
+    let table = TopicTable::new(file, &system(), NOW);
+    table.load().expect("readable");
+    table
 }
 
 fn asked(topic: &str, queues: i32) -> AutoCreate<'_> {

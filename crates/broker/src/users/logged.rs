@@ -99,7 +99,7 @@ impl LoggedTable for Users {
 
     fn apply_logged(&self, change: &mut Change) {
         let Some(logged) = change.users.take() else { return };
-        let _changing = lock(&self.changing);
+        let mut len = lock(&self.changing);
         let mut state = lock(&self.logged);
         state.journal.replaced_by(&logged);
         state.version = logged.version;
@@ -108,7 +108,7 @@ impl LoggedTable for Users {
             state.is_apart = logged.entries.is_empty();
         }
         state.is_restored |= logged.is_whole;
-        let mut acl_table = AclTable::clone(&self.acl_table.load());
+        let (mut acl_table, mut new_len) = (AclTable::clone(&self.acl_table.load()), *len);
         let mut gone = logged.unknown(|| self.names());
         gone.retain(|name| !state.configured.contains(name));
         for (name, sealed) in gone.into_iter().map(|name| (name, None)).chain(logged.entries) {
@@ -116,7 +116,11 @@ impl LoggedTable for Users {
             state.unreadable.remove(&name);
             let open = |sealed| self.seal.as_ref()?.open(&STANDARD.decode(sealed).ok()?);
             match sealed.as_ref().map_or(Some(AclTable::default()), open) {
-                Some(user) => acl_table.copy_user(&name, &user),
+                Some(user) => {
+                    new_len += user.json_len_of(&name);
+                    new_len = new_len.saturating_sub(acl_table.json_len_of(&name));
+                    acl_table.copy_user(&name, &user);
+                }
                 None => state.unreadable.extend(sealed.map(|sealed| (name, sealed))),
             }
         }
@@ -133,6 +137,7 @@ impl LoggedTable for Users {
             );
         }
         self.acl_table.store(Arc::new(acl_table));
+        *len = new_len;
         self.file.note_change();
     }
 }

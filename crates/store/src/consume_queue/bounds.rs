@@ -5,18 +5,22 @@
 //! when it is loaded.
 //!
 //! ```text
-//! | 4 CRC-32 of the JSON | 4 n | n JSON: {"topic": [[queue id, min, max, start, end], ...], ...} |
+//! part:  | 4 CRC-32 of the rest | 4 n | n topics |
+//! topic: | 4 n | n name | 4 number of queues | queues |
+//! queue: | 4 id | 8 min | 8 max | 8 start | 8 end |
 //! ```
-//! Each checkpoint appends such a part with the queues that have changed. A topic without queues is
-//! deleted. The file is written again when it has grown to several times its content.
+//! All numbers are big-endian. Each checkpoint appends such a part with the queues that have
+//! changed. A topic without queues is deleted. The file is written again when it has grown to
+//! several times its content.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use serde::{Deserialize, Serialize};
-use skua_protocol::sync::{lock, read_lock};
-use skua_protocol::{QueueId, by_name};
+use bytes::{Buf, BufMut};
+use skua_protocol::QueueId;
+use skua_protocol::sync::lock;
+use smol_str::SmolStr;
 
 use super::{Queue, Queues};
 use crate::disk::{Disk, DiskResult};
@@ -25,9 +29,9 @@ use crate::file_names::CHECKSUMS_FOLDER;
 const FILE: &str = "queues";
 /// The file is written again if it has this many rows for each queue.
 const ROWS_MAX: usize = 3;
+const ROW_LEN: usize = 36;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Row", into = "Row")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bounds {
     id: u32,
     /// The first queue offset, and the one after the last.
@@ -39,29 +43,15 @@ pub(crate) struct Bounds {
     pub end: u64,
 }
 
-type Row = (u32, u64, u64, u64, u64);
-
-impl From<Row> for Bounds {
-    fn from((id, min, max, start, end): Row) -> Self {
-        Self { id, min, max, start, end }
-    }
-}
-
-impl From<Bounds> for Row {
-    fn from(it: Bounds) -> Self {
-        (it.id, it.min, it.max, it.start, it.end)
-    }
-}
-
 /// Bounds by topic, sorted by queue id.
 #[derive(Debug, Default)]
 struct Table {
-    topics: HashMap<String, Vec<Bounds>>,
+    topics: HashMap<SmolStr, Vec<Bounds>>,
     queues: usize,
 }
 
 /// One part of the file.
-type Part = BTreeMap<String, Vec<Bounds>>;
+type Part = Vec<(SmolStr, Vec<Bounds>)>;
 
 impl Table {
     fn get(&self, topic: &str, id: u32) -> Option<Bounds> {
@@ -95,26 +85,59 @@ impl Table {
             !queues.is_empty()
         });
         self.queues = self.topics.values().map(Vec::len).sum();
-        encode(&self.topics.iter().collect::<BTreeMap<_, _>>())
+        let mut topics: Vec<_> = self.topics.iter().collect();
+        topics.sort_unstable_by_key(|(topic, _)| *topic);
+        encode(topics)
     }
 }
 
-fn encode(part: &impl Serialize) -> Vec<u8> {
-    let json = serde_json::to_vec(part).expect("names and numbers are valid JSON");
-    [&crc32fast::hash(&json).to_be_bytes()[..], &(json.len() as u32).to_be_bytes(), &json].concat()
+fn encode<'a>(part: impl IntoIterator<Item = (&'a SmolStr, &'a Vec<Bounds>)>) -> Vec<u8> {
+    let mut topics = Vec::new();
+    for (topic, queues) in part {
+        topics.put_u32(topic.len() as u32);
+        topics.put_slice(topic.as_bytes());
+        topics.put_u32(queues.len() as u32);
+        for Bounds { id, min, max, start, end } in queues {
+            topics.put_u32(*id);
+            [min, max, start, end].into_iter().for_each(|number| topics.put_u64(*number));
+        }
+    }
+    [&checksum(&topics).to_be_bytes()[..], &(topics.len() as u32).to_be_bytes(), &topics].concat()
+}
+
+/// It includes the length, because zeros would otherwise be a valid part.
+fn checksum(topics: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(&(topics.len() as u32).to_be_bytes());
+    hasher.update(topics);
+    hasher.finalize()
+}
+
+/// Takes a number, and so many items of `item_len` bytes.
+fn take_items<'a>(bytes: &mut &'a [u8], item_len: usize) -> Option<&'a [u8]> {
+    let count = bytes.try_get_u32().ok()? as usize;
+    bytes.split_off(..count.checked_mul(item_len)?)
 }
 
 /// Returns the first part and the bytes after it; `None` if the part is damaged.
-fn decode(bytes: &[u8]) -> Option<(Part, &[u8])> {
-    let (crc, rest) = bytes.split_first_chunk()?;
-    let (len, rest) = rest.split_first_chunk()?;
-    let (json, rest) = rest.split_at_checked(u32::from_be_bytes(*len) as usize)?;
-    let json = Some(json).filter(|json| *crc == crc32fast::hash(json).to_be_bytes())?;
-    Some((serde_json::from_slice(json).ok()?, rest))
+fn decode(mut bytes: &[u8]) -> Option<(Part, &[u8])> {
+    let crc = bytes.try_get_u32().ok()?;
+    let mut topics = take_items(&mut bytes, 1).filter(|topics| crc == checksum(topics))?;
+    let mut part = Part::new();
+    while !topics.is_empty() {
+        let topic = std::str::from_utf8(take_items(&mut topics, 1)?).ok()?;
+        let queues = take_items(&mut topics, ROW_LEN)?.chunks_exact(ROW_LEN).map(|mut row| {
+            let id = row.get_u32();
+            let [min, max, start, end] = std::array::from_fn(|_| row.get_u64());
+            Bounds { id, min, max, start, end }
+        });
+        part.push((topic.into(), queues.collect()));
+    }
+    Some((part, bytes))
 }
 
 fn rows(part: &Part) -> usize {
-    part.values().map(|queues| queues.len().max(1)).sum()
+    part.iter().map(|(_, queues)| queues.len().max(1)).sum()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,7 +186,8 @@ impl KnownBounds {
     /// Adds a part to the table, and durably to the file. Returns false if the file does not have
     /// it, because the file is missing, damaged or too long.
     fn append(&self, disk: &dyn Disk, file: &mut File, part: Part) -> bool {
-        let (bytes, new_rows) = (encode(&part), rows(&part));
+        let (bytes, new_rows) =
+            (encode(part.iter().map(|(topic, queues)| (topic, queues))), rows(&part));
         let rows_max = {
             let mut table = lock(&self.table);
             table.apply(part);
@@ -208,9 +232,7 @@ impl KnownBounds {
 impl Queues {
     /// The saved bounds of a queue that nothing has used since the start, not even recovery.
     pub(crate) fn unused_bounds(&self, topic: &str, id: QueueId) -> Option<Bounds> {
-        let is_known =
-            |queues: &Vec<Arc<Queue>>| queues.binary_search_by_key(&id, |it| it.id).is_ok();
-        if by_name::find(&read_lock(self.shard(topic)), topic).is_some_and(is_known) {
+        if self.is_known(topic, id) {
             return None;
         }
         lock(&self.bounds.table).get(topic, id.0).filter(|saved| saved.end <= self.log.appended())
@@ -227,14 +249,14 @@ impl Queues {
         let queues = changed.iter().filter(|queue| self.can_heal(queue) && !queue.is_batch());
         let new: Vec<_> = queues.map(|queue| (bounds(queue), queue)).collect();
         let mut file = lock(&known.file);
-        let mut part = Part::new();
+        let mut part = BTreeMap::<_, Vec<_>>::new();
         for (bounds, queue) in new.into_iter().filter(|(_, queue)| !queue.is_deleted()) {
             if known.of(queue).map_or(bounds.end > 0, |old| old != bounds) {
-                part.entry(queue.topic.to_string()).or_default().push(bounds);
+                part.entry(queue.topic.clone()).or_default().push(bounds);
             }
         }
         let is_saved = part.is_empty() && *file != File::Unknown;
-        if is_saved || known.append(&*self.disk, &mut file, part) {
+        if is_saved || known.append(&*self.disk, &mut file, part.into_iter().collect()) {
             return Ok(());
         }
         known.write(&*self.disk, &mut file, self.log.min())
@@ -245,7 +267,7 @@ impl Queues {
         let (known, disk) = (&self.bounds, &*self.disk);
         let mut file = lock(&known.file);
         if lock(&known.table).topics.contains_key(topic) {
-            if known.append(disk, &mut file, Part::from([(topic.to_owned(), Vec::new())])) {
+            if known.append(disk, &mut file, vec![(topic.into(), Vec::new())]) {
                 return Ok(());
             }
             // Delete it first, because that also works on a full disk.
@@ -264,5 +286,20 @@ impl Queues {
         let mut file = lock(&self.bounds.file);
         *lock(&self.bounds.table) = Table::default();
         self.bounds.remove(&*self.disk, &mut file)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_is_read_only_if_it_is_whole() {
+        let bounds = Bounds { id: 1, min: 2, max: 3, start: 4, end: 5 };
+        let part: Part = vec![("T".into(), vec![bounds]), ("deleted".into(), Vec::new())];
+        let bytes = encode(part.iter().map(|(topic, queues)| (topic, queues)));
+        assert_eq!(decode(&bytes), Some((part, &[][..])));
+        assert!((0..bytes.len()).all(|len| decode(&bytes[..len]).is_none()));
+        assert_eq!(decode(&vec![0; bytes.len()]), None);
     }
 }

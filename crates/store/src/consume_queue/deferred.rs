@@ -10,23 +10,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use skua_protocol::sync::lock;
+use smol_str::SmolStr;
 
 use super::queue::Deferred;
 use super::{Queue, Queues, Slot};
 use crate::disk::DiskResult;
-
-/// The most entries that wait, about 100 MB. Recovery loads the queues of further entries.
-const ENTRIES_MAX: usize = 4 << 20;
 
 /// The queues whose entries wait.
 #[derive(Debug, Default)]
 pub(super) struct Deferral {
     /// The number of queues that recovery still loads at once.
     loads: usize,
-    /// The number of further entries that may wait.
+    /// The number of further entries that may wait. Recovery loads the queues of later ones.
     room: usize,
     /// Whether a topic had a folder when recovery met it first.
-    has_folder: HashMap<Arc<str>, bool>,
+    has_folder: HashMap<SmolStr, bool>,
     /// Some of these may be loaded by now.
     pub queues: Vec<Arc<Queue>>,
 }
@@ -37,7 +35,9 @@ impl Queues {
         let mut deferral = lock(&self.deferral);
         deferral.loads = loads.unwrap_or(0);
         deferral.has_folder = HashMap::new();
-        deferral.room = if loads.is_some() && !self.extends { ENTRIES_MAX } else { 0 };
+        // Entries also come while a checkpoint runs.
+        let room = 2 * self.checkpoint_entries;
+        deferral.room = if loads.is_some() && !self.extends { room } else { 0 };
     }
 
     /// Keeps new entries of a queue for its load, and returns true. Otherwise loads the queue.
@@ -72,6 +72,7 @@ impl Queues {
             return false;
         }
         deferral.room -= slots.len();
+        self.new_entries.fetch_add(slots.len(), Ordering::Relaxed);
         let deferred = deferred.get_or_insert_with(|| {
             deferral.queues.push(Arc::clone(queue));
             self.names.insert(&queue.topic);
@@ -83,9 +84,9 @@ impl Queues {
         true
     }
 
-    fn has_folder(&self, topic: &Arc<str>, deferral: &mut Deferral) -> bool {
+    fn has_folder(&self, topic: &SmolStr, deferral: &mut Deferral) -> bool {
         let look = || self.disk.exists(&self.topic_dir(topic, false));
-        *deferral.has_folder.entry(Arc::clone(topic)).or_insert_with(look)
+        *deferral.has_folder.entry(topic.clone()).or_insert_with(look)
     }
 
     /// Loads all queues whose entries wait. A checkpoint must do this first.

@@ -5,14 +5,17 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use skua_protocol::sync::lock;
+use smol_str::SmolStr;
 
 use super::entry::{ENTRY_LEN, Slot};
 use super::queue::{Queue, QueueState};
 use super::{Entry, Queues, merge};
 use crate::disk::{Allocation, Disk, DiskError, DiskFile, DiskResult, FileSystem, Wait};
 use crate::file_names::base_of;
+use crate::flush::Dirty;
 use crate::handles::FileKey;
 
 /// Page size for the flush rules.
@@ -209,10 +212,15 @@ impl Queues {
         state.mark_dirty(written);
     }
 
-    /// Returns the number of queues with entries that are not durable.
-    pub(crate) fn dirty_count(&self) -> usize {
+    pub(crate) fn dirty(&self) -> Dirty {
         let deferred = lock(&self.deferral).queues.len();
-        deferred + lock(&self.dirty).len()
+        let queues = deferred + lock(&self.dirty).len();
+        Dirty { queues, entries: self.new_entries.load(Ordering::Relaxed) }
+    }
+
+    fn take_dirty(&self) -> Vec<Arc<Queue>> {
+        self.new_entries.store(0, Ordering::Relaxed);
+        std::mem::take(&mut *lock(&self.dirty))
     }
 
     pub(super) fn note_changed(&self, queue: &Arc<Queue>) {
@@ -227,7 +235,7 @@ impl Queues {
             let dirs = [&self.dir, &self.batch_dir, &self.extension_dir];
             dirs.iter().all(|dir| file_system.holds(dir) || !self.disk.exists(dir))
         };
-        let are_many = self.dirty_count() >= self.sync_at_once_from;
+        let are_many = self.dirty().queues >= self.sync_at_once_from;
         match self.file_system.as_deref().filter(|_| are_many).filter(holds_queues) {
             Some(file_system) => self.flush_at_once(file_system),
             None => self.flush(0),
@@ -237,7 +245,7 @@ impl Queues {
     /// Writes the entries that are only in memory. Syncs the files of queues with at least
     /// `least_pages` dirty pages.
     pub(crate) fn flush(&self, least_pages: u64) -> DiskResult<()> {
-        let mut dirty = std::mem::take(&mut *lock(&self.dirty));
+        let mut dirty = self.take_dirty();
         let mut result = Ok(());
         let mut later = Vec::new();
         let mut new_in = HashSet::new();
@@ -277,7 +285,9 @@ impl Queues {
     }
 
     fn flush_at_once(&self, file_system: &dyn FileSystem) -> DiskResult<()> {
-        let dirty = std::mem::take(&mut *lock(&self.dirty));
+        let mut dirty = self.take_dirty();
+        // Queues that were loaded together often have their folders and inodes in the same blocks.
+        dirty.sort_by_cached_key(|queue| queue.owner);
         let mut flushed = Vec::with_capacity(dirty.len());
         let mut synced = Ok(());
         for queue in dirty.into_iter().filter(|queue| !queue.is_deleted()) {
@@ -309,7 +319,7 @@ impl Queues {
     }
 
     /// Syncs the folders of the topics, and the folders that contain them.
-    fn sync_topics(&self, topics: &HashSet<Arc<str>>) -> DiskResult<()> {
+    fn sync_topics(&self, topics: &HashSet<SmolStr>) -> DiskResult<()> {
         if topics.is_empty() {
             return Ok(());
         }
@@ -334,7 +344,7 @@ impl Queues {
         &self,
         queue: &Queue,
         range: Range<u64>,
-        new_in: &mut HashSet<Arc<str>>,
+        new_in: &mut HashSet<SmolStr>,
     ) -> DiskResult<()> {
         self.sync_extension(queue)?;
         let mut base = self.base(queue, range.start);
@@ -351,7 +361,7 @@ impl Queues {
             // The range contains the start of the first file, and its directories may be new as
             // well.
             self.disk.sync_dir(&dir)?;
-            new_in.insert(Arc::clone(&queue.topic));
+            new_in.insert(queue.topic.clone());
         } else if self.base(queue, range.end - 1) != self.base(queue, range.start) {
             self.disk.sync_dir(&dir)?;
         }
@@ -362,7 +372,7 @@ impl Queues {
     /// one, and saves their bounds.
     pub(crate) fn finish_checkpoint(&self) -> DiskResult<()> {
         let mut changed = std::mem::take(&mut *lock(&self.changed));
-        changed.sort_unstable_by_key(|queue| queue.owner);
+        changed.sort_by_cached_key(|queue| queue.owner);
         changed.dedup_by_key(|queue| queue.owner);
         changed.iter().for_each(|queue| queue.state().free_written());
         self.save_bounds(changed)

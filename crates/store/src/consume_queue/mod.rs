@@ -21,7 +21,7 @@ mod recent;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use skua_protocol::blocking::block_in_place;
@@ -32,6 +32,8 @@ use skua_protocol::record::{
 };
 use skua_protocol::sync::{lock, read_lock, write_lock};
 use skua_protocol::{QueueId, TopicQueue, by_name};
+use smallvec::SmallVec;
+use smol_str::SmolStr;
 
 use crate::commit_log::CommitLog;
 use crate::disk::{Disk, DiskError, DiskResult, FileSystem};
@@ -57,8 +59,19 @@ const SHARDS: usize = 64;
 /// Owner number of a queue without files.
 const NO_OWNER: u64 = i64::MAX as u64;
 
-/// Queues by topic, sorted by id.
-type Topics = HashMap<Arc<str>, Vec<Arc<Queue>>>;
+/// Queues by topic, sorted by id. Short names and lists are in the table itself, because with many
+/// topics each pointer misses the CPU's cache.
+type Topics = HashMap<SmolStr, SmallVec<[Arc<Queue>; 4]>>;
+
+/// The index of a queue among the sorted queues of its topic, like a binary search.
+#[inline]
+fn position(queues: &[Arc<Queue>], id: QueueId) -> Result<usize, usize> {
+    // Most topics use all their ids, and each other queue that is looked at may miss the CPU's cache.
+    match queues.get(id.0 as usize) {
+        Some(queue) if queue.id == id => Ok(id.0 as usize),
+        _ => queues.binary_search_by_key(&id, |queue| queue.id),
+    }
+}
 
 /// All queues of the store.
 #[derive(Debug)]
@@ -110,6 +123,9 @@ pub(crate) struct Queues {
     on_load: std::sync::OnceLock<load::LoadListener>,
     /// Queues with entries that are not durable.
     dirty: Mutex<Vec<Arc<Queue>>>,
+    /// The number of entries since the last flush. Most of them may be only in memory.
+    new_entries: AtomicUsize,
+    checkpoint_entries: usize,
     /// The file system of the store's root. Open since the start, so that its sync reports writes
     /// that failed since then.
     file_system: Option<Arc<dyn FileSystem>>,
@@ -165,6 +181,8 @@ impl Queues {
             any_deleted: AtomicBool::new(!options.deleted_topics.is_empty()),
             unrepairable: Mutex::default(),
             dirty: Mutex::default(),
+            new_entries: AtomicUsize::new(0),
+            checkpoint_entries: options.flush.checkpoint_entries,
             file_system,
             sync_at_once_from: options.sync_at_once_from.max(1),
             changed: Mutex::default(),
@@ -214,18 +232,16 @@ impl Queues {
     pub(super) fn known(&self, topic: &str, id: QueueId) -> Arc<Queue> {
         let shard = self.shard(topic);
         if let Some(queues) = by_name::find(&read_lock(shard), topic)
-            && let Ok(at) = queues.binary_search_by_key(&id, |queue| queue.id)
+            && let Ok(at) = position(queues, id)
         {
             return Arc::clone(&queues[at]);
         }
         let is_batch = self.is_batch(topic);
         let mut topics = write_lock(shard);
-        let name = match topics.get_key_value(topic) {
-            Some((name, _)) => Arc::clone(name),
-            None => Arc::from(topic),
-        };
-        let queues = topics.entry(Arc::clone(&name)).or_default();
-        match queues.binary_search_by_key(&id, |queue| queue.id) {
+        let name =
+            topics.get_key_value(topic).map_or_else(|| topic.into(), |(name, _)| name.clone());
+        let queues = topics.entry(SmolStr::clone(&name)).or_default();
+        match position(queues, id) {
             Ok(at) => Arc::clone(&queues[at]),
             Err(at) => {
                 let owner = self.next_owner.fetch_add(1, Ordering::Relaxed);
@@ -269,7 +285,7 @@ impl Queues {
         for queue in &gone {
             queue.mark_deleted();
         }
-        gone
+        gone.into_vec()
     }
 
     fn forget_files(&self, queue: &Queue) {
@@ -332,17 +348,33 @@ impl Queues {
 
     /// Whether a queue that is not loaded has files in `dir`, or entries that wait for its load.
     fn exists(&self, topic: &str, id: QueueId, dir: &Path) -> DiskResult<bool> {
-        let is_known = by_name::find(&read_lock(self.shard(topic)), topic)
-            .is_some_and(|queues| queues.binary_search_by_key(&id, |queue| queue.id).is_ok());
-        Ok(is_known || !block_in_place(|| self.disk.list(dir))?.is_empty())
+        Ok(self.is_known(topic, id) || !block_in_place(|| self.disk.list(dir))?.is_empty())
+    }
+
+    /// Whether the queue is in memory, loaded or not.
+    fn is_known(&self, topic: &str, id: QueueId) -> bool {
+        let topics = read_lock(self.shard(topic));
+        by_name::find(&topics, topic).is_some_and(|queues| position(queues, id).is_ok())
     }
 
     /// Returns the queue if it is loaded.
     pub(crate) fn get_loaded(&self, topic: &str, id: QueueId) -> Option<Arc<Queue>> {
         let topics = read_lock(self.shard(topic));
         let queues = by_name::find(&topics, topic)?;
-        let at = queues.binary_search_by_key(&id, |queue| queue.id).ok()?;
+        let at = position(queues, id).ok()?;
         queues[at].is_loaded().then(|| Arc::clone(&queues[at]))
+    }
+
+    /// Returns the end of each of these queues that is loaded.
+    pub(crate) fn loaded_ends(
+        &self,
+        topic: &str,
+        ids: impl Iterator<Item = QueueId>,
+    ) -> Vec<Option<u64>> {
+        let topics = read_lock(self.shard(topic));
+        let queues = by_name::find(&topics, topic).map_or(&[][..], |queues| queues);
+        let found = ids.map(|id| Some(&queues[position(queues, id).ok()?]));
+        found.map(|queue| queue.filter(|it| it.is_loaded()).map(|it| it.max())).collect()
     }
 
     /// Returns every loaded queue.

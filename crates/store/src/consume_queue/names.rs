@@ -17,8 +17,11 @@ pub(super) struct TopicNames {
 }
 
 impl TopicNames {
-    pub fn insert(&self, topic: &Arc<str>) {
-        lock(&self.names).insert(Arc::clone(topic));
+    pub fn insert(&self, topic: &str) {
+        let mut names = lock(&self.names);
+        if !names.contains(topic) {
+            names.insert(topic.into());
+        }
     }
 
     /// Call this after the topic's folder is deleted.
@@ -43,7 +46,7 @@ impl Queues {
         if !*is_complete {
             for dir in [&self.dir, &self.batch_dir] {
                 for folder in self.disk.list(dir)?.into_iter().filter(|entry| entry.is_dir) {
-                    self.names.insert(&folder.name.into());
+                    self.names.insert(&folder.name);
                 }
             }
             *is_complete = true;

@@ -78,6 +78,7 @@ impl Queues {
             }
             self.note_dirty(queue, state, at..at + (slots.len() * ENTRY_LEN) as u64);
             state.unwritten += slots.len();
+            self.new_entries.fetch_add(slots.len(), Ordering::Relaxed);
         } else {
             self.write_out(queue, state)?;
             self.write(queue, state, max, slots, !extended.is_empty())?;

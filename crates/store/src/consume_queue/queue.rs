@@ -3,37 +3,40 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard};
 
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId, QueueOffset};
+use smol_str::SmolStr;
 
 use super::entry::Slot;
 use crate::commit_log::QueueOffsets;
 
 /// One queue. [`super::Queues`] finds, loads and fills it.
+// The fields of an append come first, so that they share a line of the CPU's cache.
 #[derive(Debug)]
+#[repr(C)]
 pub(crate) struct Queue {
-    pub(super) topic: Arc<str>,
     pub(super) id: QueueId,
-    /// Identifies the queue's files among the open files.
-    pub(super) owner: u64,
     /// The queue has the entries of `batch.rs`.
     is_batch: bool,
+    loaded: AtomicBool,
+    /// Set under the append lock. Later records belong to a new topic of the same name.
+    deleted: AtomicBool,
     /// Queue offset of the next record. Changed only under the append lock.
     next: AtomicU64,
     /// First queue offset that can be read, and the one after the last.
     min: AtomicU64,
     max: AtomicU64,
+    /// Identifies the queue's files among the open files.
+    pub(super) owner: u64,
+    pub(super) topic: SmolStr,
+    state: Mutex<QueueState>,
     /// No record of the queue begins before this physical offset. So expiry reads no entry of a
     /// queue that it does not change.
     physical_start: AtomicU64,
-    loaded: AtomicBool,
-    /// Set under the append lock. Later records belong to a new topic of the same name.
-    deleted: AtomicBool,
     /// Held while the queue is loaded. Has the entries that wait for that.
     loading: Mutex<Option<Box<Deferred>>>,
-    state: Mutex<QueueState>,
 }
 
 /// State that the queue's own lock guards.
@@ -76,7 +79,7 @@ impl QueueOffsets for Queue {
 }
 
 impl Queue {
-    pub(super) fn new(topic: Arc<str>, id: QueueId, owner: u64, is_batch: bool) -> Self {
+    pub(super) fn new(topic: SmolStr, id: QueueId, owner: u64, is_batch: bool) -> Self {
         Self {
             topic,
             id,

@@ -15,8 +15,8 @@ const SLOTS: usize = 512;
 #[derive(Default)]
 pub(crate) struct RecentQueues {
     queues: Vec<Arc<Queue>>,
-    /// Positions in `queues`. A place may point to another queue, or after the end.
-    slots: Vec<usize>,
+    /// The hash of a queue, and its position in `queues`. That may be another queue, or after the end.
+    slots: Vec<(usize, usize)>,
 }
 
 impl RecentQueues {
@@ -24,15 +24,16 @@ impl RecentQueues {
     /// queue may not be loaded yet.
     pub(crate) fn get(&mut self, queues: &Queues, topic: &str, id: QueueId) -> usize {
         if self.slots.is_empty() {
-            self.slots.resize(SLOTS, 0);
+            self.slots.resize(SLOTS, (0, 0));
         }
-        let slot = &mut self.slots[(mix(0, topic) as usize).wrapping_add(id.0 as usize) % SLOTS];
+        let hash = (mix(0, topic) as usize).wrapping_add(id.0 as usize);
+        let slot = &mut self.slots[hash % SLOTS];
         let is_wanted = |it: &Arc<Queue>| it.id() == id && it.topic() == topic && !it.is_deleted();
-        if !self.queues.get(*slot).is_some_and(is_wanted) {
+        if slot.0 != hash || !self.queues.get(slot.1).is_some_and(is_wanted) {
+            *slot = (hash, self.queues.len());
             self.queues.push(queues.known(topic, id));
-            *slot = self.queues.len() - 1;
         }
-        *slot
+        slot.1
     }
 
     /// Empties the cache if most of its queues have lost their place.

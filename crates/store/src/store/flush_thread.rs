@@ -37,10 +37,10 @@ impl Store {
     /// Flushes the queues and writes the checkpoint if that is due at `now`. Returns when to call
     /// this again.
     pub fn checkpoint_due(&self, now: Millis) -> Millis {
-        let (dispatched, dirty_queues) = (self.dispatched().0, self.queues.dirty_count());
+        let (dispatched, dirty) = (self.dispatched().0, self.queues.dirty());
         let (work, next) = {
             let mut clock = lock(&self.checkpoint_clock);
-            (clock.due(now, dispatched, dirty_queues), clock.next())
+            (clock.due(now, dispatched, dirty), clock.next())
         };
         let result = match work.filter(|_| self.failure().is_none()) {
             Some(CheckpointWork::Checkpoint) => self.flush_all(),

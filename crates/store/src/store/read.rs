@@ -20,8 +20,9 @@ use crate::disk::{DiskError, DiskResult, Wait};
 use crate::error::ReadError;
 use check::{are_records, keep_records};
 
-/// Queue entries read at a time.
+/// Queue entries read at first, and later at a time. Only a filter needs the later ones.
 const CHUNK: usize = 64;
+const LATER_CHUNK: usize = 512;
 /// Largest memory reserved for an answer before its records are read, because a damaged entry may
 /// claim any size.
 const BODY_LEN_USUAL: usize = 1 << 20;
@@ -248,7 +249,7 @@ impl Store {
         let log_end = self.log.appended();
         let scan_max = (rules.scan_bytes / 20).max(u64::from(limits.max_messages)).max(1);
         let end = max.min(from.saturating_add(scan_max));
-        let wanted = limits.max_messages.clamp(1, CHUNK as u32) as usize;
+        let mut wanted = limits.max_messages.clamp(1, CHUNK as u32) as usize;
         let mut selected = Selected {
             entries: Vec::new(),
             messages: 0,
@@ -309,6 +310,9 @@ impl Store {
                     selected.messages += u32::from(entry.messages);
                     selected.entries.push(*entry);
                 }
+            }
+            if (selected.entries.len() as u64) < (selected.next - from) / 2 {
+                wanted = LATER_CHUNK;
             }
         }
         Ok(selected)

@@ -1,4 +1,4 @@
-//! The timer thread, and access to the timer for requests.
+//! The timer's two threads, and access to the timer for requests.
 
 use std::task::Context;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use skua_protocol::body::TimerMetrics;
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::{Millis, PhysicalOffset};
 
-use super::Store;
+use super::{Store, until};
 use crate::consume_queue::Entry;
 use crate::disk::{DiskResult, Wait};
 use crate::error::{AppendError, Unconfirmed};
@@ -35,13 +35,12 @@ impl Store {
         if self.failure().is_some() {
             return Some(sleep(LONG_SLEEP));
         }
-        let until = |at: Millis| {
-            let left = at.since(clock()).max(0) as u64;
-            Duration::from_millis(left).min(SLEEP_MAX)
-        };
+        let until = |at| until(at, clock()).min(SLEEP_MAX);
         let step = timer.step(self, clock());
         self.dispatch_here();
         Some(match step {
+            // The lock of a step is not fair, so a busy timer would never let the flush begin.
+            Ok(Step::Again) if timer.is_flush_waiting(clock()) => Duration::from_millis(1),
             Ok(Step::Again) => Duration::ZERO,
             Ok(Step::Idle(at)) => {
                 let ready = || self.is_closing() || timer.has_more(self);
@@ -59,6 +58,29 @@ impl Store {
         })
     }
 
+    pub(crate) fn timer_flush_step(
+        &self,
+        context: &Context<'_>,
+        clock: &dyn Fn() -> Millis,
+    ) -> Option<Duration> {
+        let timer = self.timer.as_ref()?;
+        if self.failure().is_some() {
+            return Some(timer.flush_wanted.sleep(context, LONG_SLEEP, || self.is_closing()));
+        }
+        match timer.flush_due(self, clock()) {
+            Err(cause) if cause.is_temporary() => {
+                tracing::warn!(%cause, "the timer is saved later");
+                return Some(FULL_DISK_PAUSE);
+            }
+            Err(cause) => self.fail(cause),
+            Ok(()) => {}
+        }
+        let at = timer.flush_at();
+        let limit = at.map_or(LONG_SLEEP, |at| until(at, clock()).min(SLEEP_MAX));
+        let is_sooner = || self.is_closing() || timer.flush_at() != at;
+        Some(timer.flush_wanted.sleep(context, limit, is_sooner))
+    }
+
     /// Does all timer work that is due at `now`. Returns when to call this again if no new message
     /// comes earlier.
     pub fn timer_due(&self, now: Millis) -> Option<Millis> {
@@ -67,7 +89,7 @@ impl Store {
             if self.failure().is_some() {
                 return None;
             }
-            let step = timer.step(self, now);
+            let step = timer.flush_and_step(self, now);
             self.dispatch_here();
             match step {
                 Ok(Step::Again) => {}

@@ -9,11 +9,11 @@
 //! and the keys of at most [`KEYS_MAX`] messages to delete. If there are more keys, they are split
 //! into parts, and the chain is read once for each part.
 //!
-//! In a large slot, topics with few messages go first, so that a burst does not delay them. Each
-//! size class of topics costs one more reading. A later slot still waits, because the saved progress
-//! is one time, and the next master would repeat what was delivered ahead of it.
+//! Topics with few messages go first, also those of later slots, so that a burst does not delay
+//! them. Each size class of topics costs one more reading. The saved progress is one time, so it
+//! stays at the burst until that is delivered.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 
 use skua_protocol::properties::{
@@ -39,6 +39,8 @@ const WALK: usize = if cfg!(test) { 2 } else { 4096 };
 pub(super) const ON_ITS_WAY_MS: i64 = 2;
 /// Messages delivered in one step.
 const DELIVERIES: usize = if cfg!(test) { 2 } else { 256 };
+/// The most slots that pass a burst.
+const SLOTS_AHEAD_MAX: i64 = 1024;
 /// Maximum number of keys to delete in memory.
 const KEYS_MAX: u64 = if cfg!(test) { 3 } else { 1 << 20 };
 /// The last bytes of a key decide its part, because a delete request may put the topic before the
@@ -54,7 +56,8 @@ pub(super) struct SlotWork {
     pieces: Vec<i64>,
     units: u64,
     deletes: u64,
-    /// Units by the hash of their topic.
+    /// Units by the hash of their topic. A topic has at least its size in earlier slots that are not
+    /// done, so that its messages keep their order.
     sizes: HashMap<i32, u64>,
     /// The size class of the topics that are delivered now.
     class: u32,
@@ -150,7 +153,8 @@ impl SlotWork {
         Ok(unit.filter(|unit| options.tick(unit.time()) == self.tick))
     }
 
-    fn count(&mut self, log: &mut TimerLog, from: i64, options: &TimerOptions) -> DiskResult<()> {
+    fn count(&mut self, work: &mut Work, from: i64, options: &TimerOptions) -> DiskResult<()> {
+        let log = &mut work.log;
         let mut at = from;
         for _ in 0..WALK {
             let unit = if at == NONE { None } else { self.unit(log, at, options)? };
@@ -161,6 +165,7 @@ impl SlotWork {
                     self.phase = Phase::Damaged;
                     return Ok(());
                 }
+                self.follow_sizes(&work.slots);
                 self.parts = self.deletes.div_ceil(KEYS_MAX).max(1);
                 self.begin_part();
                 return Ok(());
@@ -175,6 +180,14 @@ impl SlotWork {
         }
         self.phase = Phase::Count(at);
         Ok(())
+    }
+
+    fn follow_sizes(&mut self, earlier: &VecDeque<Self>) {
+        for slot in earlier.iter().filter(|slot| slot.phase != Phase::Done) {
+            for (topic, size) in &mut self.sizes {
+                *size = slot.sizes.get(topic).map_or(*size, |earlier| *earlier.max(size));
+            }
+        }
     }
 
     /// Returns the first size class from `from` on that has a topic.
@@ -236,79 +249,106 @@ fn size_class(units: u64) -> u32 {
     units.div_ceil(PIECE).next_power_of_two().ilog2().div_ceil(4)
 }
 
+/// The index of the slot that has the smallest topics left; of several, the earliest.
+fn most_urgent(slots: &VecDeque<SlotWork>) -> Option<usize> {
+    let left = slots.iter().enumerate().filter(|(_, slot)| slot.phase != Phase::Done);
+    left.min_by_key(|(_, slot)| slot.class).map(|(at, _)| at)
+}
+
+/// Pauses until stored messages may be confirmed, unless a slot has work meanwhile.
+fn wait_for_group(work: &mut Work, now: Millis) {
+    if most_urgent(&work.slots).is_none() {
+        work.retry_at = Some(now.plus(ON_ITS_WAY_MS));
+    }
+}
+
 impl Timer {
-    /// Continues to deliver the slot whose time is over. Returns false if there is none.
+    /// Continues with the begun slots. Returns false if there is nothing to do now.
     pub(super) fn deliver(
         &self,
         work: &mut Work,
         messages: &dyn Messages,
         now: Millis,
     ) -> DiskResult<bool> {
-        let mut slot = match work.slot.take() {
-            Some(slot) => slot,
-            None => match self.next_slot(work, messages, now)? {
-                Some(slot) => slot,
-                None => return Ok(false),
-            },
-        };
         if !lock(&self.shared).delivers {
-            return Ok(false);
+            work.slots.clear();
         }
-        let done = self.go_on(&mut slot, work, messages, now);
-        if slot.phase == Phase::Damaged {
-            work.is_damaged = true;
-            return done.map(|()| false);
-        }
-        if slot.phase != Phase::Done {
-            work.slot = Some(slot);
-            return done.map(|()| true);
-        }
-        match slot.stored.is_confirmed(messages) {
-            Some(Ok(())) => {}
-            Some(Err(_)) => {
-                tracing::warn!(
-                    "timer messages are delivered again: the group did not agree on them"
-                );
-                work.rolled_until = work.rolled_until.min(messages.appended());
-                return done.map(|()| true);
+        let mut has_worked = false;
+        if let Some(at) = most_urgent(&work.slots)
+            && let Some(mut slot) = work.slots.remove(at)
+        {
+            let done = self.go_on(&mut slot, work, messages, now);
+            if slot.phase == Phase::Damaged {
+                work.is_damaged = true;
+                work.slots.truncate(at);
+                return done.map(|()| !work.slots.is_empty());
             }
-            None => {
-                work.slot = Some(slot);
-                work.retry_at = Some(now.plus(ON_ITS_WAY_MS));
-                return done.map(|()| false);
+            if slot.phase == Phase::Done {
+                slot.stored.end_here(messages);
             }
+            work.slots.insert(at, slot);
+            done?;
+            has_worked = true;
         }
-        let mut shared = lock(&self.shared);
-        shared.wheel.mark_delivered(slot.tick)?;
-        shared.read = shared.read.max(slot.tick + 1);
-        for (topic, count) in slot.counts {
-            shared.metrics.add(&topic, -count, now);
-        }
-        done.map(|()| true)
+        Ok(self.end_slots(work, messages, now)? || has_worked)
     }
 
-    /// Returns the next slot whose time is over, as soon as all messages for it are in the wheel.
-    fn next_slot(
+    /// Marks the first slots as delivered if they are done and confirmed. Returns true if any has ended.
+    fn end_slots(&self, work: &mut Work, messages: &dyn Messages, now: Millis) -> DiskResult<bool> {
+        let begun = work.slots.len();
+        while let Some(slot) = work.slots.front_mut().filter(|slot| slot.phase == Phase::Done) {
+            match slot.stored.is_confirmed(messages) {
+                Some(Ok(())) => {}
+                Some(Err(_)) => {
+                    tracing::warn!(
+                        "timer messages are delivered again: the group did not agree on them"
+                    );
+                    work.rolled_until = work.rolled_until.min(messages.appended());
+                    work.slots.clear();
+                    break;
+                }
+                None => {
+                    wait_for_group(work, now);
+                    break;
+                }
+            }
+            let mut shared = lock(&self.shared);
+            shared.wheel.mark_delivered(slot.tick)?;
+            shared.read = shared.read.max(slot.tick + 1);
+            for (topic, count) in &slot.counts {
+                shared.metrics.add(topic, -count, now);
+            }
+            work.slots.pop_front();
+        }
+        Ok(work.slots.len() < begun)
+    }
+
+    /// Begins the next slot whose time is over, as soon as all messages for it are in the wheel. Of
+    /// the earlier slots, only bursts may be left.
+    pub(super) fn begin_slot(
         &self,
         work: &mut Work,
         messages: &dyn Messages,
         now: Millis,
-    ) -> DiskResult<Option<SlotWork>> {
+    ) -> DiskResult<()> {
+        let is_burst = || most_urgent(&work.slots).is_some_and(|at| work.slots[at].class > 0);
         let mut shared = lock(&self.shared);
-        if !shared.delivers {
-            return Ok(None);
+        if !shared.delivers || work.is_damaged || !(work.slots.is_empty() || is_burst()) {
+            return Ok(());
         }
-        let next = shared.wheel.next_unread(shared.read);
+        let from = work.slots.back().map_or(shared.read, |slot| slot.tick + 1);
+        let next = shared.wheel.next_unread(from);
         let Some(tick) = next.filter(|tick| *tick < self.options.tick(now.0)) else {
-            self.skip_empty_slots(work, &mut shared, messages, now)?;
-            return Ok(None);
+            return self.skip_empty_slots(work, &mut shared, messages, now);
         };
-        if shared.is_paused {
-            return Ok(None);
+        // The burst may have messages that roll. They are due a third of the window later at least.
+        let ahead_max = SLOTS_AHEAD_MAX.min(self.options.window() / 3);
+        if shared.is_paused || work.slots.front().is_some_and(|it| tick - it.tick >= ahead_max) {
+            return Ok(());
         }
         if messages.dispatched() < work.rolled_until {
-            work.retry_at = Some(now.plus(ON_ITS_WAY_MS));
-            return Ok(None);
+            wait_for_group(work, now);
+            return Ok(());
         }
         let until = match work.barrier {
             Some((of, until)) if of == tick => until,
@@ -317,10 +357,14 @@ impl Timer {
         work.barrier = Some((tick, until));
         let is_blocked = std::mem::take(&mut work.is_blocked);
         if shared.queue_offset < until && !is_blocked {
-            return Ok(None);
+            return Ok(());
         }
-        shared.read = shared.read.max(tick);
-        Ok(Some(SlotWork::new(tick, shared.wheel.get(tick)?.last, Stored::from_now(messages))))
+        if work.slots.is_empty() {
+            shared.read = shared.read.max(tick);
+        }
+        let last = shared.wheel.get(tick)?.last;
+        work.slots.push_back(SlotWork::new(tick, last, Stored::from_now(messages)));
+        Ok(())
     }
 
     fn go_on(
@@ -331,7 +375,7 @@ impl Timer {
         now: Millis,
     ) -> DiskResult<()> {
         match slot.phase {
-            Phase::Count(from) => slot.count(&mut work.log, from, &self.options),
+            Phase::Count(from) => slot.count(work, from, &self.options),
             Phase::CollectKeys => {
                 if !slot.load(&mut work.log, &self.options)? {
                     slot.left = slot.pieces.len();

@@ -167,7 +167,7 @@ impl Timer {
         let write_tick = now_tick.max(read);
         let out_tick = options.tick(out);
         // The first slot that still accepts messages.
-        let open = work.slot.as_ref().map_or(read, |slot| slot.tick() + 1);
+        let open = work.slots.back().map_or(read, |slot| slot.tick() + 1);
         if delivers && out_tick < now_tick.min(open) {
             if deletes {
                 return Ok(Taken::Done);
@@ -244,7 +244,7 @@ impl Timer {
         let mut shared = lock(&self.shared);
         let turn = shared.wheel.turn();
         if tick - shared.read >= turn
-            && work.slot.is_none()
+            && work.slots.is_empty()
             && shared.wheel.next_unread(shared.read).is_none()
         {
             shared.read = shared.read.max(read_until);
@@ -260,7 +260,7 @@ impl Timer {
         if !(0..turn).contains(&(tick - self.options.tick(shared.saved.last_read_time))) {
             // At a start, all slots must be within one turn of the wheel from the saved time, so
             // write a checkpoint first.
-            work.flush_at = Some(now);
+            self.flush_by(work, now);
             work.retry_at = Some(now.plus(1));
             return Ok(None);
         }

@@ -3,9 +3,12 @@
 //! A unit is always in one file. A blank fills the rest of a file. All bytes after the end of the
 //! log are zero.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use skua_protocol::blocking::block_in_place;
 
 use super::layout::{BLANK_LEN, BLANK_MAGIC, DecodedUnit, TimerUnit, UNIT_LEN};
 use crate::disk::{Allocation, Disk, DiskFile, DiskResult};
@@ -27,7 +30,7 @@ pub(super) struct TimerLog {
     files: Range<u64>,
     /// Position after the last unit.
     end: u64,
-    /// Everything before this position is durable.
+    /// Everything before this position is durable, or handed over to a flush.
     synced: u64,
     /// The last used file, and its first position.
     open: Option<(u64, Arc<dyn DiskFile>)>,
@@ -197,7 +200,9 @@ impl TimerLog {
     }
 
     /// Deletes all files. The next unit has position 0.
-    pub fn clear(&mut self) -> DiskResult<()> {
+    pub fn clear(&mut self, unsynced: &mut Unsynced) -> DiskResult<()> {
+        unsynced.delete_expired()?;
+        unsynced.files.clear();
         self.unwritten.clear();
         while !self.files.is_empty() {
             // Sync after each file, so that a power cut cannot leave a gap between two files.
@@ -273,7 +278,8 @@ impl TimerLog {
         if self.end >= self.files.end {
             self.write()?;
             let path = Self::path(&self.dir, self.end);
-            let file = self.disk.create(&path, self.file_size, Allocation::Sparse)?;
+            let file =
+                block_in_place(|| self.disk.create(&path, self.file_size, Allocation::Sparse))?;
             self.files.end = self.end + self.file_size;
             self.has_new_file = true;
             self.open = Some((self.end, file));
@@ -321,9 +327,60 @@ impl TimerLog {
         })
     }
 
-    /// Makes everything durable.
-    pub fn sync(&mut self) -> DiskResult<()> {
+    pub fn nothing_unsynced(&self) -> Unsynced {
+        let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+        Unsynced {
+            disk,
+            dir,
+            files: BTreeMap::new(),
+            has_new_file: false,
+            expired: VecDeque::new(),
+        }
+    }
+
+    /// Leaves all that is not durable to a flush. Also gives up the files whose messages are all before
+    /// offset `min` of the commit log, except the last file (Java:
+    /// `deleteExpiredFileByOffsetForTimerLog`).
+    pub fn hand_over(&mut self, to: &mut Unsynced, min: u64) -> DiskResult<()> {
         self.write()?;
+        to.has_new_file |= std::mem::take(&mut self.has_new_file);
+        let mut base = self.base(self.synced).max(self.files.start);
+        while base < self.end {
+            to.files.insert(base, self.file(base)?);
+            base += self.file_size;
+        }
+        self.synced = self.end;
+        while self.files.start + self.file_size < self.files.end
+            && self.files.start + self.file_size <= self.end
+        {
+            let units = (self.file_size as usize - BLANK_LEN) / UNIT_LEN;
+            let last = self.files.start + ((units - 1) * UNIT_LEN) as u64;
+            if self.unit(last as i64)?.is_none_or(|unit| unit.physical_offset >= min) {
+                break;
+            }
+            to.expired.push_back(self.files.start);
+            self.files.start += self.file_size;
+            self.open = None;
+            self.page.clear();
+        }
+        Ok(())
+    }
+}
+
+/// The work on the timer log that waits for the disk. After an error, the rest stays for the next flush.
+#[derive(Debug)]
+pub(super) struct Unsynced {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    /// By their first position.
+    files: BTreeMap<u64, Arc<dyn DiskFile>>,
+    has_new_file: bool,
+    /// The first positions of files to delete, ascending.
+    expired: VecDeque<u64>,
+}
+
+impl Unsynced {
+    pub fn sync(&mut self) -> DiskResult<()> {
         if self.has_new_file {
             self.disk.sync_dir(&self.dir)?;
             if let Some(root) = self.dir.parent() {
@@ -331,35 +388,16 @@ impl TimerLog {
             }
             self.has_new_file = false;
         }
-        let mut base = self.base(self.synced);
-        while base < self.end {
-            if base >= self.files.start {
-                self.file(base)?.sync()?;
-            }
-            base += self.file_size;
-        }
-        self.synced = self.end;
+        self.files.values().try_for_each(|file| file.sync())?;
+        self.files.clear();
         Ok(())
     }
 
-    /// Deletes files whose messages are all before offset `min` of the commit log, except the last
-    /// file (Java: `deleteExpiredFileByOffsetForTimerLog`).
-    pub fn delete_expired(&mut self, min: u64) -> DiskResult<()> {
-        while self.files.start + self.file_size < self.files.end
-            && self.files.start + self.file_size <= self.end
-        {
-            let units = (self.file_size as usize - BLANK_LEN) / UNIT_LEN;
-            let last = self.files.start + ((units - 1) * UNIT_LEN) as u64;
-            match self.unit(last as i64)? {
-                Some(unit) if unit.physical_offset < min => {}
-                _ => return Ok(()),
-            }
-            let base = self.files.start;
-            self.disk.remove(&Self::path(&self.dir, base))?;
+    pub fn delete_expired(&mut self) -> DiskResult<()> {
+        while let Some(base) = self.expired.front() {
+            self.disk.remove(&TimerLog::path(&self.dir, *base))?;
             tracing::info!(file = base, "timer log file deleted: its messages have expired");
-            self.files.start += self.file_size;
-            self.open = None;
-            self.page.clear();
+            self.expired.pop_front();
         }
         Ok(())
     }

@@ -30,10 +30,15 @@ impl Stored {
     /// Returns whether the messages are confirmed; `None` if this is not decided yet. Call this
     /// only after all of them are stored.
     pub fn is_confirmed(&mut self, messages: &dyn Messages) -> Option<Result<(), Unconfirmed>> {
+        self.end_here(messages);
+        messages.is_confirmed(self.end, self.epoch)
+    }
+
+    /// Later messages do not count. Only the first call has an effect.
+    pub fn end_here(&mut self, messages: &dyn Messages) {
         if self.end == 0 {
             self.end = messages.appended();
         }
-        messages.is_confirmed(self.end, self.epoch)
     }
 }
 

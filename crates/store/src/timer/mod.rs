@@ -14,9 +14,9 @@
 //!                                     └── physical offset ──► commit log ──► the real topic
 //! ```
 //!
-//! Data is made durable at most every `timerFlushIntervalMs`, in this order: commit log, timer log,
-//! wheel, checkpoint (`config/timercheck`). So at a start, the wheel refers only to units that are
-//! in the timer log. Everything after the checkpoint is read again from the timer topic's queue
+//! Data is made durable every `timerFlushIntervalMs` (`flush.rs`). At a start, the wheel refers only to
+//! units that are in the timer log. Everything after the checkpoint (`config/timercheck`) is read
+//! again from the timer topic's queue
 //! (`recover.rs`). Damaged files are rebuilt from that queue, in one long step (`rebuild.rs`).
 //! If the clock was set back, the wheel is turned back too (`rewind.rs`).
 //!
@@ -25,6 +25,7 @@
 
 mod dequeue;
 mod enqueue;
+mod flush;
 mod layout;
 mod log;
 mod messages;
@@ -43,6 +44,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::Millis;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::{lock, try_lock};
 
 use crate::config_files::ConfigFiles;
@@ -52,6 +54,7 @@ use crate::options::TimerOptions;
 use crate::signal::Signal;
 use dequeue::SlotWork;
 use enqueue::Late;
+use flush::Flusher;
 use log::TimerLog;
 use metrics::Metrics;
 use rewind::MasterState;
@@ -66,11 +69,6 @@ pub use waiting::DueAction;
 
 /// Slots of half a turn that no message is put into (Java: `TIMER_BLANK_SLOTS`).
 const BLANK_SLOTS: u32 = 60;
-/// With this many changed slots in memory, the timer flushes early.
-const CHANGED_SLOTS_MAX: usize = if cfg!(test) { 6 } else { 64 * 1024 };
-/// With this many units since the last flush, the timer flushes early. This limits how much a start
-/// after a crash reads.
-const UNFLUSHED_UNITS_MAX: u64 = if cfg!(test) { 9 } else { 256 * 1024 };
 /// Maximum number of steps to finish a slot when the store closes: about a million messages.
 const FINISH_STEPS_MAX: u32 = 8 * 1024;
 /// Pause after the store refused a message, for a precision of one second. Shorter for smaller
@@ -134,20 +132,23 @@ pub struct TimerState {
 pub(crate) struct Timer {
     options: TimerOptions,
     config_files: ConfigFiles,
-    /// Held during a step. Locked before `shared`.
+    /// Held during a step. Locked before `flusher`.
     work: Mutex<Work>,
+    /// Held during a flush. Locked before `shared`.
+    flusher: Mutex<Flusher>,
     /// State that requests read. Never locked during a sync.
     shared: Mutex<Shared>,
     /// Wakes the timer's thread.
     pub(crate) wanted: Signal,
+    /// Wakes the thread that flushes.
+    pub(crate) flush_wanted: Signal,
 }
 
 #[derive(Debug)]
 struct Work {
     log: TimerLog,
-    checkpoint_file: Arc<dyn DiskFile>,
-    /// The slot that is being delivered.
-    slot: Option<SlotWork>,
+    /// The slots whose delivery has begun, ascending. There are several only behind a burst.
+    slots: VecDeque<SlotWork>,
     /// A slot whose time is over, and the queue offset that must be handled before its delivery, so
     /// that delete requests that came in time are respected.
     barrier: Option<(i64, u64)>,
@@ -220,39 +221,30 @@ impl Timer {
     pub(crate) fn step(&self, messages: &dyn Messages, now: Millis) -> DiskResult<Step> {
         let mut work = lock(&self.work);
         let work = &mut *work;
-        // An intact slot is finished first, because the rebuild would repeat its deliveries.
-        if work.is_damaged && work.slot.is_none() {
-            self.rebuild(work, messages, now)?;
+        // Intact slots are finished first, because the rebuild would repeat their deliveries.
+        if work.is_damaged && work.slots.is_empty() {
+            block_in_place(|| self.rebuild(work, messages, now))?;
         }
         // Later times are from before the clock was set back.
-        work.flush_at = work.flush_at.map(|at| at.min(now.plus(self.flush_again_after())));
-        work.retry_at = work.retry_at.filter(|at| *at <= now.plus(RETRY_AFTER_MS));
-        let is_much = work.unflushed_units >= UNFLUSHED_UNITS_MAX
-            || lock(&self.shared).wheel.changed() >= CHANGED_SLOTS_MAX;
-        // A flush takes several syncs, so it waits a while for the deliveries that are due.
-        let delay = if self.has_due_slot(work, now) { self.options.flush_interval_ms } else { 0 };
-        if is_much || work.flush_at.is_some_and(|at| at.plus(delay) <= now) {
-            self.flush(work, messages, now)?;
+        work.retry_at = work.retry_at.filter(|at| *at > now && *at <= now.plus(RETRY_AFTER_MS));
+        if let Some(at) = work.retry_at {
+            return Ok(Step::Refused(at));
         }
-        if let Some(at) = work.retry_at.filter(|at| *at > now) {
-            return Ok(Step::Refused(work.flush_at.map_or(at, |flush| flush.min(at))));
-        }
-        work.retry_at = None;
         work.log.write()?;
         let is_open = self.rewind(work, messages, now)?;
+        self.begin_slot(work, messages, now)?;
         let delivered = self.deliver(work, messages, now)?;
         let enqueued = is_open && !work.is_damaged && self.enqueue(work, messages, now)?;
         work.log.write()?;
-        if work.is_damaged && work.slot.is_none() {
+        if work.is_damaged && work.slots.is_empty() {
             // The pause keeps a disk that loses every write from causing a busy loop.
             return Ok(Step::Refused(now.plus(self.retry_after())));
         }
         if delivered || enqueued {
-            let at = now.plus(self.options.flush_interval_ms);
-            work.flush_at.get_or_insert(at);
+            self.plan_flush(work, now);
         }
         if let Some(at) = work.retry_at {
-            return Ok(Step::Refused(work.flush_at.map_or(at, |flush| flush.min(at))));
+            return Ok(Step::Refused(at));
         }
         if delivered || enqueued {
             return Ok(Step::Again);
@@ -260,18 +252,17 @@ impl Timer {
         let shared = lock(&self.shared);
         let next =
             shared.wheel.next_unread(shared.read).filter(|_| shared.delivers && !shared.is_paused);
-        let due = next.map(|tick| self.options.due(tick));
-        Ok(Step::Idle(due.into_iter().chain(work.flush_at).min()))
+        Ok(Step::Idle(next.map(|tick| self.options.due(tick))))
     }
 
-    /// Returns true if a slot is due, and nothing has refused its messages.
-    fn has_due_slot(&self, work: &Work, now: Millis) -> bool {
-        let shared = lock(&self.shared);
-        let is_over = |tick| tick < self.options.tick(now.0);
-        work.retry_at.is_none()
-            && shared.delivers
-            && !shared.is_paused
-            && (work.slot.is_some() || shared.wheel.next_unread(shared.read).is_some_and(is_over))
+    /// A flush if one is due, and a step. For callers that have no thread for flushes.
+    pub(crate) fn flush_and_step(&self, messages: &dyn Messages, now: Millis) -> DiskResult<Step> {
+        self.flush_due(messages, now)?;
+        Ok(match (self.step(messages, now)?, self.flush_at()) {
+            (Step::Idle(at), flush_at) => Step::Idle(at.into_iter().chain(flush_at).min()),
+            (Step::Refused(at), Some(flush_at)) => Step::Refused(at.min(flush_at)),
+            (step, _) => step,
+        })
     }
 
     /// Returns true if messages wait to be moved to the wheel.
@@ -279,58 +270,6 @@ impl Timer {
         let Ok((_, max)) = messages.queue() else { return false };
         let shared = lock(&self.shared);
         shared.queue_offset < shared.enqueues_until(max)
-    }
-
-    /// Returns the pause after a flush has failed. No flush is planned further ahead.
-    fn flush_again_after(&self) -> i64 {
-        self.options.flush_interval_ms.max(1000)
-    }
-
-    /// Makes everything durable in the right order, then writes the checkpoint.
-    fn flush(&self, work: &mut Work, messages: &dyn Messages, now: Millis) -> DiskResult<()> {
-        // After an error, try again at this time.
-        work.flush_at = Some(now.plus(self.flush_again_after()));
-        let (changed, mut checkpoint, slots) = {
-            let mut shared = lock(&self.shared);
-            self.skip_empty_slots(work, &mut shared, messages, now)?;
-            (
-                shared.wheel.snapshot(),
-                shared.checkpoint(self.options.precision_ms),
-                shared.wheel.unread_slots(),
-            )
-        };
-        messages.make_durable()?;
-        work.log.sync()?;
-        // Messages with units after the checkpoint must still be read from the queue, so the old
-        // position stays.
-        if work.recovered.is_empty() {
-            checkpoint.log_flushed = work.log.end() as i64;
-        }
-        if let Some(changed) = &changed {
-            changed.save()?;
-        }
-        let (is_changed, metrics) = {
-            let mut shared = lock(&self.shared);
-            if let Some(changed) = &changed {
-                shared.wheel.saved(changed);
-            }
-            let is_changed = checkpoint != shared.saved || changed.is_some();
-            (is_changed, shared.metrics.take_unsaved())
-        };
-        if is_changed {
-            checkpoint.version.bump(now);
-            if work.recovered.is_empty() {
-                checkpoint.write_slots(&*work.checkpoint_file, slots)?;
-            }
-            checkpoint.write(&*work.checkpoint_file)?;
-            lock(&self.shared).saved = checkpoint;
-        }
-        if let Some(table) = metrics {
-            metrics::save(&self.config_files, &table)?;
-        }
-        work.log.delete_expired(messages.min_physical_offset())?;
-        (work.unflushed_units, work.flush_at) = (0, None);
-        Ok(())
     }
 
     /// Advances over empty slots whose time is over, if no message for them is on its way.
@@ -344,7 +283,7 @@ impl Timer {
         let (_, max) = messages.queue()?;
         if shared.delivers
             && !work.is_damaged
-            && work.slot.is_none()
+            && work.slots.is_empty()
             && shared.queue_offset >= max
             && messages.dispatched() >= work.rolled_until
         {
@@ -355,14 +294,14 @@ impl Timer {
         Ok(())
     }
 
-    /// Delivers the rest of the current slot, so that the next start does not deliver its messages
+    /// Delivers the rest of the begun slots, so that the next start does not deliver their messages
     /// again. Starts no other slot. Returns false if this is not possible.
     pub(crate) fn finish_slot(&self, messages: &dyn Messages, now: Millis) -> DiskResult<bool> {
         let mut work = lock(&self.work);
         let work = &mut *work;
         work.log.write()?;
         for _ in 0..FINISH_STEPS_MAX {
-            let Some(tick) = work.slot.as_ref().map(SlotWork::tick) else {
+            let Some(tick) = work.slots.back().map(SlotWork::tick) else {
                 return Ok(self.settle_late(work, messages, now));
             };
             let now = now.max(self.options.due(tick));
@@ -378,7 +317,7 @@ impl Timer {
     pub(crate) fn close(&self, messages: &dyn Messages, now: Millis) -> DiskResult<()> {
         let mut work = lock(&self.work);
         lock(&self.shared).metrics.save_soon();
-        self.flush(&mut work, messages, now)
+        self.flush(&mut work, &mut lock(&self.flusher), messages, now)
     }
 
     /// Returns the state for slaves.
@@ -473,7 +412,7 @@ impl Timer {
 
     /// True while the timer works, or waits for the confirmation of a delivery.
     pub(crate) fn is_busy(&self) -> bool {
-        try_lock(&self.work).is_none_or(|work| work.slot.is_some() || work.late.is_some())
+        try_lock(&self.work).is_none_or(|work| !work.slots.is_empty() || work.late.is_some())
     }
 
     pub(crate) fn delivers(&self) -> bool {
@@ -499,8 +438,8 @@ impl Timer {
                 (shared.read, shared.master_queue_offset) = (shared.read.max(read), queue_offset);
             }
         }
-        work.slot = None;
-        work.flush_at.get_or_insert(now.plus(self.options.flush_interval_ms));
+        work.slots.clear();
+        self.plan_flush(&mut work, now);
         drop(work);
         self.wanted.wake();
         Ok(())

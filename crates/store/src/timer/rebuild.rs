@@ -13,6 +13,7 @@ use skua_protocol::properties::{
 use skua_protocol::record::{Record, java_hash};
 use skua_protocol::sync::lock;
 
+use super::flush::Flusher;
 use super::layout::{MAGIC_DEFAULT, MAGIC_DELETE, MAGIC_ROLL, TimerUnit, mark_damaged};
 use super::{Messages, TIMER_TOPIC, Timer, Work};
 use crate::disk::DiskResult;
@@ -62,7 +63,8 @@ impl Timer {
         // The clock may have been set back. A second delivery is better than none.
         let from = read.min(self.options.tick(now.0));
         let waiting = NotDelivered { from, others: HashSet::new() };
-        self.refill(work, messages, &waiting, if delivers { from } else { read }, now)
+        let read = if delivers { from } else { read };
+        self.refill(work, &mut lock(&self.flusher), messages, &waiting, read, now)
     }
 
     /// Replaces all units and slots, and makes `read` the first slot that is not delivered. Reads
@@ -70,16 +72,18 @@ impl Timer {
     pub(super) fn refill(
         &self,
         work: &mut Work,
+        flusher: &mut Flusher,
         messages: &dyn Messages,
         waiting: &NotDelivered,
         read: i64,
         now: Millis,
     ) -> DiskResult<()> {
-        mark_damaged(&*work.checkpoint_file, true)?;
+        mark_damaged(&*flusher.checkpoint_file, true)?;
         work.is_damaged = true;
-        (work.slot, work.late, work.barrier) = (None, None, None);
+        (work.late, work.barrier) = (None, None);
+        work.slots.clear();
         work.recovered.clear();
-        work.log.clear()?;
+        work.log.clear(&mut flusher.log)?;
         lock(&self.shared).wheel.clear()?;
         lock(&self.shared).read = read;
 
@@ -100,8 +104,8 @@ impl Timer {
             Ok(())
         })?;
 
-        self.flush(work, messages, now)?;
-        mark_damaged(&*work.checkpoint_file, false)?;
+        self.flush(work, flusher, messages, now)?;
+        mark_damaged(&*flusher.checkpoint_file, false)?;
         work.is_damaged = false;
         let waiting = lock(&self.shared).wheel.waiting();
         tracing::warn!(waiting, "the timer's files were rebuilt");

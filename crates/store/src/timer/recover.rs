@@ -12,6 +12,7 @@ use skua_protocol::Millis;
 use skua_protocol::properties::REAL_TOPIC;
 use skua_protocol::record::Record;
 
+use super::flush::Flusher;
 use super::layout::{NONE, TimerCheckpoint, TimerUnit, is_marked_damaged, mark_damaged};
 use super::log::TimerLog;
 use super::metrics::Metrics;
@@ -163,10 +164,10 @@ impl Timer {
             saved.write(&*checkpoint_file)?;
         }
         tracing::info!(units = added, waiting = wheel.waiting(), queue_offset, "timer recovered");
+        let flusher = Flusher { checkpoint_file, log: log.nothing_unsynced(), metrics: None };
         let work = Work {
             log,
-            checkpoint_file,
-            slot: None,
+            slots: VecDeque::new(),
             barrier: None,
             is_blocked: false,
             is_damaged,
@@ -197,8 +198,10 @@ impl Timer {
             options,
             config_files,
             work: Mutex::new(work),
+            flusher: Mutex::new(flusher),
             shared: Mutex::new(shared),
             wanted: Signal::default(),
+            flush_wanted: Signal::default(),
         })
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 
 use skua_protocol::Millis;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 
 use super::layout::NONE;
@@ -43,7 +44,7 @@ impl Timer {
             None if delivers => self.options.tick(now.0).max(1),
             None => return Ok(true),
         };
-        if let Some(slot) = &work.slot {
+        if let Some(slot) = work.slots.back() {
             // If the slot is not over any more, its remaining messages are stored again.
             return Ok(slot.tick() < to);
         }
@@ -51,7 +52,7 @@ impl Timer {
             if !self.settle_late(work, messages, now) {
                 return Ok(false);
             }
-            self.turn_back(work, messages, to, now)?;
+            block_in_place(|| self.turn_back(work, messages, to, now))?;
         }
         if let Some(master) = work.rewind_to.take() {
             lock(&self.shared).master_queue_offset = master.queue_offset;
@@ -66,8 +67,9 @@ impl Timer {
         to: i64,
         now: Millis,
     ) -> DiskResult<()> {
+        let flusher = &mut *lock(&self.flusher);
         // The deliveries must be durable before their slots are emptied.
-        self.flush(work, messages, now)?;
+        self.flush(work, flusher, messages, now)?;
         let mut shared = lock(&self.shared);
         let read = shared.read;
         // A message in such a slot may not fit on the wheel, or may expire before it rolls.
@@ -76,7 +78,7 @@ impl Timer {
             shared.wheel.reuse(to..read)?;
             (shared.read, work.barrier) = (to, None);
             drop(shared);
-            return self.flush(work, messages, now);
+            return self.flush(work, flusher, messages, now);
         }
         // The first slot may have messages whose own slot was delivered when they came.
         let mut position = shared.wheel.get(read)?.last;
@@ -89,6 +91,6 @@ impl Timer {
             position = unit.before;
         }
         tracing::warn!("the timer was far ahead of the clock, so its files are rebuilt");
-        self.refill(work, messages, &NotDelivered { from: read, others }, to, now)
+        self.refill(work, flusher, messages, &NotDelivered { from: read, others }, to, now)
     }
 }

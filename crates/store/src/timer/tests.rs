@@ -320,7 +320,7 @@ impl World {
     fn work(&mut self, timer: &Timer) -> Option<Millis> {
         self.latest = self.latest.max(self.now);
         for _ in 0..self.random.below(12) {
-            let step = timer.step(&self.fake, Millis(self.now));
+            let step = timer.flush_and_step(&self.fake, Millis(self.now));
             assert!(self.damaged || !lock(&timer.work).is_damaged, "a false alarm");
             match step {
                 Ok(Step::Again) => {}
@@ -477,7 +477,7 @@ fn run(seed: u64) -> (usize, bool) {
     let mut rounds = 0;
     loop {
         world.fake.log.get_mut().agree_all();
-        match timer.step(&world.fake, Millis(world.now)).expect("nothing fails") {
+        match timer.flush_and_step(&world.fake, Millis(world.now)).expect("nothing fails") {
             Step::Again => {}
             Step::Idle(None) => break,
             Step::Idle(Some(at)) | Step::Refused(at) => world.now = world.now.max(at.0),

@@ -24,7 +24,7 @@ fn open(disk: &SimDisk, now: i64) -> Store {
     let options = StoreOptions { retention, compaction_interval_ms: 30_000, ..small_options() };
     let store = Store::open(options, Arc::new(disk.clone()), Millis(now));
     let store = store.expect("the store opens");
-    store.set_compacted_topics(vec![TOPIC.to_owned()]);
+    store.set_compacted(TOPIC, true);
     store
 }
 

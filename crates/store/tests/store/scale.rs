@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 
 use crate::common::{NOW, dispatch_all, message, messages, small_options};
+use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::properties::{REAL_QID, REAL_TOPIC, TIMER_OUT_MS, append};
-use skua_protocol::record::NewRecord;
+use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::{Millis, QueueId, QueueOffset};
 use skua_store::disk::{Crash, DiskWork, SimDisk};
 use skua_store::{
@@ -393,6 +394,35 @@ fn a_timer_waits_neither_for_a_burst_of_its_second_nor_for_a_sync() {
 }
 
 #[test]
+fn later_slots_pass_a_burst_and_each_topic_keeps_its_order() {
+    let (disk, due) = (SimDisk::new(1), NOW.plus(2000));
+    let store = with_timer(&disk);
+    (0..1900).for_each(|_| send_timer(&store, "Burst", due));
+    for topic in ["Burst", "Small"] {
+        send_timer(&store, topic, due.plus(1000));
+    }
+    store.timer_due(NOW);
+    let end = |topic| store.max_offset(topic, QueueId(0)).map_or(0, |end| end.0);
+    let step_until = |topic, now: Millis| {
+        while end(topic) == 0 {
+            let step = || store.step(Worker::Timer, &Context::from_waker(Waker::noop()), &|| now);
+            as_deadline_thread(Some("timer"), step);
+        }
+    };
+    step_until("Burst", due);
+    let before = end("Burst");
+    step_until("Small", due.plus(1000));
+    assert_eq!(end("Burst"), before);
+
+    store.timer_due(due.plus(1000));
+    let limits = ReadLimits { max_messages: 2 };
+    let last = store.read("Burst", QueueId(0), 1900, limits, &mut |_| true);
+    let last = Record::parse(&last.body).expect("one record");
+    assert_eq!(last.properties().get(TIMER_OUT_MS), Some(&*due.0.to_string()));
+    assert_eq!((end("Burst"), end("Small")), (1901, 1));
+}
+
+#[test]
 fn sums_of_unused_queues_load_none() {
     let Large { disk, store, topics, now } = Large::new(SIZES[0]);
     store.close().expect("it closes");
@@ -401,10 +431,8 @@ fn sums_of_unused_queues_load_none() {
     let loaded = || topics.iter().filter(|topic| store.is_queue_loaded(topic, QueueId(0))).count();
     let before = loaded();
     for topic in &topics {
-        assert_eq!(
-            store.start_for_sums(topic, QueueId(0))..store.end_for_sums(topic, QueueId(0)),
-            0..1
-        );
+        assert_eq!(store.start_for_sums(topic, QueueId(0)), 0);
+        assert!(store.ends_for_sums(topic, [QueueId(0)].into_iter()).eq([1]));
     }
     assert!(before < topics.len() && loaded() == before);
 }

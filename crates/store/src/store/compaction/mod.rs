@@ -55,11 +55,15 @@ impl Compaction {
 }
 
 impl Store {
-    /// Replaces the list of compacted topics.
-    pub fn set_compacted_topics(&self, topics: Vec<String>) {
+    /// Declares whether a topic is compacted.
+    pub fn set_compacted(&self, topic: &str, is_compacted: bool) {
+        let mut topics = write_lock(&self.compaction.topics);
+        if is_compacted {
+            topics.insert(topic.into());
+        } else {
+            topics.remove(topic);
+        }
         self.compaction.any.store(!topics.is_empty(), Ordering::Relaxed);
-        let topics = topics.into_iter().map(Arc::from).collect();
-        *write_lock(&self.compaction.topics) = topics;
     }
 
     fn compaction_dir(&self, topic: &str) -> PathBuf {

@@ -108,7 +108,9 @@ fn a_slave_that_has_copied_a_wrong_time_keeps_new_messages() {
             slave.follow(checkpoint.expect("nothing fails"), Millis(NOW)).expect("nothing fails");
         };
         let work = |world: &World, slave: &Timer| {
-            while slave.step(&world.fake, Millis(NOW)).expect("nothing fails") == Step::Again {}
+            while slave.flush_and_step(&world.fake, Millis(NOW)).expect("nothing fails")
+                == Step::Again
+            {}
         };
         let mut slave = open(&world);
         world.jump_ahead_and_back(&master, error, |world| {
@@ -160,7 +162,7 @@ fn a_slot_that_is_half_delivered_does_not_block_new_messages() {
         pass(&mut world, &timer, 0);
         world.now += PRECISION;
         while world.deliveries(&keys[0]) == 0 {
-            timer.step(&world.fake, Millis(world.now)).expect("nothing fails");
+            timer.flush_and_step(&world.fake, Millis(world.now)).expect("nothing fails");
         }
         world.now -= error * PRECISION;
         world.assert_on_time(&timer);

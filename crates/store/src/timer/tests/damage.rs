@@ -6,7 +6,7 @@ use super::*;
 pub(super) fn pass(world: &mut World, timer: &Timer, ms: i64) {
     let end = world.now + ms;
     for _ in 0..100_000 {
-        match timer.step(&world.fake, Millis(world.now)) {
+        match timer.flush_and_step(&world.fake, Millis(world.now)) {
             Ok(Step::Again) => {}
             Ok(Step::Idle(Some(at)) | Step::Refused(at)) if at.0 <= end => {
                 world.now = world.now.max(at.0);
@@ -85,7 +85,9 @@ fn an_outage_of_a_month_is_no_damage() {
     world.send();
     world.now += 30 * 24 * 3600 * 1000;
     let timer = world.open().expect("nothing fails");
-    while timer.step(&world.fake, Millis(world.now)).expect("nothing fails") == Step::Again {}
+    while timer.flush_and_step(&world.fake, Millis(world.now)).expect("nothing fails")
+        == Step::Again
+    {}
     assert!(!lock(&timer.work).is_damaged);
     world.check();
 }
