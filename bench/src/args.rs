@@ -97,6 +97,9 @@ pub struct Sizes {
     /// Measured seconds of the traffic. The other steps take fixed parts of this time.
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..=3600))]
     pub traffic_seconds: u32,
+    /// Messages a second while the CPU time of a send is measured. A slower server gets fewer.
+    #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    pub send_rate: u32,
     /// Open pops at the failover.
     #[arg(long, default_value_t = 850_000, value_parser = clap::value_parser!(u32).range(1..))]
     pub pops: u32,

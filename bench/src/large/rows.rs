@@ -83,11 +83,11 @@ impl Limit {
 
 /// Returns the tables, and true if no step failed and Skua misses no limit that the floor meets.
 pub fn markdown(results: &Results, args: &Args) -> (String, bool) {
-    let Sizes { shape, rate, traffic_seconds, pops } = &results.sizes;
+    let Sizes { shape, rate, traffic_seconds, send_rate, pops } = &results.sizes;
     let mut out = format!("{}\n\n{}\n\n", results.machine.line(), results.machine.programs());
     let sizes = format!(
         "{} topics, {} groups, {} queues with offsets, {} connections, {rate} messages a second \
-         for {traffic_seconds} s, {pops} open pops\n",
+         for {traffic_seconds} s, {send_rate} a second for the CPU of a send, {pops} open pops\n",
         shape.topics,
         shape.groups,
         shape.offsets(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use serde_json::{Map, Value, json};
-use skua_interop::Kind;
+use skua_interop::{Kind, wait_until};
 use skua_load::installation::Shape;
 use skua_load::usage::cpu_seconds;
 
@@ -37,8 +37,7 @@ const FILL_TRIES: usize = 3;
 /// Servers are quiet when they use less than this share of a core for half a second.
 const QUIET: f64 = 0.1;
 const QUIET_LOOKS_MAX: usize = 120;
-/// The longest time between two checkpoints of Skua.
-const CHECKPOINT_EVERY: Duration = Duration::from_secs(60);
+const CHECKPOINT_LIMIT: Duration = Duration::from_secs(600);
 
 /// The servers that several steps share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +69,8 @@ impl Drop for Site {
         for broker in &mut self.group.brokers {
             broker.process.kill();
             remove_queues(&broker.store());
+            // The folder of a failed step stays, but the later steps need the space.
+            let _ = fs::remove_dir_all(broker.store());
         }
     }
 }
@@ -105,23 +106,38 @@ impl Site {
         let preset = Preset { settings, prepare };
         let group = Group::start(kind, setup, Some(preset), &mut Metrics::default());
         let site = Self { group, shape, floor: Echo::start(), has_pops: false };
+        site.fill();
+        if kind == Kind::Skua && shape.topics > BUSY_TOPICS {
+            // An installation of this size has its files already. Skua makes them at a checkpoint.
+            site.wait_for_checkpoint();
+        }
+        site
+    }
+
+    /// Sends a message to each queue, and commits the first message for the queue's group.
+    pub fn fill(&self) {
         let fill = |_: &usize| {
-            site.group.wait_ready();
-            let reports = site.report(&["fill"]);
+            self.group.wait_ready();
+            let reports = self.report(&["fill"]);
             let done = [0, 1].map(|at| number(&reports[at]["messages"]) as u32);
-            let is_whole = done == [shape.topics * Shape::QUEUES, shape.offsets()];
+            let is_whole = done == [self.shape.topics * Shape::QUEUES, self.shape.offsets()];
             if !is_whole {
                 eprintln!("  not all queues were filled: {reports}");
             }
             is_whole
         };
         (0..FILL_TRIES).find(fill).expect("a message in each queue");
-        if kind == Kind::Skua && shape.topics > BUSY_TOPICS {
-            // An installation of this size has its files already. Skua makes them at a checkpoint.
-            thread::sleep(CHECKPOINT_EVERY);
-            site.settle();
+    }
+
+    /// Waits until each broker has a file for the last queue, and has ended that checkpoint.
+    fn wait_for_checkpoint(&self) {
+        for store in self.group.brokers.iter().map(|broker| broker.store()) {
+            let modified = |path: &str| fs::metadata(store.join(path)).ok()?.modified().ok();
+            let last = format!("consumequeue/{}", Shape::topic(self.shape.topics - 1));
+            wait_until("a checkpoint of all queues", CHECKPOINT_LIMIT, || {
+                (modified("checkpoint")? > modified(&last)?).then_some(())
+            });
         }
-        site
     }
 
     /// `skua bench installation` with these words.

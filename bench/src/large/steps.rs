@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use skua_interop::{Kind, Process, free_port, skua, wait_until, wire};
 use skua_load::installation::Shape;
-use skua_load::memory;
 use skua_load::usage::{cpu_seconds_of_threads, prefer_thread, status_kib};
 
 use super::results::{Figures, NEVER};
@@ -22,6 +21,7 @@ use crate::work::{FilterBy, Setup};
 
 /// Longest wait for a tool or a page.
 const TOOL_LIMIT: Duration = Duration::from_secs(60);
+const SQL_PASSES: u32 = 10;
 const POP_TOPIC: &str = "pops";
 const POP_QUEUES: u32 = 64;
 
@@ -42,8 +42,8 @@ pub const STEPS: &[Step] = &[
     Step { name: "requests", stage: Stage::Large, with_java: true, run: requests },
     Step { name: "tools", stage: Stage::Large, with_java: false, run: tools },
     Step { name: "join", stage: Stage::Large, with_java: true, run: join },
-    Step { name: "send", stage: Stage::Large, with_java: true, run: send },
     Step { name: "restart", stage: Stage::Large, with_java: true, run: restart },
+    Step { name: "send", stage: Stage::Large, with_java: true, run: send },
     Step { name: "sql", stage: Stage::Small, with_java: true, run: sql },
     Step { name: SMALL_TRAFFIC, stage: Stage::Small, with_java: true, run: traffic },
     Step { name: "serial", stage: Stage::Queues, with_java: false, run: serial },
@@ -193,24 +193,32 @@ fn join(site: &mut Site, _: &Args) -> Figures {
     vec![("all", number(&report["all"])), ("in a second", number(&report["mostInASecond"]))]
 }
 
-/// Measures the CPU time of a send here and, right after that, in a new broker with one topic.
+/// Measures the CPU time of a send here. For Skua, a new broker with one topic follows.
 fn send(site: &mut Site, args: &Args) -> Figures {
-    // The time until the broker is quiet counts too, because it writes its queues later.
-    let micros = |site: &Site| {
-        memory::touch(&args.ground(), args.touch.into()).expect("space on the disk");
-        site.settle();
+    let micros = |site: &Site, divisor| {
         let before = site.cpu_seconds();
-        let report = site.report(&["send", "--duration", &part_of_traffic(args, 30)]);
+        let (rate, seconds) = (args.sizes.send_rate.to_string(), part_of_traffic(args, divisor));
+        let report = site.report(&["send", "--rate", &rate, "--duration", &seconds]);
+        // The rest of a checkpoint counts too.
         site.settle();
         (site.cpu_seconds() - before) / messages(&report) * 1e6
     };
     let large = {
+        site.group.warm_up(args.java_warm_up);
         let _clients = connect(site);
-        micros(site)
+        // Skua writes its busy queues once a minute. So its sends last that long, and all queues are busy.
+        site.fill();
+        micros(site, if site.group.kind == Kind::Skua { 5 } else { 20 })
     };
+    if site.group.kind == Kind::Java {
+        return vec![("large", large)];
+    }
+    // Its checkpoint and its unwritten pages would slow the other broker down.
+    site.group.freeze();
+    rustix::fs::sync();
     let small = Site::of(SMALL, Setup::Plain, site.group.kind, args);
-    small.group.warm_up(args.java_warm_up);
-    let one_topic = micros(&small);
+    let one_topic = micros(&small, 20);
+    site.group.thaw();
     vec![("large", large), ("one topic", one_topic), ("ratio", large / one_topic)]
 }
 
@@ -237,7 +245,10 @@ fn restart(site: &mut Site, args: &Args) -> Figures {
 
 fn sql(site: &mut Site, _: &Args) -> Figures {
     site.settle();
-    vec![("rate", site.group.filter(FilterBy::Sql).per_second)]
+    // One pass takes only a part of a second.
+    let seconds: f64 =
+        (0..SQL_PASSES).map(|_| site.group.filter(FilterBy::Sql).per_second.recip()).sum();
+    vec![("rate", f64::from(SQL_PASSES) / seconds)]
 }
 
 /// Measures the share of the busiest thread that has no twin. The threads of a pool have one name.
@@ -248,7 +259,6 @@ fn serial(site: &mut Site, args: &Args) -> Figures {
     let seconds = part_of_traffic(args, 5);
     let sent =
         messages(&site.report(&["send", "--evenly", "--rate", "20000", "--duration", &seconds]));
-    site.settle();
     let (after, all) = (cpu_seconds_of_threads(pid), site.cpu_seconds() - all_before);
     let mut by_name = HashMap::<&str, Vec<f64>>::new();
     for (id, (name, seconds)) in &after {
