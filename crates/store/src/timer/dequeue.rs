@@ -263,7 +263,7 @@ fn wait_for_group(work: &mut Work, now: Millis) {
 }
 
 impl Timer {
-    /// Continues with the begun slots. Returns false if there is nothing to do now.
+    /// Continues the delivery of the slots in progress. Returns false if there is nothing to do now.
     pub(super) fn deliver(
         &self,
         work: &mut Work,
@@ -295,7 +295,7 @@ impl Timer {
 
     /// Marks the first slots as delivered if they are done and confirmed. Returns true if any has ended.
     fn end_slots(&self, work: &mut Work, messages: &dyn Messages, now: Millis) -> DiskResult<bool> {
-        let begun = work.slots.len();
+        let in_progress = work.slots.len();
         while let Some(slot) = work.slots.front_mut().filter(|slot| slot.phase == Phase::Done) {
             match slot.stored.is_confirmed(messages) {
                 Some(Ok(())) => {}
@@ -320,7 +320,7 @@ impl Timer {
             }
             work.slots.pop_front();
         }
-        Ok(work.slots.len() < begun)
+        Ok(work.slots.len() < in_progress)
     }
 
     /// Begins the next slot whose time is over, as soon as all messages for it are in the wheel. Of

@@ -147,7 +147,7 @@ pub(crate) struct Timer {
 #[derive(Debug)]
 struct Work {
     log: TimerLog,
-    /// The slots whose delivery has begun, ascending. There are several only behind a burst.
+    /// The slots in progress, oldest first. There are several only while a burst is delivered.
     slots: VecDeque<SlotWork>,
     /// A slot whose time is over, and the queue offset that must be handled before its delivery, so
     /// that delete requests that came in time are respected.
@@ -294,7 +294,7 @@ impl Timer {
         Ok(())
     }
 
-    /// Delivers the rest of the begun slots, so that the next start does not deliver their messages
+    /// Finishes the slots in progress, so that the next start does not deliver their messages
     /// again. Starts no other slot. Returns false if this is not possible.
     pub(crate) fn finish_slot(&self, messages: &dyn Messages, now: Millis) -> DiskResult<bool> {
         let mut work = lock(&self.work);
