@@ -94,6 +94,9 @@ struct Connection {
     registration: Registration,
 }
 
+// An idle connection costs little more than this.
+const _: () = assert!(size_of::<Connection>() <= 560);
+
 /// Result of serving the frames in the read buffer.
 enum Buffered {
     /// At most an unfinished frame is left.
@@ -123,7 +126,7 @@ pub(crate) fn spawn(
         deferred: None,
         blocking_waiting: VecDeque::new(),
         blocking_started: 0,
-        memory: Memory::new(&shared.limits.pools),
+        memory: Memory::default(),
         opening: shared.is_server,
         preamble_expected: shared.is_server,
         other_expected: shared.other_protocol.is_some(),
@@ -155,8 +158,9 @@ fn run(mut connection: Connection) -> impl Future<Output = ()> {
         connection.finish(&end);
         match end {
             End::Stopped => {
-                // An error means that the client is gone, which is what this waits for.
-                let _ = timeout(LINGER, linger(&mut connection.socket)).await;
+                // An error means that the client is gone, which is what this waits for. The box
+                // keeps the task of each connection small.
+                let _ = Box::pin(timeout(LINGER, linger(&mut connection.socket))).await;
             }
             End::OtherProtocol => connection.hand_over(),
             _ => {}
@@ -204,7 +208,7 @@ impl Connection {
         let pools = &self.registration.shared.limits.pools;
         let share = pools.short_requests.share(|| self.metrics().connections_now.load(Relaxed));
         self.lacks_answer_room = pools.answers.is_full();
-        self.memory.begin(cx, &self.registration.link, share);
+        self.memory.begin(cx, &self.registration, share);
         for _ in 0..ROUNDS_PER_POLL {
             let close_asked = self.send_outgoing();
             let stage = self.shared().stage();
@@ -239,7 +243,7 @@ impl Connection {
                 Poll::Pending
             } else {
                 let (len, read) = (self.frame_len(), self.read.bytes.len());
-                self.memory.poll_frame(cx, &self.registration.link, len, read)
+                self.memory.poll_frame(cx, &self.registration, len, read)
             };
             self.set_paused(reserved.is_pending());
             let Poll::Ready(reserved) = reserved else {
@@ -309,14 +313,15 @@ impl Connection {
             self.memory.release(&ticket);
             self.settle(ticket, outcome);
             if lease.is_some() {
-                self.memory.count_answers(self.write.held());
+                self.memory
+                    .count_answers(&self.registration.shared.limits.pools, self.write.held());
             }
         }
     }
 
     /// Returns true if the connection may make a long answer now.
     fn has_turn(&mut self, cx: &Context<'_>) -> bool {
-        !self.answers_full() && self.memory.has_turn(cx, &self.registration.link)
+        !self.answers_full() && self.memory.has_turn(cx, &self.registration)
     }
 
     fn serve_buffered(

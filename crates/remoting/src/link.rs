@@ -30,7 +30,7 @@ pub(crate) struct Link {
     remote_addr: SocketAddr,
     local_addr: SocketAddr,
     /// The client's address according to a PROXY preamble.
-    proxied_addr: OnceLock<SocketAddr>,
+    proxied_addr: OnceLock<Box<SocketAddr>>,
     user: OnceLock<Arc<str>>,
     /// The [time](crate::shared::Shared::clock) when the TLS handshake began; 0 if there is none.
     pub handshake: AtomicU64,
@@ -210,7 +210,7 @@ impl Link {
 
     pub fn set_proxied_addr(&self, addr: SocketAddr) {
         // A connection has at most one preamble, so the address is set at most once.
-        let _ = self.proxied_addr.set(canonical(addr));
+        let _ = self.proxied_addr.set(Box::new(canonical(addr)));
     }
 
     /// Takes requests until they have `room` bytes. The others stay where their queue is bounded.
@@ -349,7 +349,7 @@ impl Peer for Link {
     }
 
     fn remote_addr(&self) -> SocketAddr {
-        self.proxied_addr.get().copied().unwrap_or(self.remote_addr)
+        self.proxied_addr.get().map_or(self.remote_addr, |addr| **addr)
     }
 
     fn holder(&self) -> Holder {

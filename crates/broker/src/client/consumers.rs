@@ -10,7 +10,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
 use super::notices::Notices;
-use super::{Member, Members, SCAN_EVERY_MS};
+use super::{Member, Members, Memberships, SCAN_EVERY_MS};
 use crate::clock::is_due;
 use crate::filter::Filter;
 use crate::swap_map::SwapMap;
@@ -67,7 +67,7 @@ pub struct ConsumerBeat<'a> {
 
 #[derive(Default)]
 struct Writer {
-    groups_of: HashMap<ConnectionId, BTreeSet<Arc<str>>>,
+    memberships: Memberships<()>,
     /// The last fingerprint of each group.
     fingerprints: HashMap<Arc<str>, i32>,
     /// The groups that subscribe to each topic.
@@ -150,7 +150,7 @@ impl Consumers {
         });
         let (name, connection) = (group.name.clone(), member.peer.id());
         let fingerprint = writer.fingerprints.insert(name.clone(), beat.fingerprint);
-        writer.groups_of.entry(connection).or_default().insert(name.clone());
+        writer.memberships.insert(connection, name.clone(), ());
         writer.next_scan.get_or_insert(now.plus(SCAN_EVERY_MS));
         let is_new_member = join(&group, member, now);
 
@@ -185,7 +185,7 @@ impl Consumers {
     /// Like [`unregister`](Self::unregister), for all groups of a connection that has ended.
     pub fn closed(&self, connection: ConnectionId, notify: bool) {
         let mut writer = lock(&self.writer);
-        for group in writer.groups_of.remove(&connection).unwrap_or_default() {
+        for group in writer.memberships.groups_of(connection) {
             self.leave(&mut writer, &group, connection, notify);
         }
     }
@@ -225,12 +225,7 @@ impl Consumers {
     }
 
     fn leave(&self, writer: &mut Writer, name: &str, connection: ConnectionId, notify: bool) {
-        if let Some(groups) = writer.groups_of.get_mut(&connection) {
-            groups.remove(name);
-            if groups.is_empty() {
-                writer.groups_of.remove(&connection);
-            }
-        }
+        writer.memberships.remove(connection, name);
         let Some(group) = self.get(name) else { return };
         let Some(member) = group.members.remove(connection) else { return };
         tracing::info!(group = name, client_id = %member.client_id, "consumer left");

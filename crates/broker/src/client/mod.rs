@@ -32,7 +32,7 @@ pub const SCAN_EVERY_MS: i64 = 10_000;
 /// A client in a group.
 pub struct Member {
     pub peer: Arc<dyn Peer>,
-    pub client_id: Box<str>,
+    pub client_id: Arc<str>,
     pub language: Language,
     pub version: i32,
     /// The account with which the client signs its requests, if access control is on.
@@ -116,6 +116,31 @@ impl Members {
             .filter(|member| now.since(member.last_seen()) > limit_ms)
             .cloned()
             .collect()
+    }
+}
+
+/// The groups of each connection, with a value for each. It is one tree, because most connections
+/// have one group, and the smallest tree has room for eleven.
+struct Memberships<T>(BTreeMap<(ConnectionId, Arc<str>), T>);
+
+impl<T> Default for Memberships<T> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<T> Memberships<T> {
+    fn insert(&mut self, connection: ConnectionId, group: Arc<str>, value: T) {
+        self.0.insert((connection, group), value);
+    }
+
+    fn remove(&mut self, connection: ConnectionId, group: &str) {
+        self.0.remove(&(connection, group.into()));
+    }
+
+    fn groups_of(&self, connection: ConnectionId) -> Vec<Arc<str>> {
+        let keys = self.0.range((connection, Arc::default())..).map(|(key, _)| key);
+        keys.take_while(|(of, _)| *of == connection).map(|(_, group)| group.clone()).collect()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Producer groups and their members.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -11,7 +11,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
 use super::requests::Requests;
-use super::{Member, Members, SCAN_EVERY_MS};
+use super::{Member, Members, Memberships, SCAN_EVERY_MS};
 use crate::clock::is_due;
 use crate::swap_map::SwapMap;
 
@@ -19,20 +19,20 @@ use crate::swap_map::SwapMap;
 const BYTES_MAX: u64 = 256 << 20;
 const MEMBER_LEN: usize = 256;
 
-/// The connections of a client id, each with the number of its groups.
-type Connections = BTreeMap<ConnectionId, (Arc<Member>, usize)>;
+/// The clients by their ids and connections, each with the number of its groups.
+type Clients = BTreeMap<(Arc<str>, ConnectionId), (Arc<Member>, usize)>;
 
 #[derive(Default)]
 struct Writer {
-    groups_of: HashMap<ConnectionId, BTreeMap<Arc<str>, Share>>,
+    memberships: Memberships<Share>,
     bytes: Shares,
     next_scan: Option<Millis>,
 }
 
 pub struct Producers {
     groups: SwapMap<Members>,
-    /// The clients by their ids, for replies.
-    clients: Mutex<HashMap<Box<str>, Connections>>,
+    /// For replies.
+    clients: Mutex<Clients>,
     pub requests: Requests,
     writer: Mutex<Writer>,
     expire_after_ms: i64,
@@ -63,10 +63,11 @@ impl Producers {
 
     /// The client that gets a reply: the newest connection with the id, of the user who sent the request.
     pub fn receiver_of(&self, reply: Properties<'_>) -> Option<Arc<Member>> {
-        let id = reply.get(REPLY_TO_CLIENT)?;
+        let id: Arc<str> = reply.get(REPLY_TO_CLIENT)?.into();
         let user = self.requests.user_of(reply);
         let clients = lock(&self.clients);
-        let mut clients = clients.get(id)?.values().rev().map(|(client, _)| client);
+        let of_id = (id.clone(), ConnectionId(0))..=(id.clone(), ConnectionId(u64::MAX));
+        let mut clients = clients.range(of_id).rev().map(|(_, (client, _))| client);
         if let Some(user) = user {
             return clients.find(|client| client.user.as_deref() == Some(&*user)).cloned();
         }
@@ -111,12 +112,10 @@ impl Producers {
                     return false;
                 }
                 let share = writer.bytes.take(holder, len);
-                writer.groups_of.entry(connection).or_default().insert(group.into(), share);
+                writer.memberships.insert(connection, group.into(), share);
                 let member = Arc::new(member);
-                let mut clients = lock(&self.clients);
-                let of_id = clients.entry(member.client_id.clone()).or_default();
-                of_id.entry(connection).or_insert_with(|| (member.clone(), 0)).1 += 1;
-                drop(clients);
+                let key = (member.client_id.clone(), connection);
+                lock(&self.clients).entry(key).or_insert_with(|| (member.clone(), 0)).1 += 1;
                 let joined = before.clone().unwrap_or_default();
                 joined.insert(member);
                 if before.is_none() {
@@ -134,7 +133,7 @@ impl Producers {
 
     pub fn closed(&self, connection: ConnectionId) {
         let mut writer = lock(&self.writer);
-        for group in writer.groups_of.remove(&connection).unwrap_or_default().into_keys() {
+        for group in writer.memberships.groups_of(connection) {
             self.leave(&mut writer, &group, connection);
         }
     }
@@ -157,28 +156,19 @@ impl Producers {
         writer.next_scan
     }
 
-    fn forget_id(&self, id: &str, connection: ConnectionId) {
-        let mut clients = lock(&self.clients);
-        let Some(of_id) = clients.get_mut(id) else { return };
-        match of_id.get_mut(&connection) {
+    fn forget_id(&self, id: Arc<str>, connection: ConnectionId) {
+        let (mut clients, key) = (lock(&self.clients), (id, connection));
+        match clients.get_mut(&key) {
             Some((_, groups)) if *groups > 1 => *groups -= 1,
-            _ => drop(of_id.remove(&connection)),
-        }
-        if of_id.is_empty() {
-            clients.remove(id);
+            _ => drop(clients.remove(&key)),
         }
     }
 
     fn leave(&self, writer: &mut Writer, name: &str, connection: ConnectionId) {
-        if let Some(groups) = writer.groups_of.get_mut(&connection) {
-            groups.remove(name);
-            if groups.is_empty() {
-                writer.groups_of.remove(&connection);
-            }
-        }
+        writer.memberships.remove(connection, name);
         let Some(group) = self.get(name) else { return };
         let Some(leaving) = group.remove(connection) else { return };
-        self.forget_id(&leaving.client_id, connection);
+        self.forget_id(leaving.client_id.clone(), connection);
         if group.len() == 0 {
             self.groups.remove(name);
         }
@@ -211,8 +201,21 @@ mod tests {
         }
         producers.unregister("B", peer.id());
         producers.unregister("C", peer.id());
-        assert_eq!(lock(&producers.clients).keys().map(|id| &**id).collect::<Vec<_>>(), ["stays"]);
+        assert!(lock(&producers.clients).keys().map(|(id, _)| &**id).eq(["stays"]));
         producers.closed(peer.id());
         assert!(lock(&producers.clients).is_empty());
+    }
+
+    #[test]
+    fn a_producer_takes_little_memory() {
+        let (producers, now) = (Producers::new(1000), Millis(0));
+        let peers: Vec<_> = (0..1000).map(TestPeer::new).collect();
+        let held = allocation_counter::measure(|| {
+            for peer in &peers {
+                let id = format!("10.0.0.1@{}", peer.id().0);
+                producers.beat(Member::new(peer.clone(), &id, Language::JAVA, 0, now), "G", now);
+            }
+        });
+        assert!(held.bytes_current < 450 * 1000, "{} bytes", held.bytes_current);
     }
 }
