@@ -16,7 +16,7 @@ pub const PATIENCE: Duration = Duration::from_secs(300);
 pub const JAVA_OPTIONS: &str = "-server -Xms4g -Xmx4g -XX:+UseG1GC -XX:G1HeapRegionSize=16m";
 /// A name server that knows tens of thousands of topics.
 pub const JAVA_OPTIONS_OF_NAMESRV: &str = "-server -Xmx1g -XX:+UseG1GC";
-/// Three brokers on one machine.
+/// Three brokers with few topics on one machine.
 const JAVA_OPTIONS_OF_THREE: &str = "-server -Xms2g -Xmx2g -XX:+UseG1GC -XX:G1HeapRegionSize=16m";
 const RAFT_NODES: usize = 3;
 const RAFT_GROUP: &str = "raft";
@@ -138,6 +138,8 @@ impl Ground<'_> {
             .map(|nth| format!("n{nth}-{}", self.address(free_port(), setup.link())))
             .collect();
         let peers = kept(format!("dLegerPeers={}", peers.join(";")));
+        // Each member has all tables of a preset, so it needs the heap of a single broker.
+        let options = if self.preset.is_some() { JAVA_OPTIONS } else { JAVA_OPTIONS_OF_THREE };
         let mut brokers: Vec<Broker> = (0..RAFT_NODES)
             .map(|nth| {
                 let mut settings = common(setup);
@@ -148,7 +150,7 @@ impl Ground<'_> {
                     peers,
                     kept(format!("dLegerSelfId=n{nth}")),
                 ]);
-                self.broker(&format!("node-{nth}"), settings, JAVA_OPTIONS_OF_THREE)
+                self.broker(&format!("node-{nth}"), settings, options)
             })
             .collect();
         for broker in &mut brokers {
