@@ -163,9 +163,6 @@ pub enum RequestError {
     RecallFailed,
     #[error(transparent)]
     Append(#[from] AppendError),
-    /// Java's clients connect again, or to another broker.
-    #[error("please go away")]
-    GoAway,
     #[error("[REJECTREQUEST]system busy, {flow}: the broker is a slave", flow = FLOW_CONTROL)]
     Slave,
 

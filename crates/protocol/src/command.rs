@@ -19,8 +19,6 @@ pub const FLAG_RESPONSE: i32 = 1;
 pub const FLAG_ONE_WAY: i32 = 2;
 /// The version that Skua reports: RocketMQ 5.5.0 (ordinal of `MQVersion.Version.V5_5_0`).
 pub const VERSION: i32 = 513;
-/// Clients up to this version (`V5_3_1`) do not know the response code `GO_AWAY`.
-pub const VERSION_WITHOUT_GO_AWAY: i32 = 475;
 /// The language that Skua reports. Clients choose their behaviour by it.
 pub const LANGUAGE: Language = Language::JAVA;
 

@@ -213,13 +213,16 @@ impl Port {
         self.tasks.iter().for_each(JoinHandle::abort);
         self.endpoint.stop();
         self.stopping.send_replace(true);
-        let all_closed = async {
+        let all_closed = || async {
             while self.connections.count() > 0 {
                 sleep(LOOK).await;
             }
         };
-        if timeout(DRAIN, all_closed).await.is_err() {
+        if timeout(DRAIN, all_closed()).await.is_err() {
             tracing::info!(connections = self.connections.count(), "gRPC connections cut off");
+            // No call may be answered later, because the broker now saves its tables for the last time.
+            self.connections.close_all();
+            all_closed().await;
         }
     }
 }

@@ -19,7 +19,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Buf;
-use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec, VERSION_WITHOUT_GO_AWAY};
+use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec};
 use skua_protocol::pushes::Outbox;
 use skua_protocol::service::{ConnectionId, Outcome, Peer};
 use skua_protocol::{Millis, ResponseCode, frame};
@@ -216,7 +216,7 @@ impl Connection {
             let served = if close_asked || stage == Stage::Closing {
                 Err(End::Closed)
             } else {
-                self.serve_buffered(cx, wall_now, now, stage)
+                self.serve_buffered(cx, wall_now, now)
             };
             // After serving, because a future must be polled once before it can wake the task.
             self.drive_under_way(cx);
@@ -329,7 +329,6 @@ impl Connection {
         cx: &mut Context<'_>,
         wall_now: Millis,
         now: Instant,
-        stage: Stage,
     ) -> Result<Buffered, End> {
         if self.opening && !self.open(now)? {
             self.count_drip(now);
@@ -355,7 +354,7 @@ impl Connection {
         {
             let (ticket, request) = *deferred;
             self.memory.release(&ticket);
-            self.serve(ticket, request, wall_now, stage);
+            self.serve(ticket, request, wall_now);
         }
         let frame_len_max = self.limits().frame_len_max;
         let half = self.read.half_of_few();
@@ -384,7 +383,7 @@ impl Connection {
                 self.memory.hold(&ticket);
                 self.deferred = Some(Box::new((ticket, command)));
             } else {
-                self.serve(ticket, command, wall_now, stage);
+                self.serve(ticket, command, wall_now);
                 self.start_blocking(cx);
             }
             self.memory.frame_served();
@@ -468,15 +467,10 @@ impl Connection {
         }
     }
 
-    fn serve(&mut self, ticket: Ticket, request: Command, wall_now: Millis, stage: Stage) {
+    fn serve(&mut self, ticket: Ticket, request: Command, wall_now: Millis) {
         self.served_in_round = true;
         self.tally.requests += 1;
         self.tally.one_way += u64::from(ticket.one_way);
-        // One-way requests are still served, because their senders would not see GO_AWAY.
-        if stage != Stage::Running && !ticket.one_way && request.version > VERSION_WITHOUT_GO_AWAY {
-            Metrics::add(&self.metrics().go_aways, 1);
-            return self.answer(&ticket, Command::error(ResponseCode::GoAway, "please go away"));
-        }
         let service = Arc::clone(&self.shared().service);
         let peer = &self.peer;
         let outcome = catch_unwind(AssertUnwindSafe(|| service.serve(peer, request, wall_now)));

@@ -173,8 +173,8 @@ impl Server {
     /// Stops accepting connections, waits at most `drain` for open requests, then closes all
     /// connections.
     ///
-    /// Java: meanwhile, new requests of clients after 5.3.1 are answered with GO_AWAY, so that they
-    /// reconnect elsewhere. Requests of older clients are served.
+    /// A connection is served until it has no open request. Like RocketMQ by default, the server
+    /// sends no `GO_AWAY`, because after it a Java client can forget a pull for two minutes.
     pub async fn stop(mut self, drain: Duration) -> StopReport {
         self.accepting.abort();
         // The task ends only when it is aborted. Then the listening socket is closed.

@@ -46,8 +46,6 @@ pub struct Metrics {
     pub panics: AtomicU64,
     /// Requests answered SYSTEM_BUSY because too many blocking jobs were waiting.
     pub overloads: AtomicU64,
-    /// Requests answered GO_AWAY while stopping.
-    pub go_aways: AtomicU64,
     /// Connections closed because of invalid input.
     pub bad_input: AtomicU64,
     pub idle_closes: AtomicU64,

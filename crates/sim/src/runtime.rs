@@ -18,7 +18,7 @@ use skua_node::runtime::{
 };
 use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::service::BoxFuture;
-use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
+use skua_protocol::{Command, Millis, RequestCode};
 use skua_raft::GroupOptions;
 use skua_remoting::{CallError, DialError, SILENCE_LIMIT};
 use skua_store::{Step, StoreOptions, TimerOptions, Worker};
@@ -298,11 +298,7 @@ impl Calls {
         }
         let due = world.now().plus(ms);
         let connection = self.connection(to, ms).await?;
-        let answer = self.pool.call_on(&connection, request, due.since(world.now())).await?;
-        if answer.code == ResponseCode::GoAway as i32 {
-            self.pool.retire(&connection);
-        }
-        Ok(answer)
+        self.pool.call_on(&connection, request, due.since(world.now())).await
     }
 }
 
@@ -337,12 +333,8 @@ impl Caller for SimCaller {
                     }
                 }
             }
-            match self.0.call(addr, request, timeout_ms as i64).await {
-                Ok(answer) if answer.code == ResponseCode::GoAway as i32 => {
-                    Err(CallError::GoAway { addr: addr.to_owned() })
-                }
-                answer => answer.map_err(|why| call_error(addr, timeout_ms, why)),
-            }
+            let answer = self.0.call(addr, request, timeout_ms as i64).await;
+            answer.map_err(|why| call_error(addr, timeout_ms, why))
         })
     }
 

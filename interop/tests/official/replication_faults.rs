@@ -17,9 +17,6 @@ use skua_interop::{
 };
 use skua_seeds::{Random, number};
 
-/// A Java client may lose pulls if it gets GO_AWAY and then finds a closed port, because its own
-/// callback fails. It starts them again after two minutes.
-const MENDED: Duration = Duration::from_secs(240);
 const LIMIT: Duration = Duration::from_secs(120);
 const KILLS: u64 = 2;
 const TOPIC: &str = "faults";
@@ -299,7 +296,7 @@ fn run(name: &str, mut group: Group, loses_master: bool) {
     }
     let different = check::first_deliveries(&got).len();
     for (driver, (name, _)) in receivers.iter().zip(CONSUMERS) {
-        wait_until("a consumer to have got everything", MENDED, || {
+        wait_until("a consumer to have got everything", LIMIT, || {
             let all = check::first_deliveries(&driver.got(name)).len() >= different;
             all.then_some(())
         });

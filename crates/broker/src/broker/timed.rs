@@ -169,8 +169,8 @@ impl Broker {
         next
     }
 
-    /// Ends all waiting requests, and writes every table. From now on clients that know `GO_AWAY`
-    /// get it. Other requests are still served, but their changes may be lost.
+    /// Ends all waiting requests, and writes every table. New requests are still served, so call
+    /// this again after the ports are closed.
     pub fn shutdown(&self, now: Millis) {
         self.clock.set(now);
         self.stopping.store(true, Ordering::SeqCst);

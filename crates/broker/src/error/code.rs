@@ -136,7 +136,6 @@ impl RequestError {
             E::ClientTimeout { .. } => ResponseCode::ConsumeMsgTimeout,
             E::TransactionOnSlave => ResponseCode::SlaveNotAvailable,
             E::TransactionTooLate { .. } => ResponseCode::IllegalOperation,
-            E::GoAway => ResponseCode::GoAway,
             E::Header(_)
             | E::MissingMember(_)
             | E::TimerFlow { .. }

@@ -48,7 +48,6 @@ mod transaction;
 use std::sync::Arc;
 
 use skua_acl::forwarded;
-use skua_protocol::command::VERSION_WITHOUT_GO_AWAY;
 use skua_protocol::right::Right;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::{Command, Millis, RequestCode, sync};
@@ -71,9 +70,6 @@ pub use table::{is_consuming, is_long_poll};
 impl Service for Broker {
     fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, now: Millis) -> Outcome {
         self.clock.set(now);
-        if self.is_stopping() && request.version > VERSION_WITHOUT_GO_AWAY {
-            return Outcome::Reply(RequestError::GoAway.answer());
-        }
         serve(&self, peer, request, now)
     }
 

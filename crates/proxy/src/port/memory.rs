@@ -179,6 +179,10 @@ impl Connections {
         gone.iter().for_each(|part| part.id.close());
     }
 
+    pub fn close_all(&self) {
+        lock(&self.open).values().for_each(|one| one.close());
+    }
+
     /// Closes connections whose clients do not read, keep memory from others, or have had no call for
     /// `idle_ms_max`. To be called each second.
     pub fn close_unused(&self, idle_ms_max: u64) {

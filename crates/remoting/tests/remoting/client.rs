@@ -9,7 +9,7 @@ use skua_protocol::command::Command;
 use skua_protocol::request::GetMaxOffset;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::{Millis, ResponseCode};
-use skua_remoting::{CallError, Client, ClientOptions, Limits};
+use skua_remoting::{CallError, Client, ClientOptions, Limits, Listener, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -142,26 +142,22 @@ async fn a_connection_without_answers_is_replaced() {
 
 #[tokio::test]
 async fn go_away_is_an_error_and_the_next_call_takes_a_new_connection() {
-    let Running { service, server } = start(Limits::default());
-    let addr = server.local_addr().to_string();
-    let client = client();
-    let parked = tokio::spawn({
-        let (client, addr) = (client.clone(), addr.clone());
-        async move { client.call(&addr, raw(PARK, "kept"), 30_000).await }
-    });
-    until("the parked call", || service.parked() == 1).await;
-    let go_aways = server.metrics().clone();
-    let stopping = tokio::spawn(server.stop(Duration::from_secs(30)));
-    let mut refused = None;
-    while go_aways.go_aways.load(SeqCst) == 0 {
-        refused = Some(client.call(&addr, raw(ECHO, ""), 30_000).await);
+    struct GoesAway;
+    impl Service for GoesAway {
+        fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, _: Command, _: Millis) -> Outcome {
+            Outcome::Reply(Command::response(ResponseCode::GoAway))
+        }
+
+        fn closed(&self, _: ConnectionId, _: Millis) {}
     }
-    assert!(matches!(refused, Some(Err(CallError::GoAway { .. }))));
-    let next = client.call(&addr, raw(ECHO, ""), 30_000).await;
-    assert!(matches!(next, Err(CallError::Connect { .. })), "it listens no more");
-    service.release(0);
-    assert_eq!(parked.await.expect("no panic").expect("an answer").body, "kept");
-    within("the stop", stopping).await.expect("no panic");
+    let listener = Listener::bind("127.0.0.1", 0, &Default::default()).expect("a free port");
+    let server = Server::start(listener, Arc::new(GoesAway), Default::default()).expect("a port");
+    let (addr, client) = (server.local_addr().to_string(), client());
+    for connections in 1..=2 {
+        let refused = client.call(&addr, raw(ECHO, ""), 30_000).await;
+        assert!(matches!(refused, Err(CallError::GoAway { .. })));
+        assert_eq!(server.metrics().connections_accepted.load(SeqCst), connections);
+    }
 }
 
 #[tokio::test]

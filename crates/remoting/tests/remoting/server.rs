@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::common::*;
 use bytes::BytesMut;
 use skua_protocol::ResponseCode;
-use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec, VERSION};
+use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec};
 use skua_protocol::frame;
 use skua_remoting::{AnswerCodec, BindOptions, Limits, Listener, Proxies, Server, ServerOptions};
 use tokio::net::TcpStream;
@@ -345,7 +345,7 @@ async fn the_service_hears_of_each_end_once_and_its_peers_are_dead_then() {
 }
 
 #[tokio::test]
-async fn a_stop_answers_what_is_under_way_and_sends_new_requests_away() {
+async fn a_stop_serves_a_connection_until_it_has_no_open_request() {
     let Running { service, server } = start(Limits::default());
     let (addr, metrics) = (server.local_addr(), server.metrics().clone());
     let mut client = Raw::connect(addr).await;
@@ -357,13 +357,8 @@ async fn a_stop_answers_what_is_under_way_and_sends_new_requests_away() {
     let stopping = tokio::spawn(server.stop(Duration::from_secs(30)));
     assert!(idle.receive().await.is_none(), "idle connections are closed at once");
     assert!(TcpStream::connect(addr).await.is_err(), "nothing is accepted any more");
-    let refused = client.ask(2, raw(ECHO, "new")).await;
-    assert_eq!(refused.code, ResponseCode::GoAway as i32);
-    let old = Command { version: 475, ..raw(ECHO, "old") };
-    assert_eq!(client.ask(3, old).await.body, "old", "5.3.1 and older know no GO_AWAY");
-    let one_way = raw(ECHO, "").one_way();
-    assert_eq!(one_way.version, VERSION);
-    client.send(4, one_way).await;
+    assert_eq!(client.ask(2, raw(ECHO, "new")).await.body, "new", "no GO_AWAY");
+    client.send(3, raw(ECHO, "").one_way()).await;
     until("the one-way request", || service.one_way.load(SeqCst) == 1).await;
 
     service.release(1);

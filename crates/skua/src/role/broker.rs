@@ -133,10 +133,11 @@ impl BrokerRole {
         let Ports { servers, grpc, following } = self.ports;
         let close_ports = async {
             following.iter().for_each(JoinHandle::abort);
+            // These ports come first, because they pass gRPC connections on.
+            stop_servers(servers).await;
             if let Some(grpc) = grpc {
                 grpc.stop().await;
             }
-            stop_servers(servers).await;
         };
         self.node.stop(close_ports).await
     }

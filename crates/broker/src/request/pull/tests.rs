@@ -202,10 +202,8 @@ fn the_end_of_the_broker_answers_all_waiting_pulls() {
     let waiting = parked(&test, &waiting_pull("*", 0));
     test.broker.shutdown(test.now);
     assert_eq!(code(&ready(waiting)), ResponseCode::PullNotFound);
-    let old = Command { version: 409, ..Command::request(&waiting_pull("*", 0)) };
-    assert_eq!(code(&test.call(old)), ResponseCode::PullNotFound, "nothing waits any more");
-    let new = Command { version: 513, ..Command::request(&waiting_pull("*", 0)) };
-    assert_eq!(code(&test.call(new)), ResponseCode::GoAway);
+    let next = Command::request(&waiting_pull("*", 0));
+    assert_eq!(code(&test.call(next)), ResponseCode::PullNotFound, "nothing waits any more");
 }
 
 #[test]
