@@ -105,7 +105,7 @@ impl Future for Flushed {
         }
         waiters.waiting.register(&mut this.wait, context.waker());
         drop(waiters);
-        mark.wanted.wake();
+        mark.wanted.wake_if_asleep();
         Poll::Pending
     }
 }

@@ -97,7 +97,7 @@ impl LogEnd {
         drop(flushing);
         if !self.shows_unflushed {
             self.tell_round();
-            self.dispatch_wanted.wake();
+            self.dispatch_wanted.wake_if_asleep();
         }
         Ok(())
     }

@@ -49,19 +49,26 @@ impl Wake for Parker {
     }
 }
 
-/// One step may sleep on this; any thread may wake it. While it is awake, a wake-up costs only one
-/// atomic load.
+/// One step may sleep on this; any thread may wake it.
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
     asleep: AtomicBool,
+    is_woken: AtomicBool,
     waker: Mutex<Option<Waker>>,
 }
 
 impl Signal {
-    /// Wakes the step if it sleeps.
-    ///
-    /// The caller must store its news for the sleeper before this call, with `SeqCst`.
+    /// Makes the step run once more, also if it is just about to sleep.
     pub(crate) fn wake(&self) {
+        self.is_woken.store(true, Ordering::SeqCst);
+        self.wake_if_asleep();
+    }
+
+    /// For frequent news: it costs only one atomic load while the step is awake.
+    ///
+    /// The step must check for this news in the `ready` of [`sleep`](Self::sleep). The caller must
+    /// store it before this call, with `SeqCst`.
+    pub(crate) fn wake_if_asleep(&self) {
         if self.asleep.load(Ordering::SeqCst)
             && self.asleep.swap(false, Ordering::SeqCst)
             && let Some(waker) = &*lock(&self.waker)
@@ -70,7 +77,7 @@ impl Signal {
         }
     }
 
-    /// Returns the step's pause: `limit`, or zero if `ready` returns true.
+    /// Returns the step's pause: `limit`, or zero if it was woken or `ready` returns true.
     pub(crate) fn sleep(
         &self,
         context: &Context<'_>,
@@ -81,7 +88,7 @@ impl Signal {
             .get_or_insert_with(|| context.waker().clone())
             .clone_from(context.waker());
         self.asleep.store(true, Ordering::SeqCst);
-        if limit.is_zero() || ready() {
+        if self.is_woken.swap(false, Ordering::SeqCst) || limit.is_zero() || ready() {
             self.asleep.store(false, Ordering::SeqCst);
             return Duration::ZERO;
         }
@@ -107,7 +114,7 @@ mod tests {
             scope.spawn(|| run_steps(step));
             for _ in 0..20_000 {
                 count.fetch_add(1, Ordering::SeqCst);
-                signal.wake();
+                signal.wake_if_asleep();
             }
         });
     }

@@ -137,7 +137,7 @@ impl CommitLog {
             wake = self.add(tail, first, buffer).map_err(|cause| self.fail(cause))?;
         }
         if wake {
-            self.files_wanted.wake();
+            self.files_wanted.wake_if_asleep();
         }
         Ok(Appended::At { store_timestamp, epoch })
     }

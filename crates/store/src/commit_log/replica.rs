@@ -48,7 +48,7 @@ impl CommitLog {
             wake = self.add(tail, at, bytes).map_err(|cause| self.fail(cause))?;
         }
         if wake {
-            self.files_wanted.wake();
+            self.files_wanted.wake_if_asleep();
         }
         Ok(())
     }

@@ -48,7 +48,7 @@ impl Store {
             }
         }
         if self.dispatched().0 < self.end.visible() {
-            self.end.dispatch_wanted.wake();
+            self.end.dispatch_wanted.wake_if_asleep();
         }
     }
 
@@ -65,7 +65,7 @@ impl Store {
             if arrivals.first().is_some_and(|first| first.topic == TIMER_TOPIC)
                 && let Some(timer) = &self.timer
             {
-                timer.wanted.wake();
+                timer.wanted.wake_if_asleep();
             }
             if let Some(tell) = self.on_arrival.get() {
                 tell(arrivals);
@@ -81,7 +81,7 @@ impl Store {
                 if let (Some(index), Some(keys)) = (&self.index, &dispatcher.keys) {
                     index.hand_over(keys);
                 }
-                self.index_wanted.wake();
+                self.index_wanted.wake_if_asleep();
                 return Ok(count);
             }
             Ok((_, Stop::NeedsDisk)) => {

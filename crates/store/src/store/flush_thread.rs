@@ -86,14 +86,14 @@ impl Store {
         self.end.tell_round();
         // In the other modes a record becomes visible later, and that event wakes dispatch.
         if self.end.shows_unflushed && !self.watermark.is_raft() {
-            self.end.dispatch_wanted.wake();
+            self.end.dispatch_wanted.wake_if_asleep();
         }
         self.wake_flush_for_append();
     }
 
     pub(super) fn wake_flush_for_append(&self) {
         if self.options.flush.log_on_append {
-            self.end.mark.wanted.wake();
+            self.end.mark.wanted.wake_if_asleep();
         }
     }
 

@@ -108,7 +108,7 @@ impl Store {
 
     /// Makes the dispatch thread look for confirmed records.
     pub fn wake_dispatch(&self) {
-        self.end.dispatch_wanted.wake();
+        self.end.dispatch_wanted.wake_if_asleep();
     }
 
     /// Returns the confirmed offset; the end of the log if there is no watermark.

@@ -44,7 +44,7 @@ impl Timer {
     pub(super) fn flush_by(&self, work: &mut Work, at: Millis) {
         if work.flush_at.is_none_or(|planned| at < planned) {
             work.flush_at = Some(at);
-            self.flush_wanted.wake();
+            self.flush_wanted.wake_if_asleep();
         }
     }
 

@@ -499,3 +499,27 @@ fn nothing_is_early_nothing_is_lost_and_twice_only_after_a_crash() {
     let crashed = runs.iter().filter(|(_, crash)| *crash).count();
     println!("{messages} messages, {crashed} seeds with a crash");
 }
+
+#[test]
+fn a_timer_that_is_promoted_just_before_its_sleep_does_not_sleep() {
+    let mut world = World::new(0);
+    let timer = world.open().expect("nothing fails");
+    world.put("waits", NOW + 2 * PRECISION, None);
+    world.fake.log.get_mut().agree_all();
+    let rest = || loop {
+        match timer.step(&world.fake, Millis(NOW)).expect("nothing fails") {
+            Step::Again => {}
+            rest => break rest,
+        }
+    };
+    assert!(matches!(rest(), Step::Idle(Some(_))));
+    let context = std::task::Context::from_waker(std::task::Waker::noop());
+    let sleep = || timer.wanted.sleep(&context, std::time::Duration::MAX, || false);
+    timer.set_delivers(false);
+    // A step follows each wake-up. The last one finds that a slave has nothing to deliver.
+    sleep();
+    timer.wanted.wake_if_asleep();
+    assert_eq!(rest(), Step::Idle(None));
+    timer.set_delivers(true);
+    assert!(sleep().is_zero());
+}
