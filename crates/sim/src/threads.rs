@@ -22,6 +22,8 @@ pub type Task = Pin<Box<dyn Future<Output = ()>>>;
 thread_local! {
     /// Belongs to the poll that runs now; null if that has no stack of its own.
     static YIELDER: Cell<*const Yielder<(), ()>> = const { Cell::new(ptr::null()) };
+    /// True if the poll that runs now was blocked before.
+    static HAS_WAITED: Cell<bool> = const { Cell::new(false) };
     static FREE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -40,6 +42,7 @@ pub fn poll(mut task: Task, waker: Waker) -> Polled {
     let stack = stack.unwrap_or_else(|| DefaultStack::new(STACK_LEN).expect("there is memory"));
     let poll = move |yielder: &Yielder<(), ()>, ()| {
         YIELDER.set(yielder);
+        HAS_WAITED.set(false);
         let polled = task.as_mut().poll(&mut Context::from_waker(&waker));
         (task, polled)
     };
@@ -71,13 +74,18 @@ impl Blocked {
 fn switch() {
     let yielder = YIELDER.get();
     assert!(!yielder.is_null(), "the simulation itself waits for a server whose disk stalls");
-    assert_may_wait_for_lock();
+    // A wait is judged when it begins. Its cause can end before the lock is free, because the tasks of a
+    // chain of locks go on in any order.
+    if !HAS_WAITED.get() {
+        assert_may_wait_for_lock();
+    }
     // SAFETY: The pointer is set only while the coroutine that owns the yielder runs, so this
     // code runs in that coroutine. The yielder lives until the coroutine's function returns.
     let suspend = || unsafe { &*yielder }.suspend(());
     // Each real thread has its own notes. These calls keep them while other tasks run.
     as_deadline_thread(None, || note_appends(|| note_new_topics(suspend)));
     YIELDER.set(yielder);
+    HAS_WAITED.set(true);
 }
 
 #[cfg(test)]
