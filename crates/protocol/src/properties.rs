@@ -8,6 +8,8 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::ops::Range;
 
+use memchr::memmem;
+
 use crate::search::first_of;
 
 /// Separates a name from its value.
@@ -169,6 +171,39 @@ impl<'a> Properties<'a> {
     }
 }
 
+/// Finds one property in many messages. It is several times as fast as [`Properties::get`], but
+/// must be built first.
+#[derive(Clone, Debug)]
+pub struct PropertyFinder(memmem::Finder<'static>);
+
+impl PropertyFinder {
+    /// `name` must not be empty, and must not contain a separator.
+    pub fn new(name: &str) -> Self {
+        Self(memmem::Finder::new(&[name.as_bytes(), &[NAME_END]].concat()).into_owned())
+    }
+
+    /// Returns the same as [`Properties::get`].
+    #[inline]
+    pub fn get<'a>(&self, properties: Properties<'a>) -> Option<&'a str> {
+        let (bytes, mut at, mut last) = (properties.0, 0, None);
+        while let Some(found) = self.0.find(&bytes[at..]) {
+            let (name, value) = (at + found, at + found + self.0.needle().len());
+            at = first_of([VALUE_END], &bytes[value..]).map_or(bytes.len(), |len| value + len);
+            // The name may be the end of a longer one, or a part of a value.
+            if value < at && bytes[..name].last().is_none_or(|before| *before == VALUE_END) {
+                last = std::str::from_utf8(&bytes[value..at]).ok().or(last);
+            }
+        }
+        last
+    }
+}
+
+impl PartialEq for PropertyFinder {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.needle() == other.0.needle()
+    }
+}
+
 /// The index keys in a value of [`KEYS`].
 pub fn index_keys(value: &str) -> impl Iterator<Item = &str> {
     value.split(' ').filter(|key| !key.is_empty())
@@ -291,6 +326,22 @@ impl From<Properties<'_>> for PropertiesEditor {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_finder_returns_the_same_as_get() {
+        skua_seeds::each(20, |seed| {
+            let mut random = skua_seeds::Random(seed);
+            for len in (0..60).cycle().take(1000) {
+                let alphabet = [NAME_END, NAME_END, VALUE_END, VALUE_END, b'a', b'a', b'b', 0xff];
+                let bytes: Vec<u8> = (0..len).map(|_| *random.pick(&alphabet)).collect();
+                let properties = Properties::new(&bytes);
+                for name in ["a", "ab", "aa"] {
+                    let found = PropertyFinder::new(name).get(properties);
+                    assert_eq!(found, properties.get(name), "{name} in {bytes:?}");
+                }
+            }
+        });
+    }
 
     #[test]
     fn both_endings_read_alike_and_broken_pairs_are_dropped() {

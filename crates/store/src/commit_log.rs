@@ -51,7 +51,7 @@ pub(crate) use extent::Extent;
 pub use extent::LOG_EXTENT_FILE;
 pub(crate) use heal::PIECE_MAX;
 pub use heal::{Healed, LogHealth};
-pub(crate) use properties::PropertyRun;
+pub(crate) use properties::PropertyReader;
 pub(crate) use search::{MAGIC_AT, MAGIC_LEN, NextRecord};
 pub(crate) use sums::{SUM_BLOCK, Sums, summed_files};
 

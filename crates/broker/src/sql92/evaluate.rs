@@ -77,6 +77,8 @@ impl Expression {
         }
     }
 
+    // Most values are leaves. Their call and its result would cost more than the comparison.
+    #[inline(always)]
     fn value<'a>(&'a self, values: Values<'_, 'a>) -> Evaluated<'a, Value<'a>> {
         Ok(match self {
             Self::Property(property) => {
@@ -88,9 +90,14 @@ impl Expression {
             Self::Int(value) => Some(Value::Int(*value)),
             Self::Long(value) => Some(Value::Long(*value)),
             Self::Double(value) => Some(Value::Double(*value)),
-            Self::Negate(inner) => inner.value(values)?.and_then(Value::negated),
+            Self::Negate(inner) => inner.negated(values)?,
             condition => condition.truth(values)?.map(Value::Boolean),
         })
+    }
+
+    #[inline(never)]
+    fn negated<'a>(&'a self, values: Values<'_, 'a>) -> Evaluated<'a, Value<'a>> {
+        Ok(self.value(values)?.and_then(Value::negated))
     }
 }
 
@@ -113,6 +120,7 @@ fn junction<'a>(
 
 /// Java: the result is unknown if only the left side is. If only the right side is unknown, the
 /// sides are unequal.
+#[inline(always)]
 fn equal<'a>(left: Option<Value<'a>>, right: Option<Value<'a>>) -> Evaluated<'a, bool> {
     Ok(match (left, right) {
         (None, None) => Some(true),

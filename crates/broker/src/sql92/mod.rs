@@ -25,7 +25,7 @@ pub use error::{EvaluateError, Reason, SyntaxError};
 
 use std::cell::Cell;
 
-use skua_protocol::properties::Properties;
+use skua_protocol::properties::{Properties, PropertyFinder};
 
 use evaluate::Values;
 use tree::Expression;
@@ -41,6 +41,8 @@ pub const NESTING_MAX: usize = 100;
 /// property that is read. A message that needs more steps does not match.
 const STEPS_MAX: u32 = 20_000;
 const STEP_LEN: usize = 32;
+/// Most properties that are searched one by one. More of them are found faster in one pass.
+const FINDERS_MAX: usize = 4;
 /// Most properties whose values need no allocation.
 const PROPERTIES_INLINE: usize = 8;
 
@@ -50,13 +52,17 @@ pub struct CompiledFilter {
     expression: Box<str>,
     /// The names of the properties in the expression, sorted, with their slots.
     slots: Box<[(Box<str>, usize)]>,
+    /// One for each of `slots`; none if those are more than [`FINDERS_MAX`].
+    finders: Box<[PropertyFinder]>,
     root: Expression,
 }
 
 impl CompiledFilter {
     pub fn compile(expression: &str) -> Result<Self, SyntaxError> {
         let (root, slots) = parser::parse(expression)?;
-        Ok(Self { expression: expression.into(), slots, root })
+        let few = if slots.len() <= FINDERS_MAX { &*slots } else { &[] };
+        let finders = few.iter().map(|(name, _)| PropertyFinder::new(name)).collect();
+        Ok(Self { expression: expression.into(), slots, finders, root })
     }
 
     /// The text of the expression.
@@ -67,7 +73,10 @@ impl CompiledFilter {
     /// Bytes that the filter uses in memory.
     pub fn memory(&self) -> usize {
         let slots = self.slots.iter().map(|slot| size_of_val(slot) + slot.0.len());
-        size_of::<Self>() + self.expression.len() + slots.sum::<usize>() + self.root.memory()
+        let finders = self.finders.iter().zip(&self.slots);
+        let finders = finders.map(|(finder, slot)| size_of_val(finder) + slot.0.len());
+        let names = slots.chain(finders).sum::<usize>();
+        size_of::<Self>() + self.expression.len() + names + self.root.memory()
     }
 
     /// Whether the message matches. An unknown result or a failed comparison means no.
@@ -92,8 +101,14 @@ impl CompiledFilter {
         }
     }
 
-    /// Reads the properties only once, however often the expression names one.
+    /// Looks for each property only once, however often the expression names it.
     fn fill<'a>(&self, values: &mut [Option<&'a str>], properties: Properties<'a>) {
+        if self.slots.len() <= FINDERS_MAX {
+            for (finder, (_, slot)) in self.finders.iter().zip(&self.slots) {
+                values[*slot] = finder.get(properties);
+            }
+            return;
+        }
         for (name, value) in properties.iter_bytes() {
             if let Ok(at) = self.slots.binary_search_by(|(slot, _)| slot.as_bytes().cmp(name))
                 && let Ok(value) = std::str::from_utf8(value)

@@ -26,6 +26,7 @@ pub enum Peek {
 }
 
 /// Reads the size and the magic at the start of `bytes`.
+#[inline]
 pub fn next(bytes: &[u8]) -> Result<Peek, RecordError> {
     let Some(head) = bytes.first_chunk::<8>() else { return Ok(Peek::Empty) };
     let size = read_i32(head, SIZE_AT);
@@ -59,6 +60,21 @@ pub struct Record<'a> {
 impl<'a> Record<'a> {
     /// Reads the record at the start of `bytes`. Later bytes are ignored.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, RecordError> {
+        let (mut record, topic) = Self::without_topic(bytes)?;
+        record.topic = std::str::from_utf8(topic).map_err(|_| RecordError::TopicNotUtf8)?;
+        Ok(record)
+    }
+
+    /// Returns the size and the properties of the record at the start of `bytes`. This is faster than
+    /// [`parse`](Self::parse), because it does not check the topic's text.
+    #[inline]
+    pub fn size_and_properties(bytes: &'a [u8]) -> Result<(usize, Properties<'a>), RecordError> {
+        Self::without_topic(bytes).map(|(record, _)| (record.size(), record.properties()))
+    }
+
+    /// Returns the record with an empty topic, and the bytes of its topic.
+    #[inline(always)]
+    fn without_topic(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), RecordError> {
         let size = match next(bytes)? {
             Peek::Message { size } => size,
             Peek::EndOfFile { .. } => return Err(RecordError::BadMagic(MAGIC_END_OF_FILE)),
@@ -96,8 +112,7 @@ impl<'a> Record<'a> {
             return Err(RecordError::BadLength { part: "all parts", length, size });
         }
 
-        let topic = std::str::from_utf8(&bytes[topic]).map_err(|_| RecordError::TopicNotUtf8)?;
-        Ok(Self { bytes, offsets, body, topic, properties })
+        Ok((Self { bytes, offsets, body, topic: "", properties }, &bytes[topic]))
     }
 
     /// Like [`parse`](Self::parse), but with `check_crc` also compares the body with its CRC.

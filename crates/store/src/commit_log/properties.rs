@@ -3,24 +3,37 @@
 //! A filter looks at each record of a queue, and one system call for each would be most of its cost.
 //! So one call reads a run of records of all queues. Only their properties are kept, because whole
 //! records would leave the cache before the filters of the other queues reach them.
+//!
+//! A reader that finds its runs in the cache is faster than the one that reads them, so they soon
+//! need the same run. A reader therefore claims a run before it reads it, and the other one reads
+//! the next run meanwhile. Nobody waits for a claim, because its owner may wait for the disk.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
+use prefetch_index::prefetch_index;
 use skua_protocol::properties::Properties;
-use skua_protocol::record::{Peek, Record, next};
+use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
 
 use super::CommitLog;
 use crate::disk::Wait;
 
-/// Bytes of log that one call reads.
-const RUN_LEN: u64 = 128 * 1024;
+/// Most bytes of log that one call reads.
+const RUN_LEN: u64 = 256 * 1024;
+/// Records that the processor fetches from memory while a filter looks at an earlier one.
+const PREFETCHED: usize = 6;
+
+thread_local! {
+    /// Memory for reading a run. It is kept, so that it is filled with zeros only once.
+    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// The properties of records that follow each other in the log.
 #[derive(Debug)]
-pub(crate) struct PropertyRun {
+struct PropertyRun {
     /// The physical offsets of these records.
     range: Range<u64>,
     /// For each record: its end in `range`, and the end of its properties in `bytes`.
@@ -29,30 +42,26 @@ pub(crate) struct PropertyRun {
 }
 
 impl PropertyRun {
-    /// Takes the intact records at the start of `log`, which begins at offset `start`.
-    fn of(start: u64, log: &[u8]) -> Self {
-        let (mut at, mut ends, mut bytes) = (0, Vec::new(), Vec::new());
-        while let Ok(Peek::Message { size }) = next(&log[at..])
-            && let Ok(record) = Record::parse(&log[at..at + size])
-        {
-            at += size;
-            bytes.extend_from_slice(record.properties().encoded());
-            ends.push((at as u32, bytes.len() as u32));
+    /// Takes the intact records at the start of `log`, which begins at offset `start`. Returns `None`
+    /// if there is none.
+    fn of(start: u64, log: &[u8]) -> Option<Self> {
+        // The sizes are found first, so that the cached memory is allocated and written only once.
+        let (mut at, mut len, mut found) = (0, 0, Vec::with_capacity(log.len() / 1024));
+        while let Ok((size, properties)) = Record::size_and_properties(&log[at..]) {
+            (at, len) = (at + size, len + properties.encoded().len());
+            found.push((at as u32, properties.encoded()));
         }
-        Self { range: start..start + at as u64, ends: ends.into(), bytes: bytes.into() }
-    }
-
-    /// Returns `None` if this run has no record of `size` bytes at offset `at`.
-    pub(crate) fn get(&self, at: u64, size: u32) -> Option<Properties<'_>> {
-        let start = u32::try_from(at.checked_sub(self.range.start)?).ok()?;
-        let nth = self.ends.binary_search_by_key(&start.checked_add(size)?, |ends| ends.0).ok()?;
-        let before = nth.checked_sub(1).map_or((0, 0), |before| self.ends[before]);
-        let bytes = &self.bytes[before.1 as usize..self.ends[nth].1 as usize];
-        (before.0 == start).then(|| Properties::new(bytes))
+        let mut bytes = Vec::with_capacity(len);
+        let ends = found.iter().map(|(end, properties)| {
+            bytes.extend_from_slice(properties);
+            (*end, bytes.len() as u32)
+        });
+        let ends = ends.collect();
+        (at > 0).then(|| Self { range: start..start + at as u64, ends, bytes: bytes.into() })
     }
 
     fn memory(&self) -> usize {
-        size_of::<Self>() + size_of_val(&*self.ends) + self.bytes.len()
+        size_of::<Self>() + size_of::<Slot>() + size_of_val(&*self.ends) + self.bytes.len()
     }
 }
 
@@ -64,13 +73,69 @@ pub(super) struct PropertyCache {
 
 #[derive(Debug, Default)]
 struct Kept {
-    /// By their first offset.
-    runs: BTreeMap<u64, Arc<PropertyRun>>,
-    /// The first offsets, in the order in which the runs were read.
+    /// By their first offset. They do not overlap.
+    slots: BTreeMap<u64, Slot>,
+    /// The first offsets of the runs, in the order in which they were read.
     order: VecDeque<u64>,
     memory: usize,
     /// Counts how often the cache was cleared. A run whose read began before that is not cached.
     cuts: u64,
+}
+
+#[derive(Debug)]
+struct Slot {
+    range: Range<u64>,
+    /// A record is known to end where the range does, so the next run can begin there.
+    ends_with_record: bool,
+    /// `None` while the range is only claimed.
+    run: Option<Arc<PropertyRun>>,
+}
+
+/// A part of the log that a reader will read as one run. It ends with [`PropertyCache::keep`].
+#[derive(Debug)]
+struct Claim {
+    range: Range<u64>,
+    cuts: u64,
+}
+
+impl Kept {
+    fn slot_of(&self, at: u64) -> Option<&Slot> {
+        let (_, slot) = self.slots.range(..=at).next_back()?;
+        slot.range.contains(&at).then_some(slot)
+    }
+
+    fn run_of(&self, at: u64) -> Option<Arc<PropertyRun>> {
+        self.slot_of(at)?.run.clone()
+    }
+
+    /// Claims a run for the first of `records` that is in no slot. The run lies in `bounds`.
+    fn claim(
+        &mut self,
+        records: impl Iterator<Item = Range<u64>>,
+        bounds: &Range<u64>,
+    ) -> Option<Claim> {
+        let mut slot = 0..0;
+        let mut records = records.skip_while(|record| {
+            if !slot.contains(&record.start) {
+                slot = self.slot_of(record.start).map_or(0..0, |slot| slot.range.clone());
+            }
+            !slot.is_empty()
+        });
+        let first = records.next().filter(|first| bounds.contains(&first.start))?;
+        // A gap after the last run would cost the other queues one more call.
+        let before = self.slots.range(bounds.start..first.start).next_back();
+        let near = before.filter(|(_, slot)| slot.ends_with_record).map(|(_, slot)| slot.range.end);
+        let start = near.filter(|end| first.start - end < RUN_LEN / 4).unwrap_or(first.start);
+        let next = self.slots.range(start..).next().map_or(u64::MAX, |(next, _)| *next);
+        let limit = next.min(bounds.end).min(start + RUN_LEN);
+        let mut ends = std::iter::once(first).chain(records).map(|record| record.end).peekable();
+        let last = std::iter::from_fn(|| ends.next_if(|end| *end <= limit)).max()?;
+        // If the reader's records end early, its next pull will need the rest of the run.
+        let ends_with_record = ends.peek().is_some() && limit < next && last > start;
+        let end = if ends_with_record { last } else { limit };
+        self.slots.insert(start, Slot { range: start..end, ends_with_record, run: None });
+        Some(Claim { range: start..end, cuts: self.cuts })
+    }
 }
 
 impl PropertyCache {
@@ -84,54 +149,246 @@ impl PropertyCache {
         *kept = Kept { cuts: kept.cuts + 1, ..Kept::default() };
     }
 
-    fn keep(&self, run: &Arc<PropertyRun>, cuts: u64) {
-        let mut kept = lock(&self.kept);
-        // Two readers may have read the same run at the same time.
-        if kept.cuts != cuts || kept.runs.contains_key(&run.range.start) {
-            return;
+    /// Returns a run that probably has the first of `records`. `read` reads a range in `bounds`.
+    fn get(
+        &self,
+        records: impl Iterator<Item = Range<u64>> + Clone,
+        bounds: &Range<u64>,
+        read: impl Fn(Range<u64>) -> Option<PropertyRun>,
+    ) -> Option<Arc<PropertyRun>> {
+        let at = records.clone().next().filter(|first| bounds.contains(&first.start))?.start;
+        let read_own = |claim: Claim| self.keep(&claim, read(claim.range.clone()));
+        let claim = {
+            let mut kept = lock(&self.kept);
+            if let Some(run) = kept.run_of(at) {
+                return Some(run);
+            }
+            kept.claim(records, bounds)
+        };
+        match claim {
+            Some(claim) if claim.range.contains(&at) => return read_own(claim),
+            Some(later) => drop(read_own(later)),
+            None => {}
         }
-        kept.runs.insert(run.range.start, Arc::clone(run));
-        kept.order.push_back(run.range.start);
+        if lock(&self.kept).slot_of(at)?.run.is_none() {
+            // The owner of the claim may need this core to finish.
+            std::thread::yield_now();
+        }
+        let claim = {
+            let kept = lock(&self.kept);
+            match kept.slot_of(at)? {
+                Slot { run: Some(run), .. } => return Some(Arc::clone(run)),
+                Slot { range, run: None, .. } => Claim { range: range.clone(), cuts: kept.cuts },
+            }
+        };
+        // A failure must not end the claim, because its owner may be allowed to wait for the disk.
+        self.keep(&claim, Some(read(claim.range.clone())?))
+    }
+
+    /// Ends a claim and returns its run, which is `None` if it could not be read.
+    fn keep(&self, claim: &Claim, run: Option<PropertyRun>) -> Option<Arc<PropertyRun>> {
+        let (run, start) = (run.map(Arc::new), claim.range.start);
+        let mut kept = lock(&self.kept);
+        // A second reader may have ended the claim.
+        let is_claimed = |slot: &Slot| slot.range == claim.range && slot.run.is_none();
+        if kept.cuts != claim.cuts || !kept.slots.get(&start).is_some_and(is_claimed) {
+            return run;
+        }
+        let Some(run) = run else {
+            kept.slots.remove(&start);
+            return None;
+        };
+        assert!(run.range.start == start && run.range.end <= claim.range.end);
+        let range = run.range.clone();
+        kept.slots
+            .insert(start, Slot { range, ends_with_record: true, run: Some(Arc::clone(&run)) });
+        kept.order.push_back(start);
         kept.memory += run.memory();
         while kept.memory > self.capacity
             && let Some(oldest) = kept.order.pop_front()
         {
-            kept.memory -= kept.runs.remove(&oldest).map_or(0, |run| run.memory());
+            let gone = kept.slots.remove(&oldest).and_then(|slot| slot.run);
+            kept.memory -= gone.map_or(0, |run| run.memory());
         }
+        Some(run)
     }
 }
 
 impl CommitLog {
-    /// Returns a run that probably has the record at offset `at`. With `None`, the caller must read
-    /// that record alone.
-    pub(crate) fn property_run(
+    fn property_run(
         &self,
-        at: u64,
+        records: impl Iterator<Item = Range<u64>> + Clone,
         wait: Wait,
-        buffer: &mut Vec<u8>,
     ) -> Option<Arc<PropertyRun>> {
-        let (cache, base) = (&self.blocks.properties, self.file_of(at)?);
-        let (start, end, cuts) = {
-            let kept = lock(&cache.kept);
-            let before = kept.runs.range(..=at).next_back().map(|(_, run)| run);
-            if let Some(run) = before.filter(|run| at < run.range.end) {
-                return Some(Arc::clone(run));
+        let base = self.file_of(records.clone().next()?.start)?;
+        let bounds = base..self.cold_end().clamp(base, base + self.file_size);
+        self.blocks.properties.get(records, &bounds, |Range { start, end }| {
+            self.check_range(start, end).ok()?;
+            let mut buffer = BUFFER.take();
+            buffer.resize(RUN_LEN as usize, 0);
+            let bytes = &mut buffer[..(end - start) as usize];
+            let read = self.read_file(base, start, bytes, wait);
+            let run = read.ok().and_then(|()| PropertyRun::of(start, bytes));
+            BUFFER.set(buffer);
+            run
+        })
+    }
+}
+
+/// Reads the properties of one queue's records, in the order of the log.
+#[derive(Default)]
+pub(crate) struct PropertyReader {
+    /// The next records: their range in the log, and the range of their properties in `run`.
+    loaded: VecDeque<(Range<u64>, Range<usize>)>,
+    run: Option<Arc<PropertyRun>>,
+}
+
+impl PropertyReader {
+    /// Loads the properties of the first of `records`, and of the following ones that are in the same
+    /// run. Loads nothing if that run cannot be read; the caller must then read the record alone.
+    pub(crate) fn load(
+        &mut self,
+        log: &CommitLog,
+        records: impl Iterator<Item = Range<u64>> + Clone,
+        wait: Wait,
+    ) {
+        self.loaded.clear();
+        self.run = log.property_run(records.clone(), wait);
+        let Some(run) = &self.run else { return };
+        prefetch(&run.ends);
+        let mut ends = run
+            .ends
+            .iter()
+            .map(|(log, bytes)| (run.range.start + u64::from(*log), *bytes as usize));
+        let mut before = (run.range.start, 0);
+        for record in records.take_while(|record| run.range.contains(&record.start)) {
+            if before.0 < record.start {
+                before = ends.find(|end| end.0 >= record.start).unwrap_or(before);
             }
-            // A gap after the last run would cost the other queues one more call.
-            let near = before.map(|run| run.range.end).filter(|end| at - end < RUN_LEN / 4);
-            let start = near.filter(|end| *end >= base).unwrap_or(at);
-            (start, kept.runs.range(at..).next().map_or(u64::MAX, |(next, _)| *next), kept.cuts)
-        };
-        let end = end.min(start + RUN_LEN).min(base + self.file_size).min(self.cold_end());
-        if at >= end {
-            return None;
+            let Some(end) = ends.next().filter(|end| (before.0..end.0) == record) else { break };
+            self.loaded.push_back((record, before.1..end.1));
+            before = end;
         }
-        buffer.clear();
-        self.read_into(start, (end - start) as usize, wait, buffer).ok()?;
-        let run = Arc::new(PropertyRun::of(start, buffer));
-        if !run.range.is_empty() {
-            cache.keep(&run, cuts);
+        for (_, properties) in self.loaded.iter().take(PREFETCHED) {
+            prefetch(&run.bytes[properties.clone()]);
         }
-        Some(run)
+    }
+
+    /// Returns the properties of `record` if they are loaded. Forgets it and the earlier records.
+    #[inline]
+    pub(crate) fn take(&mut self, record: &Range<u64>) -> Option<Properties<'_>> {
+        let (_, properties) =
+            std::iter::from_fn(|| self.loaded.pop_front()).find(|loaded| loaded.0 == *record)?;
+        let bytes = &self.run.as_ref()?.bytes;
+        if let Some((_, later)) = self.loaded.get(PREFETCHED - 1) {
+            prefetch(&bytes[later.clone()]);
+        }
+        Some(Properties::new(&bytes[properties]))
+    }
+}
+
+/// Asks the processor to fetch `items`. A run has usually left its caches, and waiting for the
+/// memory would take longer than the filter.
+#[inline]
+fn prefetch<T>(items: &[T]) {
+    const CACHE_LINE: usize = 64;
+    /// The processor notices a longer sequence by itself.
+    const LINES_MAX: usize = 32;
+    for nth in (0..items.len()).step_by(CACHE_LINE / size_of::<T>()).take(LINES_MAX) {
+        prefetch_index(items, nth);
+    }
+    prefetch_index(items, items.len().saturating_sub(1));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    const SIZE: u64 = 1024;
+    const BOUNDS: Range<u64> = 1 << 20..1 << 30;
+
+    /// The records of one of eight queues that take turns, from the start of [`BOUNDS`].
+    fn records(queue: u64) -> impl Iterator<Item = Range<u64>> + Clone {
+        (0..800).map(move |nth| BOUNDS.start + (nth * 8 + queue) * SIZE).map(|at| at..at + SIZE)
+    }
+
+    fn run(range: Range<u64>) -> Option<PropertyRun> {
+        Some(PropertyRun { range, ends: [].into(), bytes: [].into() })
+    }
+
+    fn slots(cache: &PropertyCache) -> Vec<(Range<u64>, bool)> {
+        let kept = lock(&cache.kept);
+        kept.slots.values().map(|slot| (slot.range.clone(), slot.run.is_some())).collect()
+    }
+
+    #[test]
+    fn a_reader_that_meets_another_one_reads_the_next_run() {
+        let cache = PropertyCache::new(1 << 20);
+        let first = lock(&cache.kept).claim(records(0), &BOUNDS).expect("the cache is empty");
+        let reads = RefCell::new(Vec::new());
+        let found = cache.get(records(1), &BOUNDS, |range| {
+            // The owner of the first claim finishes meanwhile.
+            cache.keep(&first, run(first.range.clone()));
+            reads.borrow_mut().push(range.clone());
+            run(range)
+        });
+        assert_eq!(found.expect("the first run is read").range, first.range);
+        let [second] = &reads.take()[..] else { panic!("one read is enough") };
+        assert!(second.start == first.range.end && second.end - second.start > RUN_LEN / 2);
+        assert_eq!(slots(&cache), [(first.range, true), (second.clone(), true)]);
+    }
+
+    #[test]
+    fn nobody_waits_for_a_claim_and_its_run_is_counted_once() {
+        let cache = PropertyCache::new(1 << 20);
+        let stalled = lock(&cache.kept).claim(records(0), &BOUNDS).expect("the cache is empty");
+        assert!(cache.get(records(1), &BOUNDS, |_| None).is_none());
+        assert_eq!(slots(&cache), [(stalled.range.clone(), false)]);
+        assert_eq!(cache.get(records(1), &BOUNDS, run).expect("it is read").range, stalled.range);
+        let before = (slots(&cache), lock(&cache.kept).memory);
+        cache.keep(&stalled, run(stalled.range.clone()));
+        cache.keep(&stalled, None);
+        assert_eq!((slots(&cache), lock(&cache.kept).memory), before);
+    }
+
+    #[test]
+    fn a_short_pull_reads_a_whole_run_and_no_claim_begins_inside_a_record() {
+        let cache = PropertyCache::new(1 << 20);
+        let claim = |records| lock(&cache.kept).claim(records, &BOUNDS).expect("it is free").range;
+        assert_eq!(claim(records(0).take(4)), BOUNDS.start..BOUNDS.start + RUN_LEN);
+        assert_eq!(claim(records(3).take(800)).start, BOUNDS.start + RUN_LEN + 3 * SIZE);
+    }
+
+    #[test]
+    fn a_run_that_was_read_before_a_cut_is_not_kept() {
+        let cache = PropertyCache::new(1 << 20);
+        let old = lock(&cache.kept).claim(records(0), &BOUNDS).expect("the cache is empty");
+        cache.clear();
+        lock(&cache.kept).claim(records(0), &BOUNDS).expect("the cache is empty again");
+        cache.keep(&old, run(old.range.clone()));
+        assert_eq!(slots(&cache), [(old.range, false)]);
+    }
+
+    #[test]
+    fn damaged_entries_and_failed_reads_leave_no_claims_and_no_overlaps() {
+        skua_seeds::each(20, |seed| {
+            let random = RefCell::new(skua_seeds::Random(seed));
+            let below = |end: u64| random.borrow_mut().below(end);
+            let cache = PropertyCache::new(2000);
+            let bounds = RUN_LEN..8 * RUN_LEN;
+            for _ in 0..200 {
+                let starts = std::iter::repeat_with(|| below(9 * RUN_LEN)).take(6);
+                let records: Vec<_> = starts.map(|at| at..at + below(RUN_LEN * 2) / 16).collect();
+                cache.get(records.into_iter(), &bounds, |Range { start, end }| {
+                    assert!(bounds.start <= start && end <= bounds.end.min(start + RUN_LEN));
+                    run(start..end - below(end - start)).filter(|_| below(4) > 0)
+                });
+                let slots = slots(&cache);
+                assert!(slots.iter().all(|(_, is_read)| *is_read));
+                assert!(slots.is_sorted_by(|a, b| a.0.end <= b.0.start), "{slots:?}");
+            }
+        });
     }
 }

@@ -13,7 +13,7 @@ use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, QueueOffset};
 
 use super::Store;
-use crate::commit_log::{Block, PropertyRun, worth_blocks};
+use crate::commit_log::{Block, PropertyReader, worth_blocks};
 use crate::consume_queue::tags_code;
 use crate::consume_queue::{Entry, Queue};
 use crate::disk::{DiskError, DiskResult, Wait};
@@ -22,7 +22,7 @@ use check::{are_records, keep_records};
 
 /// Queue entries read at first, and later at a time. Only a filter needs the later ones.
 const CHUNK: usize = 64;
-const LATER_CHUNK: usize = 512;
+const LATER_CHUNK: usize = 1024;
 /// Largest memory reserved for an answer before its records are read, because a damaged entry may
 /// claim any size.
 const BODY_LEN_USUAL: usize = 1 << 20;
@@ -258,16 +258,18 @@ impl Store {
             last_looked_at: None,
         };
         let mut chunk = Vec::with_capacity(wanted);
-        let mut look = Look { is_dense: false, run: None, wait, buffer: Vec::new() };
+        let mut look = Look { is_dense: false, reader: <_>::default(), wait, buffer: Vec::new() };
+        let memory_bytes = self.memory_bytes();
         'chunks: while selected.next < end {
             let count = wanted.min((end - selected.next) as usize);
             self.whole_entries(queue, selected.next, count, wait, &mut chunk)?;
             let (Some(first), Some(last)) = (chunk.first(), chunk.last()) else { break };
             let (first, last) = (first.physical_offset.0, last.physical_offset.0);
             look.is_dense = worth_blocks(first, last, chunk.len());
-            for entry in &mut chunk {
+            for nth in 0..chunk.len() {
+                let mut entry = chunk[nth];
                 let physical_offset = entry.physical_offset.0;
-                let in_memory = log_end.saturating_sub(physical_offset) <= self.memory_bytes();
+                let in_memory = log_end.saturating_sub(physical_offset) <= memory_bytes;
                 let (count_max, bytes_here) = if in_memory {
                     (rules.count_in_memory, rules.bytes_in_memory)
                 } else {
@@ -299,16 +301,16 @@ impl Store {
                         let path = self.log.path(physical_offset);
                         return Err(DiskError::new("read", &path, io::ErrorKind::WouldBlock));
                     }
-                    let tags_code = self.tags_code_of_record(entry);
+                    let tags_code = self.tags_code_of_record(&entry);
                     (entry.tags_code, is_damaged) = (tags_code.unwrap_or(0), tags_code.is_none());
                 }
                 if may_be_taken
-                    && ((keep.entry)(entry) || is_damaged)
-                    && self.keeps_record(keep, entry, &mut look)?
+                    && ((keep.entry)(&entry) || is_damaged)
+                    && self.keeps_record(keep, &chunk[nth..], &mut look)?
                 {
                     selected.bytes = bytes;
                     selected.messages += u32::from(entry.messages);
-                    selected.entries.push(*entry);
+                    selected.entries.push(entry);
                 }
             }
             if (selected.entries.len() as u64) < (selected.next - from) / 2 {
@@ -400,21 +402,27 @@ impl Store {
         Ok(false)
     }
 
+    /// Returns true if the filter accepts the record of the first of `entries`. The caller will
+    /// probably ask for the others next.
     fn keeps_record(
         &self,
         keep: &mut ReadFilters<'_, '_>,
-        entry: &Entry,
+        entries: &[Entry],
         look: &mut Look,
     ) -> DiskResult<bool> {
         let Some(keep_record) = &mut keep.more.record else { return Ok(true) };
-        let (at, size) = (entry.physical_offset.0, entry.size as usize);
-        if let Some(properties) = look.run.as_ref().and_then(|run| run.get(at, entry.size)) {
+        let records = entries.iter().map(|entry| {
+            entry.physical_offset.0..entry.physical_offset.0.saturating_add(entry.size.into())
+        });
+        let Some(record) = records.clone().next() else { return Ok(true) };
+        if let Some(properties) = look.reader.take(&record) {
             return Ok(keep_record(properties));
         }
+        let (at, size) = (record.start, entries[0].size as usize);
         let hot = self.log.hot_bytes(at, size);
         if hot.is_none() && look.is_dense {
-            look.run = self.log.property_run(at, look.wait, &mut look.buffer);
-            match look.run.as_ref().and_then(|run| run.get(at, entry.size)) {
+            look.reader.load(&self.log, records, look.wait);
+            match look.reader.take(&record) {
                 Some(properties) => return Ok(keep_record(properties)),
                 // The next runs may be damaged as well, or not in the page cache.
                 None => look.is_dense = false,
@@ -465,7 +473,7 @@ struct Fetch {
 struct Look {
     /// The records are so near to each other that whole runs are read.
     is_dense: bool,
-    run: Option<Arc<PropertyRun>>,
+    reader: PropertyReader,
     wait: Wait,
     buffer: Vec<u8>,
 }

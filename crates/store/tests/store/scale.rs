@@ -316,23 +316,28 @@ fn a_connection_leaves_the_files_of_a_queue_to_the_dispatch_thread() {
 fn filters_of_several_queues_read_old_records_in_few_calls() {
     let it = Large::empty(0);
     for nth in 0..800 {
-        it.store.append(&message("T", nth % 8, &[b'x'; 1000]), NOW).expect("nothing fails");
+        let properties = format!("n\x01{nth}\x02");
+        let record = message("T", nth % 8, &[b'x'; 1000]);
+        let record = NewRecord { properties: properties.as_bytes(), ..record };
+        it.store.append(&record, NOW).expect("nothing fails");
     }
     it.send("Last", LOG_FILE as usize - 300);
     it.store.close().expect("nothing fails");
     let it = it.restart(Crash::Power);
-    let mut seen = 0;
     it.disk.take_work();
-    for queue in (0..8).rev().map(QueueId) {
+    for queue in (0..8).rev() {
+        let mut seen = Vec::new();
         let mut record = |it: skua_protocol::properties::Properties<'_>| {
-            seen += usize::from(it.get("KEYS") == Some("k"));
+            seen.push(it.get("n").and_then(|nth| nth.parse().ok()));
             false
         };
         let more = MoreFilters { bits: None, record: Some(&mut record) };
-        it.store.read_filtered("T", queue, 0, ReadLimits { max_messages: 32 }, &mut |_| true, more);
+        let limits = ReadLimits { max_messages: 32 };
+        it.store.read_filtered("T", QueueId(queue), 0, limits, &mut |_| true, more);
+        assert_eq!(seen, (queue..800).step_by(8).map(Some).collect::<Vec<_>>());
     }
     let work = it.disk.take_work();
-    assert!(seen == 800 && work.calls < 200, "{seen} records, {work:?}");
+    assert!(work.calls < 200, "{work:?}");
 }
 
 fn with_timer(disk: &SimDisk) -> Store {
