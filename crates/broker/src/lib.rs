@@ -63,7 +63,7 @@ mod waiting;
 pub use broker::acting::members::Members;
 pub use broker::controlled::{IS_LEARNER, IS_SKUA, LACKS_SPACE};
 pub use broker::denied::deny;
-pub use broker::metrics::{BrokerMetrics, Lag};
+pub use broker::metrics::{BrokerMetrics, HandedOut, LAGS_MAX, Lag, Sent, TopicMetric};
 pub use broker::slave::SlaveView;
 pub use broker::{Broker, BrokerOptions};
 pub use consumer_offsets::LocalCommit;

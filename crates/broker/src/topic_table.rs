@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use prefetch_index::prefetch_index;
 use skua_protocol::body::{
     DataVersion, PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig, TopicConfigSerializeWrapper,
 };
@@ -43,6 +44,16 @@ pub struct Topic {
     pub stats: Arc<TopicStats>,
     /// Number of the topic's last change; 0 if it has not changed since the start.
     pub change: u64,
+}
+
+impl Topic {
+    /// Asks the processor for the memory that the metrics of this topic need. With many topics,
+    /// waiting for it would be most of their cost.
+    pub fn prefetch_metrics(&self) {
+        prefetch_index(std::slice::from_ref(&self.config.attributes), 0);
+        prefetch_index(std::slice::from_ref(&self.name), 0);
+        self.stats.prefetch();
+    }
 }
 
 thread_local! {

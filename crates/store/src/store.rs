@@ -17,6 +17,7 @@ pub(crate) mod unchecked;
 mod walk;
 pub(crate) mod watermark;
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -410,11 +411,27 @@ impl Store {
         topic: &str,
         ids: impl Iterator<Item = QueueId> + Clone,
     ) -> impl Iterator<Item = u64> {
-        let loaded = self.queues.loaded_ends(topic, ids.clone());
+        let loaded = self.queues.loaded_offsets(topic, ids.clone());
         ids.zip(loaded).map(move |(id, loaded)| {
+            let loaded = loaded.map(|offsets| offsets.end);
             let saved = loaded.or_else(|| Some(self.queues.unused_bounds(topic, id)?.max));
             saved.or_else(|| Some(self.max_offset(topic, id)?.0)).unwrap_or(0)
         })
+    }
+
+    /// The queue offsets of some queues of a topic, with one look-up. `None` for a queue that is not
+    /// loaded, and for a compacted one. Then use [`ends_for_sums`](Self::ends_for_sums) and
+    /// [`start_for_sums`](Self::start_for_sums).
+    pub fn loaded_offsets(
+        &self,
+        topic: &str,
+        ids: impl Iterator<Item = QueueId>,
+    ) -> Vec<Option<Range<u64>>> {
+        let mut loaded = self.queues.loaded_offsets(topic, ids);
+        if self.compaction.has(topic) {
+            loaded.fill(None);
+        }
+        loaded
     }
 
     /// Like [`ends_for_sums`](Self::ends_for_sums), for the first offset of one queue. Loads the queue if

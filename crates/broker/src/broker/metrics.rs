@@ -19,10 +19,14 @@ use crate::group_queue::GroupQueue;
 use crate::pop::PopState;
 use crate::role::RoleState;
 use crate::stats::{DELAY_SECONDS, Distribution, MESSAGE_BYTES, TRANSACTION_SECONDS};
-use crate::topic_table::{Topic, queue_id};
+use crate::topic_table::{Topic, TopicTable, queue_id};
 
 /// Most lags whose age is looked up, the largest first. Each look-up reads the log.
 const AGES_MAX: usize = 100;
+/// Most lags that are sorted, so that each page of metrics has the same ones.
+pub const LAGS_MAX: usize = 1000;
+/// Topics whose counters the processor fetches from memory at the same time.
+const PREFETCHED_TOPICS: usize = 64;
 
 /// The state of a broker in numbers.
 #[derive(Clone, Debug, Default)]
@@ -34,11 +38,8 @@ pub struct BrokerMetrics {
     pub connections: BTreeMap<ClientKind, usize>,
     pub parked_pulls: usize,
     pub parked_pulls_max: usize,
+    /// The [`LAGS_MAX`] largest lags, the largest first. The others are a [`TopicMetric::Lag`].
     pub lags: Vec<Lag>,
-    /// For each topic that got messages since the start.
-    pub sent: Vec<Sent>,
-    /// For each topic and group that read messages since the start.
-    pub handed_out: Vec<HandedOut>,
     pub sends_failed: u64,
     /// Refused commits whose consumers were not told.
     pub commits_dropped: u64,
@@ -51,6 +52,17 @@ pub struct BrokerMetrics {
     pub revivals: Vec<ReviveQueue>,
     /// The age of the oldest message of the log, in milliseconds.
     pub reserved_ms: Option<i64>,
+}
+
+/// The numbers of one topic, or of a group in it. They are handed over one by one, because a list of
+/// all would need many megabytes, and a page shows only the largest.
+#[derive(Clone, Debug, PartialEq)]
+pub enum TopicMetric {
+    Lag(Lag),
+    /// Only for a topic that got messages since the start.
+    Sent(Sent),
+    /// Only for a group that read messages since the start.
+    HandedOut(HandedOut),
 }
 
 /// Clients whose connections are counted together.
@@ -132,19 +144,12 @@ pub struct Lag {
 }
 
 impl Broker {
-    /// The numbers of now. Reads the disk.
-    pub fn metrics(&self, now: Millis) -> BrokerMetrics {
-        let mut lags: Vec<_> = (self.tables.offsets.all_progress())
-            .filter(|it| {
-                !names::is_system_group(&it.group) && self.tables.topics.contains(&it.topic)
-            })
-            .map(|progress| lag(&self.store, &self.pop, progress))
-            .collect();
-        lags.sort_unstable_by(|a, b| {
-            b.messages
-                .cmp(&a.messages)
-                .then_with(|| (&a.group, &a.topic).cmp(&(&b.group, &b.topic)))
-        });
+    /// The numbers of now. Those of single topics go to `visit`. Reads the disk.
+    pub fn metrics(&self, now: Millis, mut visit: impl FnMut(TopicMetric)) -> BrokerMetrics {
+        let progress = self.tables.offsets.all_progress();
+        let lags = (progress.filter(|it| !names::is_system_group(&it.group)))
+            .filter_map(|it| lag(&self.store, &self.pop, &self.tables.topics, it));
+        let mut lags = largest(lags, |lag| visit(TopicMetric::Lag(lag)));
         for lag in lags.iter_mut().take(AGES_MAX) {
             [lag.age_ms, lag.ready_age_ms] = [lag.oldest, lag.oldest_ready].map(|position| {
                 let (queue, offset) = position?;
@@ -155,10 +160,16 @@ impl Broker {
         }
         let mut open = self.transactions.open_by_topic(&self.transaction_context());
         let mut of_topics = BrokerMetrics::default();
-        let topics = self.tables.topics.after(None);
-        topics.for_each(|topic| of_topics.add_topic(&topic, &self.system_topics, &mut open));
+        let mut topics = self.tables.topics.after(None).peekable();
+        while topics.peek().is_some() {
+            let batch: Vec<_> = topics.by_ref().take(PREFETCHED_TOPICS).collect();
+            batch.iter().for_each(|topic| topic.prefetch_metrics());
+            for topic in &batch {
+                of_topics.add_topic(topic, &self.system_topics, &mut open, &mut visit);
+            }
+        }
         for (topic, open) in open {
-            let commits = Distribution { ranges: Vec::new(), sum: 0.0 };
+            let commits = Distribution { ranges: <_>::default(), sum: 0.0 };
             of_topics.transactions.push(TopicTransactions { topic, open, commits, rollbacks: 0 });
         }
         BrokerMetrics {
@@ -229,17 +240,18 @@ fn revive_metrics(
 }
 
 impl BrokerMetrics {
-    /// Adds the counters of a topic, and takes its transactions from those that are `open`.
+    /// Adds or visits the counters of a topic, and takes its transactions from those that are `open`.
     fn add_topic(
         &mut self,
         topic: &Topic,
         system: &SystemTopics,
         open: &mut BTreeMap<String, u64>,
+        visit: &mut impl FnMut(TopicMetric),
     ) {
         let (name, of) = (topic.name.as_str(), &topic.stats);
         if of.put_nums.is_used() {
             let message_type = topic.config.attributes.get("message.type");
-            self.sent.push(Sent {
+            visit(TopicMetric::Sent(Sent {
                 topic: topic.name.clone(),
                 message_type: message_type.map_or("normal".into(), |of| of.to_lowercase_smolstr()),
                 is_system: system.contains(name),
@@ -247,11 +259,11 @@ impl BrokerMetrics {
                 bytes: of.put_size.value(),
                 sizes: of.sizes.read(&MESSAGE_BYTES),
                 from_timer: of.timer_deliveries.load(Ordering::Relaxed),
-            });
+            }));
         }
         let read = |pair: &[AtomicU64; 2]| pair.each_ref().map(|of| of.load(Ordering::Relaxed));
         for (group, of) in of.groups() {
-            self.handed_out.push(HandedOut {
+            visit(TopicMetric::HandedOut(HandedOut {
                 topic: topic.name.clone(),
                 is_retry: name.starts_with(RETRY_PREFIX),
                 is_system: names::is_system_group(&group) || system.contains(name),
@@ -262,7 +274,7 @@ impl BrokerMetrics {
                 pop_entries_written: read(&of.pop_entries_written),
                 pop_entries_read: read(&of.pop_entries_read),
                 group,
-            });
+            }));
         }
         let (open, rollbacks) =
             (open.remove(name).unwrap_or(0), of.rollbacks.load(Ordering::Relaxed));
@@ -276,11 +288,42 @@ impl BrokerMetrics {
     }
 }
 
+/// Returns the [`LAGS_MAX`] largest lags, sorted. The others go to `rest`.
+fn largest(lags: impl Iterator<Item = Lag>, mut rest: impl FnMut(Lag)) -> Vec<Lag> {
+    let order =
+        |a: &Lag, b: &Lag| (b.messages, &a.group, &a.topic).cmp(&(a.messages, &b.group, &b.topic));
+    let mut kept: Vec<Lag> = Vec::new();
+    let mut is_trimmed = false;
+    for lag in lags {
+        if is_trimmed && order(&lag, &kept[LAGS_MAX - 1]).is_gt() {
+            rest(lag);
+            continue;
+        }
+        kept.push(lag);
+        if kept.len() == 2 * LAGS_MAX {
+            kept.select_nth_unstable_by(LAGS_MAX - 1, order);
+            kept.drain(LAGS_MAX..).for_each(&mut rest);
+            is_trimmed = true;
+        }
+    }
+    kept.sort_unstable_by(order);
+    kept.drain(kept.len().min(LAGS_MAX)..).for_each(rest);
+    kept
+}
+
+/// Returns `None` if the topic no longer exists.
 fn lag(
     store: &Store,
     pop: &PopState,
+    topics: &TopicTable,
     GroupProgress { topic, group, queues }: GroupProgress,
-) -> Lag {
+) -> Option<Lag> {
+    let queues = queues.iter().filter(|it| it.queue >= 0);
+    let loaded = store.loaded_offsets(&topic, queues.clone().map(|it| queue_id(it.queue)));
+    // A topic's messages are deleted with it, so most topics need no look-up in the table.
+    if loaded.iter().flatten().all(|offsets| offsets.end == 0) && !topics.contains(&topic) {
+        return None;
+    }
     let is_retry = topic.starts_with(RETRY_PREFIX);
     let mut lag = Lag {
         group,
@@ -295,19 +338,19 @@ fn lag(
     };
     let (mut furthest, mut most_ready) = (0, 0);
     let (topic, group, has_pops) = (&*lag.topic, &*lag.group, pop.pending() > 0);
-    let queues = queues.iter().filter(|it| it.queue >= 0);
-    let ends = store.ends_for_sums(topic, queues.clone().map(|it| queue_id(it.queue)));
-    for (&QueueProgress { queue, committed, pulled }, max) in queues.zip(ends) {
+    for (&QueueProgress { queue, committed, pulled }, loaded) in queues.zip(loaded) {
         if has_pops {
             // A pop moves the offset at once, before the messages are acknowledged.
             lag.messages += pop.in_flight(GroupQueue { topic, group, queue }) as u64;
         }
         let QueueId(queue) = queue_id(queue);
+        let saved = || store.ends_for_sums(topic, [QueueId(queue)].into_iter()).next();
+        let max = loaded.as_ref().map(|offsets| offsets.end).or_else(saved).unwrap_or(0);
         // Most queues have no lag, and need no further look-ups.
         if u64::try_from(committed).unwrap_or(0) >= max {
             continue;
         }
-        let min = store.start_for_sums(topic, QueueId(queue));
+        let min = loaded.map_or_else(|| store.start_for_sums(topic, QueueId(queue)), |it| it.start);
         let wanted = u64::try_from(committed).unwrap_or(0).max(min);
         let behind = max.saturating_sub(wanted);
         lag.messages += behind;
@@ -323,7 +366,7 @@ fn lag(
             lag.oldest = Some((queue, wanted));
         }
     }
-    lag
+    Some(lag)
 }
 
 #[cfg(test)]
@@ -362,7 +405,8 @@ mod tests {
         );
         test.broker.tables.offsets.note_pull(GroupQueue { topic: "T", group: "g", queue: 0 }, 2);
         test.pass(5000);
-        let metrics = test.broker.metrics(test.now);
+        let mut of_topics = Vec::new();
+        let metrics = test.broker.metrics(test.now, |metric| of_topics.push(metric));
         let lag = Lag {
             group: "g".into(),
             topic: "T".into(),
@@ -375,18 +419,43 @@ mod tests {
             oldest_ready: Some((0, 2)),
         };
         assert_eq!(metrics.lags, [lag]);
-        let sent = Sent {
+        let [TopicMetric::Sent(sent)] = &of_topics[..] else { panic!("{of_topics:?}") };
+        let expected = Sent {
             topic: "T".into(),
             message_type: "normal".into(),
             is_system: false,
             messages: 4,
-            ..metrics.sent[0].clone()
+            ..sent.clone()
         };
-        assert_eq!(metrics.sent, [sent]);
-        assert!(metrics.sent[0].bytes > 0);
-        assert_eq!(metrics.handed_out, []);
-        assert_eq!(metrics.sent[0].sizes.ranges[0], (1024.0, 4));
+        assert_eq!(*sent, expected);
+        assert!(sent.bytes > 0);
+        assert_eq!(sent.sizes.ranges[0], (1024.0, 4));
         assert_eq!(metrics.reserved_ms, Some(5000));
         assert_eq!(metrics.permission, 6);
+    }
+
+    #[test]
+    fn each_lag_comes_once_and_the_largest_are_sorted() {
+        let test = TestBroker::new();
+        test.create_topic(TopicConfig::new("T", 1, 6));
+        (0..7).for_each(|_| drop(test.send("T", 0, "", "x")));
+        let mut all = Vec::new();
+        for nth in 0..4 * LAGS_MAX as u64 + 50 {
+            let (group, offset) = (SmolStr::from(format!("g{nth}")), nth % 8);
+            let key = GroupQueue { topic: "T", group: &*group, queue: 0 };
+            test.broker.tables.offsets.commit(key, offset as i64, test.now);
+            all.push((offset, group));
+        }
+        let (key, mut rest) = (|lag: &Lag| (7 - lag.messages, lag.group.clone()), Vec::new());
+        let metrics = test.broker.metrics(test.now, |metric| {
+            if let TopicMetric::Lag(lag) = metric {
+                rest.push(key(&lag));
+            }
+        });
+        all.sort_unstable();
+        rest.sort_unstable();
+        assert_eq!(metrics.lags.iter().map(key).collect::<Vec<_>>(), all[..LAGS_MAX]);
+        assert_eq!(rest, all[LAGS_MAX..]);
+        assert_eq!(metrics.lags.iter().position(|lag| lag.age_ms.is_none()), Some(AGES_MAX));
     }
 }

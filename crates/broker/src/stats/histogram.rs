@@ -3,6 +3,8 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use smallvec::SmallVec;
+
 /// The upper bounds of all ranges but the last.
 type Bounds = [u64; 6];
 
@@ -21,7 +23,7 @@ pub struct Histogram {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Distribution {
     /// The upper bound of each range, and the number of values in it. The last bound is infinite.
-    pub ranges: Vec<(f64, u64)>,
+    pub ranges: SmallVec<[(f64, u64); 7]>,
     pub sum: f64,
 }
 

@@ -1,9 +1,11 @@
 //! The counters of a topic, of its queues, and of the groups that read it.
 
 use std::collections::HashMap;
+use std::slice::from_ref;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, RwLock};
 
+use prefetch_index::prefetch_index;
 use skua_protocol::body::BrokerStats;
 use skua_protocol::sync::{read_lock, write_lock};
 use smol_str::SmolStr;
@@ -52,6 +54,17 @@ pub struct GroupStats {
 }
 
 impl TopicStats {
+    /// Asks the processor for the counters that metrics read.
+    pub fn prefetch(&self) {
+        // Index 1 is the address after a field, which may be in the next line of the cache.
+        for end in [0, 1] {
+            prefetch_index(from_ref(&self.put_nums), end);
+            prefetch_index(from_ref(&self.sizes), end);
+            prefetch_index(from_ref(&self.delays), end);
+            prefetch_index(from_ref(&self.groups), end);
+        }
+    }
+
     pub(super) fn add_group(&self, group: &str) -> Arc<GroupStats> {
         write_lock(&self.groups).entry(group.into()).or_default().clone()
     }

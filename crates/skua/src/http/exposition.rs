@@ -10,6 +10,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 pub use skua_broker::Distribution;
 use skua_protocol::times::{BOUNDS_MS, Times};
+use smol_str::SmolStr;
 
 use super::metric::{self, Metric};
 
@@ -17,8 +18,10 @@ pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; cha
 
 /// Most label sets of one metric, so that ten thousand topics do not make a page of megabytes.
 const SAMPLES_MAX: usize = 1000;
+// The choice among equal lags would otherwise change from page to page.
+const _: () = assert!(SAMPLES_MAX <= skua_broker::LAGS_MAX);
 
-type Labels = Vec<(&'static str, String)>;
+type Labels = Vec<(&'static str, SmolStr)>;
 
 /// One metric with all its label sets.
 #[derive(Clone, Debug)]
@@ -90,7 +93,7 @@ impl Family {
             self.left_out += 1;
             return;
         }
-        let labels = labels.map(|(name, value)| (name, value.to_owned())).to_vec();
+        let labels = labels.map(|(name, value)| (name, SmolStr::new(value))).into();
         self.samples.push((labels, value));
         if self.samples.len() >= 2 * SAMPLES_MAX {
             self.keep_largest();
@@ -127,8 +130,11 @@ metric_values!(u8, u32, u64, i64, usize, f64);
 impl Collector for Family {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut family = encoder.encode_descriptor(self.name, self.help, None, self.kind)?;
+        let mut texts = Vec::new();
         for (labels, value) in &self.samples {
-            let mut sample = family.encode_family(labels)?;
+            texts.clear();
+            texts.extend(labels.iter().map(|(name, value)| (*name, value.as_str())));
+            let mut sample = family.encode_family(&texts)?;
             match (value, self.kind) {
                 (Value::Number(value), MetricType::Counter) => {
                     ConstCounter::new(*value).encode(sample)?;
@@ -210,7 +216,7 @@ mod tests {
     fn a_histogram_has_its_ranges_one_above_the_other() {
         let kind = MetricType::Histogram;
         let mut times = Family::of(Metric { with_unit: None, name: "times", help: "Times", kind });
-        let ranges = vec![(1.0, 2), (3.0, 0), (f64::INFINITY, 1)];
+        let ranges = vec![(1.0, 2), (3.0, 0), (f64::INFINITY, 1)].into();
         times.add_distribution([("method", "Ack")], Distribution { ranges, sum: 9.5 });
         assert_eq!(
             page(vec![times]),

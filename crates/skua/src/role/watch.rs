@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use skua_acl::Authorizer;
-use skua_broker::{Broker, BrokerMetrics};
+use skua_broker::{Broker, BrokerMetrics, HandedOut, Lag, Sent, TopicMetric};
 use skua_node::{Control, RegisteredAt};
 use skua_protocol::sync::lock;
 use skua_protocol::times::Times;
@@ -64,12 +64,17 @@ impl Watched for WatchedBroker {
     }
 
     fn metrics(&self) -> Vec<Family> {
-        let metrics = self.broker.metrics(clock::now());
+        let mut of_topics = TopicFamilies::new(self.storage());
+        let metrics = self.broker.metrics(clock::now(), |metric| of_topics.add(metric));
         let mut families = self.of_tables(&metrics);
+        // Of equal values the page has the first, and these groups are the most interesting.
+        let mut of_largest = TopicFamilies::new(self.storage());
+        metrics.lags.iter().for_each(|lag| of_largest.add_lag(lag));
+        families.extend(of_largest.into_families().into_iter().chain(of_topics.into_families()));
         families.extend(self.of_clients(&metrics));
         families.extend(self.of_requests());
         families.extend(self.of_transactions(&metrics));
-        families.extend(self.of_retries(&metrics));
+        families.extend(self.of_revivals(&metrics));
         families.extend(self.of_times(&metrics));
         families.extend(self.of_store());
         match &self.group {
@@ -94,6 +99,140 @@ impl Watched for WatchedBroker {
     }
 }
 
+/// The metrics that have a value for each topic, or for each group in a topic.
+struct TopicFamilies<'a> {
+    /// The labels of the store's metrics. The first three are those of all metrics.
+    storage: [(&'static str, &'a str); 5],
+    lag: Family,
+    age: Family,
+    ready: Family,
+    in_flight: Family,
+    ready_age: Family,
+    messages_in: Family,
+    bytes_in: Family,
+    sizes: Family,
+    from_timer: Family,
+    messages_out: Family,
+    bytes_out: Family,
+    dead_letters: Family,
+    revived: Family,
+    pops_written: Family,
+    pops_read: Family,
+}
+
+impl<'a> TopicFamilies<'a> {
+    fn new(storage: [(&'static str, &'a str); 5]) -> Self {
+        Self {
+            storage,
+            lag: Family::of(metric::CONSUMER_LAG_MESSAGES),
+            age: Family::of(metric::CONSUMER_LAG_LATENCY),
+            ready: Family::of(metric::CONSUMER_READY_MESSAGES),
+            in_flight: Family::of(metric::CONSUMER_INFLIGHT_MESSAGES),
+            ready_age: Family::of(metric::CONSUMER_QUEUEING_LATENCY),
+            messages_in: Family::of(metric::MESSAGES_IN),
+            bytes_in: Family::of(metric::THROUGHPUT_IN),
+            sizes: Family::of(metric::MESSAGE_SIZE),
+            from_timer: Family::of(metric::TIMER_DEQUEUE),
+            messages_out: Family::of(metric::MESSAGES_OUT),
+            bytes_out: Family::of(metric::THROUGHPUT_OUT),
+            dead_letters: Family::of(metric::SEND_TO_DLQ_MESSAGES),
+            revived: Family::of(metric::POP_REVIVE_RETRY_MESSAGES),
+            pops_written: Family::of(metric::POP_REVIVE_IN),
+            pops_read: Family::of(metric::POP_REVIVE_OUT),
+        }
+    }
+
+    fn into_families(self) -> [Family; 15] {
+        [
+            self.lag,
+            self.age,
+            self.ready,
+            self.in_flight,
+            self.ready_age,
+            self.messages_in,
+            self.bytes_in,
+            self.sizes,
+            self.from_timer,
+            self.messages_out,
+            self.bytes_out,
+            self.dead_letters,
+            self.revived,
+            self.pops_written,
+            self.pops_read,
+        ]
+    }
+
+    fn add(&mut self, metric: TopicMetric) {
+        match metric {
+            TopicMetric::Lag(of) => self.add_lag(&of),
+            TopicMetric::Sent(of) => self.add_sent(of),
+            TopicMetric::HandedOut(of) => self.add_handed_out(&of),
+        }
+    }
+
+    fn add_lag(&mut self, of: &Lag) {
+        let [cluster, node_type, node_id, ..] = self.storage;
+        let labels = [
+            cluster,
+            node_type,
+            node_id,
+            ("consumer_group", of.group.as_str()),
+            ("topic", of.topic.as_str()),
+            ("is_retry", flag(of.is_retry)),
+            // The groups of the system are left out.
+            ("is_system", "false"),
+        ];
+        self.lag.add(labels, of.messages);
+        self.ready.add(labels, of.ready);
+        self.in_flight.add(labels, of.messages - of.ready);
+        if let Some(age_ms) = of.ready_age_ms.or((of.ready == 0).then_some(0)) {
+            self.ready_age.add(labels, age_ms);
+        }
+        if let Some(age_ms) = of.age_ms.or((of.messages == 0).then_some(0)) {
+            self.age.add(labels, age_ms);
+        }
+    }
+
+    fn add_sent(&mut self, of: Sent) {
+        let [cluster, node_type, node_id, kind, medium] = self.storage;
+        let (topic, system) = (("topic", of.topic.as_str()), ("is_system", flag(of.is_system)));
+        let message_type = ("message_type", of.message_type.as_str());
+        let labels = [cluster, node_type, node_id, topic, message_type, system];
+        self.messages_in.add(labels, of.messages);
+        self.bytes_in.add(labels, of.bytes);
+        self.sizes.add_distribution(labels, of.sizes);
+        if of.from_timer > 0 {
+            self.from_timer.add([cluster, node_type, node_id, kind, medium, topic], of.from_timer);
+        }
+    }
+
+    fn add_handed_out(&mut self, of: &HandedOut) {
+        let [cluster, node_type, node_id, ..] = self.storage;
+        let (group, topic) = (("consumer_group", &*of.group), ("topic", &*of.topic));
+        let (retry, system) = (("is_retry", flag(of.is_retry)), ("is_system", flag(of.is_system)));
+        let labels = [cluster, node_type, node_id, topic, group, retry, system];
+        self.messages_out.add(labels, of.messages);
+        self.bytes_out.add(labels, of.bytes);
+
+        let labels = |last| [cluster, node_type, node_id, group, topic, last];
+        // Zero is on the page, too, so that an alert sees the first dead letter as an increase.
+        self.dead_letters.add(labels(system), of.dead_letters);
+        let stored = ("put_status", "PUT_OK");
+        if of.revived > 0 {
+            self.revived.add(labels(stored), of.revived);
+        }
+        for (at, kind) in ["CK", "ACK"].into_iter().enumerate() {
+            let (puts, gets) = (of.pop_entries_written[at], of.pop_entries_read[at]);
+            if puts + gets > 0 {
+                let kind = ("revive_message_type", kind);
+                let written = [cluster, node_type, node_id, group, topic, kind, stored];
+                self.pops_written.add(written, puts);
+                self.pops_read.add(labels(kind), gets);
+            }
+        }
+    }
+}
+
 impl WatchedBroker {
     /// The labels of all metrics in RocketMQ's exporter.
     fn node(&self) -> [(&'static str, &str); 3] {
@@ -108,86 +247,16 @@ impl WatchedBroker {
 
     fn of_tables(&self, metrics: &BrokerMetrics) -> Vec<Family> {
         let node = self.node();
-        let [cluster, node_type, node_id] = node;
-        let mut lag = Family::of(metric::CONSUMER_LAG_MESSAGES);
-        let mut age = Family::of(metric::CONSUMER_LAG_LATENCY);
-        let mut ready = Family::of(metric::CONSUMER_READY_MESSAGES);
-        let mut in_flight = Family::of(metric::CONSUMER_INFLIGHT_MESSAGES);
-        let mut ready_age = Family::of(metric::CONSUMER_QUEUEING_LATENCY);
-        for of in &metrics.lags {
-            let labels = [
-                cluster,
-                node_type,
-                node_id,
-                ("consumer_group", of.group.as_str()),
-                ("topic", of.topic.as_str()),
-                ("is_retry", flag(of.is_retry)),
-                // The groups of the system are left out.
-                ("is_system", "false"),
-            ];
-            lag.add(labels, of.messages);
-            ready.add(labels, of.ready);
-            in_flight.add(labels, of.messages - of.ready);
-            if let Some(age_ms) = of.ready_age_ms.or((of.ready == 0).then_some(0)) {
-                ready_age.add(labels, age_ms);
-            }
-            if let Some(age_ms) = of.age_ms {
-                age.add(labels, age_ms);
-            } else if of.messages == 0 {
-                age.add(labels, 0_u64);
-            }
-        }
-        let mut traffic = [
-            Family::of(metric::MESSAGES_IN),
-            Family::of(metric::THROUGHPUT_IN),
-            Family::of(metric::MESSAGES_OUT),
-            Family::of(metric::THROUGHPUT_OUT),
-        ];
-        let [messages_in, bytes_in, messages_out, bytes_out] = &mut traffic;
-        let mut sizes = Family::of(metric::MESSAGE_SIZE);
-        for of in &metrics.sent {
-            let labels = [
-                cluster,
-                node_type,
-                node_id,
-                ("topic", of.topic.as_str()),
-                ("message_type", of.message_type.as_str()),
-                ("is_system", flag(of.is_system)),
-            ];
-            messages_in.add(labels, of.messages);
-            bytes_in.add(labels, of.bytes);
-            sizes.add_distribution(labels, of.sizes.clone());
-        }
-        for of in &metrics.handed_out {
-            let labels = [
-                cluster,
-                node_type,
-                node_id,
-                ("topic", of.topic.as_str()),
-                ("consumer_group", of.group.as_str()),
-                ("is_retry", flag(of.is_retry)),
-                ("is_system", flag(of.is_system)),
-            ];
-            messages_out.add(labels, of.messages);
-            bytes_out.add(labels, of.bytes);
-        }
-        let families = vec![
+        vec![
             Family::of(metric::SENDS_FAILED).with(node, metrics.sends_failed),
             Family::of(metric::COMMITS_DROPPED).with(node, metrics.commits_dropped),
             Family::of(metric::SEND_LATENCY).with(node, metrics.send_latency_ms),
             Family::of(metric::BROKER_PERMISSION).with(node, i64::from(metrics.permission)),
             Family::of(metric::TOPIC_NUMBER).with(node, metrics.topics),
             Family::of(metric::CONSUMER_GROUP_NUMBER).with(node, metrics.groups),
-            lag,
-            age,
-            ready,
-            in_flight,
-            ready_age,
-            sizes,
             Family::of(metric::PARKED_PULLS).with(node, metrics.parked_pulls),
             Family::of(metric::PARKED_PULLS_MAX).with(node, metrics.parked_pulls_max),
-        ];
-        families.into_iter().chain(traffic).collect()
+        ]
     }
 
     fn of_clients(&self, metrics: &BrokerMetrics) -> [Family; 2] {
@@ -287,31 +356,9 @@ impl WatchedBroker {
         [open, commits, rollbacks, latency]
     }
 
-    /// Dead letters, and popped messages that come back.
-    fn of_retries(&self, metrics: &BrokerMetrics) -> [Family; 7] {
+    /// Popped messages that may have to come back.
+    fn of_revivals(&self, metrics: &BrokerMetrics) -> [Family; 3] {
         let [cluster, node_type, node_id] = self.node();
-        let mut dead = Family::of(metric::SEND_TO_DLQ_MESSAGES);
-        let mut revived = Family::of(metric::POP_REVIVE_RETRY_MESSAGES);
-        let mut written = Family::of(metric::POP_REVIVE_IN);
-        let mut read = Family::of(metric::POP_REVIVE_OUT);
-        let stored = ("put_status", "PUT_OK");
-        for of in &metrics.handed_out {
-            let (group, topic) = (("consumer_group", &*of.group), ("topic", &*of.topic));
-            let labels = |last| [cluster, node_type, node_id, group, topic, last];
-            // Zero is on the page, too, so that an alert sees the first dead letter as an increase.
-            dead.add(labels(("is_system", flag(of.is_system))), of.dead_letters);
-            if of.revived > 0 {
-                revived.add(labels(stored), of.revived);
-            }
-            for (at, kind) in ["CK", "ACK"].into_iter().enumerate() {
-                let (puts, gets) = (of.pop_entries_written[at], of.pop_entries_read[at]);
-                if puts + gets > 0 {
-                    let kind = ("revive_message_type", kind);
-                    written.add([cluster, node_type, node_id, group, topic, kind, stored], puts);
-                    read.add(labels(kind), gets);
-                }
-            }
-        }
         let mut unread = Family::of(metric::POP_REVIVE_LAG);
         let mut late = Family::of(metric::POP_REVIVE_LATENCY);
         for (id, of) in metrics.revivals.iter().enumerate() {
@@ -322,7 +369,7 @@ impl WatchedBroker {
         }
         let pending: usize = metrics.revivals.iter().map(|of| of.pending).sum();
         let pending = Family::of(metric::POP_CHECKPOINT_BUFFER_SIZE).with(self.node(), pending);
-        [dead, revived, written, read, unread, late, pending]
+        [unread, late, pending]
     }
 
     /// The timer, and the age of the log.
@@ -332,13 +379,6 @@ impl WatchedBroker {
         for (topic, of) in self.store.timer_metrics().unwrap_or_default().timing_count {
             waiting.add([cluster, node_type, node_id, kind, medium, ("topic", &topic)], of.count);
         }
-        let mut delivered = Family::of(metric::TIMER_DEQUEUE);
-        for of in metrics.sent.iter().filter(|of| of.from_timer > 0) {
-            delivered.add(
-                [cluster, node_type, node_id, kind, medium, ("topic", &of.topic)],
-                of.from_timer,
-            );
-        }
         let mut sent = Family::of(metric::TIMER_ENQUEUE);
         let mut delays = Family::of(metric::DELAY_MESSAGE_LATENCY);
         for (topic, of) in &metrics.delays {
@@ -346,7 +386,7 @@ impl WatchedBroker {
             sent.add(labels, of.count());
             delays.add_distribution(labels, of.clone());
         }
-        let mut families = vec![waiting, delivered, sent, delays];
+        let mut families = vec![waiting, sent, delays];
         families.extend(self.of_timer(clock::now()).into_iter().flatten());
         if let Some(age_ms) = metrics.reserved_ms {
             families.push(Family::of(metric::STORAGE_MESSAGE_RESERVE_TIME).with(labels, age_ms));

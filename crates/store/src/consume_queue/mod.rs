@@ -20,6 +20,7 @@ mod queue;
 mod recent;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
@@ -365,16 +366,16 @@ impl Queues {
         queues[at].is_loaded().then(|| Arc::clone(&queues[at]))
     }
 
-    /// Returns the end of each of these queues that is loaded.
-    pub(crate) fn loaded_ends(
+    /// Returns the queue offsets of each of these queues that is loaded.
+    pub(crate) fn loaded_offsets(
         &self,
         topic: &str,
         ids: impl Iterator<Item = QueueId>,
-    ) -> Vec<Option<u64>> {
+    ) -> Vec<Option<Range<u64>>> {
         let topics = read_lock(self.shard(topic));
         let queues = by_name::find(&topics, topic).map_or(&[][..], |queues| queues);
         let found = ids.map(|id| Some(&queues[position(queues, id).ok()?]));
-        found.map(|queue| queue.filter(|it| it.is_loaded()).map(|it| it.max())).collect()
+        found.map(|queue| queue.filter(|it| it.is_loaded()).map(|it| it.min()..it.max())).collect()
     }
 
     /// Returns every loaded queue.

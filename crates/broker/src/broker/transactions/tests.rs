@@ -320,7 +320,7 @@ fn a_delay_level_counts_from_the_commit_on() {
 fn metrics_count_open_and_ended_transactions_by_topic() {
     let mut test = TestBroker::with(CONF);
     let counted = |test: &TestBroker| {
-        let metrics = test.broker.metrics(test.now);
+        let metrics = test.broker.metrics(test.now, drop);
         let [of] = &metrics.transactions[..] else { panic!("{:?}", metrics.transactions) };
         assert_eq!(of.topic, "T");
         (of.open, of.commits.count(), of.rollbacks)

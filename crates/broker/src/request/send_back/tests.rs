@@ -115,7 +115,12 @@ fn metrics_count_dead_letters_but_not_retries() {
     for level in [0, -1] {
         give_back(&test, &message, level);
     }
-    let counted = test.broker.metrics(test.now).handed_out;
+    let mut counted = Vec::new();
+    test.broker.metrics(test.now, |metric| {
+        if let crate::TopicMetric::HandedOut(of) = metric {
+            counted.push(of);
+        }
+    });
     assert_eq!(
         counted.iter().map(|of| (&*of.topic, of.dead_letters)).collect::<Vec<_>>(),
         [("T", 1)]

@@ -98,5 +98,5 @@ fn of_counters(counters: &Counters, [address, group, id]: Labels<'_>) -> [Family
 type Labels<'a> = [(&'static str, &'a str); 3];
 
 fn durations(calls: &Calls) -> Distribution {
-    Distribution { ranges: calls.durations(), sum: calls.micros }
+    Distribution { ranges: calls.durations().into(), sum: calls.micros }
 }

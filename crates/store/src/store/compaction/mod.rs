@@ -49,7 +49,7 @@ impl Compaction {
         }
     }
 
-    fn has(&self, topic: &str) -> bool {
+    pub(super) fn has(&self, topic: &str) -> bool {
         self.any.load(Ordering::Relaxed) && read_lock(&self.topics).contains(topic)
     }
 }
