@@ -144,7 +144,7 @@ pub struct Lag {
 }
 
 impl Broker {
-    /// The numbers of now. Those of single topics go to `visit`. Reads the disk.
+    /// Returns the current metrics, and gives the metrics of each topic to `visit`. Reads the disk.
     pub fn metrics(&self, now: Millis, mut visit: impl FnMut(TopicMetric)) -> BrokerMetrics {
         let progress = self.tables.offsets.all_progress();
         let lags = (progress.filter(|it| !names::is_system_group(&it.group)))
@@ -240,7 +240,7 @@ fn revive_metrics(
 }
 
 impl BrokerMetrics {
-    /// Adds or visits the counters of a topic, and takes its transactions from those that are `open`.
+    /// Gives a topic's traffic to `visit`, and adds its delays and transactions. Removes it from `open`.
     fn add_topic(
         &mut self,
         topic: &Topic,

@@ -77,7 +77,7 @@ impl Expression {
         }
     }
 
-    // Most values are leaves. Their call and its result would cost more than the comparison.
+    // Inlined, because a call for a property or a constant would cost more than the comparison.
     #[inline(always)]
     fn value<'a>(&'a self, values: Values<'_, 'a>) -> Evaluated<'a, Value<'a>> {
         Ok(match self {

@@ -52,7 +52,7 @@ pub struct CompiledFilter {
     expression: Box<str>,
     /// The names of the properties in the expression, sorted, with their slots.
     slots: Box<[(Box<str>, usize)]>,
-    /// One for each of `slots`; none if those are more than [`FINDERS_MAX`].
+    /// One finder for each slot. Empty if there are more than [`FINDERS_MAX`] slots.
     finders: Box<[PropertyFinder]>,
     root: Expression,
 }

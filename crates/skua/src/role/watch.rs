@@ -67,7 +67,7 @@ impl Watched for WatchedBroker {
         let mut of_topics = TopicFamilies::new(self.storage());
         let metrics = self.broker.metrics(clock::now(), |metric| of_topics.add(metric));
         let mut families = self.of_tables(&metrics);
-        // Of equal values the page has the first, and these groups are the most interesting.
+        // The largest lags come first, because a full page keeps the first of several equal values.
         let mut of_largest = TopicFamilies::new(self.storage());
         metrics.lags.iter().for_each(|lag| of_largest.add_lag(lag));
         families.extend(of_largest.into_families().into_iter().chain(of_topics.into_families()));

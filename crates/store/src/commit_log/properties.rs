@@ -85,7 +85,7 @@ struct Kept {
 #[derive(Debug)]
 struct Slot {
     range: Range<u64>,
-    /// A record is known to end where the range does, so the next run can begin there.
+    /// The range ends at the end of a record, so the next run can begin there.
     ends_with_record: bool,
     /// `None` while the range is only claimed.
     run: Option<Arc<PropertyRun>>,
