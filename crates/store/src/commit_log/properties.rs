@@ -6,7 +6,7 @@
 //!
 //! A reader that finds its runs in the cache is faster than the one that reads them, so they soon
 //! need the same run. A reader therefore claims a run before it reads it, and the other one reads
-//! the next run meanwhile. Nobody waits for a claim, because its owner may wait for the disk.
+//! the next runs meanwhile. Nobody waits for a claim, because its owner may wait for the disk.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -25,6 +25,7 @@ use crate::disk::Wait;
 const RUN_LEN: u64 = 256 * 1024;
 /// Records that the processor fetches from memory while a filter looks at an earlier one.
 const PREFETCHED: usize = 6;
+const CACHE_LINE: usize = 64;
 
 thread_local! {
     /// Memory for reading a run. It is kept, so that it is filled with zeros only once.
@@ -37,7 +38,7 @@ struct PropertyRun {
     /// The physical offsets of these records.
     range: Range<u64>,
     /// For each record: its end in `range`, and the end of its properties in `bytes`.
-    ends: Box<[(u32, u32)]>,
+    ends: Vec<(u32, u32)>,
     bytes: Box<[u8]>,
 }
 
@@ -46,22 +47,23 @@ impl PropertyRun {
     /// if there is none.
     fn of(start: u64, log: &[u8]) -> Option<Self> {
         // The sizes are found first, so that the cached memory is allocated and written only once.
-        let (mut at, mut len, mut found) = (0, 0, Vec::with_capacity(log.len() / 1024));
+        let (mut at, mut len, mut ends) = (0, 0, Vec::with_capacity(log.len() / 1024));
         while let Ok((size, properties)) = Record::size_and_properties(&log[at..]) {
             (at, len) = (at + size, len + properties.encoded().len());
-            found.push((at as u32, properties.encoded()));
+            ends.push((at as u32, len as u32));
         }
         let mut bytes = Vec::with_capacity(len);
-        let ends = found.iter().map(|(end, properties)| {
-            bytes.extend_from_slice(properties);
-            (*end, bytes.len() as u32)
-        });
-        let ends = ends.collect();
+        for &(end, len) in &ends {
+            // The properties are the last part of a record.
+            let (end, missing) = (end as usize, len as usize - bytes.len());
+            bytes.extend_from_slice(&log[end - missing..end]);
+        }
         (at > 0).then(|| Self { range: start..start + at as u64, ends, bytes: bytes.into() })
     }
 
     fn memory(&self) -> usize {
-        size_of::<Self>() + size_of::<Slot>() + size_of_val(&*self.ends) + self.bytes.len()
+        let ends = self.ends.capacity() * size_of::<(u32, u32)>();
+        size_of::<Self>() + size_of::<Slot>() + ends + self.bytes.len()
     }
 }
 
@@ -157,18 +159,24 @@ impl PropertyCache {
         read: impl Fn(Range<u64>) -> Option<PropertyRun>,
     ) -> Option<Arc<PropertyRun>> {
         let at = records.clone().next().filter(|first| bounds.contains(&first.start))?.start;
-        let read_own = |claim: Claim| self.keep(&claim, read(claim.range.clone()));
-        let claim = {
+        let mut from = at;
+        loop {
             let mut kept = lock(&self.kept);
             if let Some(run) = kept.run_of(at) {
                 return Some(run);
             }
-            kept.claim(records, bounds)
-        };
-        match claim {
-            Some(claim) if claim.range.contains(&at) => return read_own(claim),
-            Some(later) => drop(read_own(later)),
-            None => {}
+            let later = records.clone().skip_while(|record| record.start < from);
+            let Some(claim) = kept.claim(later, bounds) else { break };
+            drop(kept);
+            let run = self.keep(&claim, read(claim.range.clone()));
+            if claim.range.contains(&at) {
+                return run;
+            }
+            // Damaged entries may be out of order, and must not make this loop endless.
+            if run.is_none() || claim.range.end <= from {
+                break;
+            }
+            from = claim.range.end;
         }
         if lock(&self.kept).slot_of(at)?.run.is_none() {
             // The owner of the claim may need this core to finish.
@@ -225,8 +233,11 @@ impl CommitLog {
         self.blocks.properties.get(records, &bounds, |Range { start, end }| {
             self.check_range(start, end).ok()?;
             let mut buffer = BUFFER.take();
-            buffer.resize(RUN_LEN as usize, 0);
-            let bytes = &mut buffer[..(end - start) as usize];
+            buffer.resize(RUN_LEN as usize + CACHE_LINE, 0);
+            // The kernel copies faster if both sides have the same position in their cache lines.
+            let skipped =
+                ((start - base) as usize).wrapping_sub(buffer.as_ptr().addr()) % CACHE_LINE;
+            let bytes = &mut buffer[skipped..][..(end - start) as usize];
             let read = self.read_file(base, start, bytes, wait);
             let run = read.ok().and_then(|()| PropertyRun::of(start, bytes));
             BUFFER.set(buffer);
@@ -291,7 +302,6 @@ impl PropertyReader {
 /// memory would take longer than the filter.
 #[inline]
 fn prefetch<T>(items: &[T]) {
-    const CACHE_LINE: usize = 64;
     /// The processor notices a longer sequence by itself.
     const LINES_MAX: usize = 32;
     for nth in (0..items.len()).step_by(CACHE_LINE / size_of::<T>()).take(LINES_MAX) {
@@ -338,6 +348,22 @@ mod tests {
         let [second] = &reads.take()[..] else { panic!("one read is enough") };
         assert!(second.start == first.range.end && second.end - second.start > RUN_LEN / 2);
         assert_eq!(slots(&cache), [(first.range, true), (second.clone(), true)]);
+    }
+
+    #[test]
+    fn a_run_is_not_read_twice_while_there_are_other_runs_to_read() {
+        let cache = PropertyCache::new(1 << 20);
+        let slow = lock(&cache.kept).claim(records(0), &BOUNDS).expect("the cache is empty");
+        let reads = Cell::new(0);
+        cache.get(records(1), &BOUNDS, |range| {
+            assert_ne!(range, slow.range);
+            reads.set(reads.get() + 1);
+            if reads.get() == 3 {
+                cache.keep(&slow, run(slow.range.clone()));
+            }
+            run(range)
+        });
+        assert_eq!(reads.get(), 3);
     }
 
     #[test]
