@@ -28,9 +28,11 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use self::authority::AnyAuthority;
 use self::memory::{Answer, Connection, Connections, OpenConnection, Request};
 use self::round::Rounds;
 
+mod authority;
 mod memory;
 pub(crate) mod round;
 mod slowed;
@@ -362,7 +364,7 @@ where
             .initial_connection_window_size(shared.budget.grpc_connection_window() as u32)
             .keep_alive_interval(PING)
             .keep_alive_timeout(PING_ANSWER)
-            .serve_connection(TokioIo::new(stream), service),
+            .serve_connection(TokioIo::new(AnyAuthority::new(stream)), service),
     );
     let round_ended = || shared.endpoint.round_ended();
     let mut stopping = shared.stopping.clone();
