@@ -19,8 +19,8 @@ use skua_protocol::body::{
 };
 use skua_protocol::names::{
     CHECK_MAX_TIME_TOPIC, CHECKPOINT_TOPIC, DLQ_PREFIX, LITE_PREFIX, OFFSET_MOVED_TOPIC,
-    REPLY_SUFFIX, RETRY_PREFIX, SCHEDULE_TOPIC, SELF_TEST_TOPIC, SYSTEM_TOPIC_PREFIX,
-    SYSTEM_TOPIC_PREFIX_UPPER, TRACE_DATA_PREFIX, TRACE_TOPIC,
+    PREFIXED_TOPIC_LEN_MAX, REPLY_SUFFIX, RETRY_PREFIX, SCHEDULE_TOPIC, SELF_TEST_TOPIC,
+    SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER, TRACE_DATA_PREFIX, TRACE_TOPIC,
 };
 use skua_protocol::properties::{ORIGIN_GROUP, REAL_TOPIC, RETRY_TOPIC};
 use skua_protocol::record::Record;
@@ -197,6 +197,14 @@ pub fn of_record(code: i32, record: &Record<'_>) -> Vec<Access> {
     let stored = Access::topic_or_group(record.topic(), actions);
     // In other topics, the sender can set this property freely.
     let topic = real.filter(|_| stored.is_of_system()).unwrap_or(record.topic());
+    if let Some(group) = group
+        && let Some(first) = popped_from(topic, group)
+    {
+        // A shortened name does not tell its first topic.
+        let first = (topic.len() < PREFIXED_TOPIC_LEN_MAX).then_some(first);
+        let first = first.map(|first| Access::topic_or_group(first, actions));
+        return first.into_iter().chain([Access::own_group(group, actions)]).collect();
+    }
     let mut wanted = vec![Access::topic_or_group(topic, actions)];
     if is_retry(topic) {
         wanted.extend(group.map(|group| Access::own_group(group, actions)));
@@ -205,14 +213,19 @@ pub fn of_record(code: i32, record: &Record<'_>) -> Vec<Access> {
     wanted
 }
 
+/// The first topic of the messages in `topic`, if this is the retry topic for pops of `group`:
+/// `%RETRY%group_first` or `%RETRY%group+first`. Java takes both names together as the name of a group.
+fn popped_from<'a>(topic: &'a str, group: &str) -> Option<&'a str> {
+    topic.strip_prefix(RETRY_PREFIX)?.strip_prefix(group)?.strip_prefix(['_', '+'])
+}
+
 fn acknowledge(topic: &str, group: &str) -> Vec<Access> {
     let own = Access::own_group(group, &[Sub]);
-    // The retry topic of popped messages has the group and the topic in its name. Java takes both
-    // as the name of a group. A group may always acknowledge its own messages.
-    let rest = topic.strip_prefix(RETRY_PREFIX).and_then(|topic| topic.strip_prefix(group));
-    match rest {
-        Some(rest) if rest.is_empty() || rest.starts_with(['_', '+']) => vec![own],
-        _ => vec![own, Access::topic_or_group(topic, &[Sub])],
+    // A group may always acknowledge its own messages.
+    if topic.strip_prefix(RETRY_PREFIX) == Some(group) || popped_from(topic, group).is_some() {
+        vec![own]
+    } else {
+        vec![own, Access::topic_or_group(topic, &[Sub])]
     }
 }
 

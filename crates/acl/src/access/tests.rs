@@ -1,4 +1,6 @@
 use skua_protocol::header::Fields;
+use skua_protocol::record::NewRecord;
+use skua_protocol::{Millis, QueueId};
 
 use super::*;
 
@@ -154,4 +156,23 @@ fn deleting_a_list_needs_the_right_for_every_name() {
         assert_eq!(wanted.iter().map(Access::resource).collect::<Vec<_>>(), resources);
         assert!(wanted.iter().all(|access| access.actions == [Action::Delete]));
     }
+}
+
+#[test]
+fn a_retry_of_a_pop_needs_its_group_and_its_first_topic() {
+    let wanted = |topic: &str, group: &str| {
+        let properties = format!("ORIGIN_GROUP\u{1}{group}\u{2}RETRY_TOPIC\u{1}Older\u{2}");
+        let own = NewRecord::own(topic, QueueId(0), ([127, 0, 0, 1], 1).into(), Millis(0));
+        let mut bytes = Vec::new();
+        NewRecord { properties: properties.as_bytes(), ..own }.encode(&mut bytes).expect("small");
+        let record = Record::parse(&bytes).expect("a whole record");
+        let wanted = of_record(RequestCode::ConsumerSendMsgBack as i32, &record);
+        wanted.iter().map(Access::resource).collect::<Vec<_>>()
+    };
+    for topic in ["%RETRY%G_T", "%RETRY%G+T"] {
+        assert_eq!(wanted(topic, "G"), ["Topic:T", "Group:G"]);
+    }
+    // The name of this topic does not belong to the group of the record.
+    assert_eq!(wanted("%RETRY%GG_T", "G"), ["Group:GG_T", "Group:G", "Topic:Older"]);
+    assert_eq!(wanted("T", "G"), ["Topic:T"]);
 }
