@@ -13,6 +13,7 @@ mod demand;
 mod directory;
 mod gate;
 mod local;
+mod options;
 mod port;
 mod proxy;
 mod runtime;
@@ -21,5 +22,6 @@ mod silence;
 mod tests;
 mod to_master;
 
+pub use options::PORT_KEYS;
 pub use port::{Port, PortMetrics, Transport};
 pub use proxy::{Proxy, ProxyNode, Readiness};

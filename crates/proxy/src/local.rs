@@ -8,7 +8,7 @@ use skua_acl::{Authorizer, Refusal as Denied};
 use skua_broker::Broker;
 use skua_config::Settings;
 use skua_grpc::proto::Code;
-use skua_grpc::{Endpoint, Gate, MessageLimits, OneBroker, Options, Refusal, Signed};
+use skua_grpc::{Endpoint, Gate, OneBroker, Refusal, Signed};
 use skua_node::Runtime;
 use skua_protocol::Command;
 use skua_protocol::pushes::Pushes;
@@ -16,13 +16,15 @@ use skua_protocol::service::BoxFuture;
 use skua_remoting::{BindOptions, Listener, ServerCheck};
 
 use crate::gate::identify;
-use crate::port::{Port, Transport, endpoints};
+use crate::options;
+use crate::port::{Port, Transport};
 use crate::runtime::EndpointRuntime;
 use crate::to_master::ToMaster;
 
 impl Port {
     /// Starts to listen on `grpcServerPort`. Returns `None` if the port is switched off. Also returns
-    /// `None` if the default port is in use, so that several brokers can start on one machine.
+    /// `None` if nobody has asked for the port and it is in use, so that several brokers can start on one
+    /// machine.
     pub async fn of_broker(
         runtime: &Runtime,
         settings: &Settings,
@@ -36,7 +38,7 @@ impl Port {
         let host = &settings.server.bind_address;
         let listener = match Listener::bind(host, port, &BindOptions::new(transport.budget)) {
             Ok(listener) => listener.into_socket(),
-            Err(cause) if settings.is_given("grpcServerPort") => {
+            Err(cause) if settings.is_given("grpcServerPort") || settings.local_proxy.is_some() => {
                 return Err(cause).context("grpcServerPort, the port of the gRPC protocol");
             }
             Err(cause) => {
@@ -44,7 +46,8 @@ impl Port {
                 return Ok(None);
             }
         };
-        let options = options(settings, pushes)?;
+        let config = options::of_broker(settings);
+        let options = options::of_endpoint(&config, pushes)?;
         let guard = Guard { authorizer: authorizer.clone(), runtime: runtime.clone() };
         let gate = authorizer.is_enabled().then(|| Arc::new(guard) as Arc<dyn Gate>);
         let own = &settings.broker;
@@ -56,31 +59,8 @@ impl Port {
         let broker = OneBroker::new(&own.broker_name, service.clone(), runtime.clone(), new_queues)
             .remote_while(move || service.forwards());
         let endpoint = Endpoint::new(Arc::new(broker), runtime, gate, options);
-        let idle_ms_max = u64::from(settings.server.server_channel_max_idle_time_seconds) * 1000;
-        Self::serve(listener, endpoint, transport, idle_ms_max).await.map(Some)
+        Self::serve(listener, endpoint, transport, options::idle_ms_max(&config)).await.map(Some)
     }
-}
-
-fn options(settings: &Settings, pushes: Arc<Pushes>) -> anyhow::Result<Options> {
-    let broker = &settings.broker;
-    let given = broker.grpc_endpoints.trim();
-    let usual = MessageLimits::default();
-    // Java's proxy has a limit of its own, which is shorter than the broker's.
-    let delay_ms_max = if settings.is_given("timerMaxDelaySec") {
-        i64::from(settings.store.timer_max_delay_sec) * 1000
-    } else {
-        usual.delay_ms_max
-    };
-    Ok(Options {
-        cluster: broker.broker_cluster_name.clone(),
-        endpoints: if given.is_empty() { None } else { Some(endpoints(given)?) },
-        message: MessageLimits {
-            body_max: usize::try_from(settings.store.max_message_size).unwrap_or(usize::MAX),
-            delay_ms_max,
-            ..usual
-        },
-        pushes,
-    })
 }
 
 /// The broker's authorizer, for calls of the gRPC protocol.

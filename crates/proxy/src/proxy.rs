@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use skua_acl::Credentials;
-use skua_config::{ProxyConfig, Settings};
-use skua_grpc::{Endpoint, Gate, MessageLimits, Options};
+use skua_config::Settings;
+use skua_grpc::{Endpoint, Gate};
 use skua_node::runtime::Task;
 use skua_node::{NameServers, Runtime};
-use skua_protocol::memory::MemoryBudget;
 use skua_protocol::pushes::Pushes;
 use skua_remoting::{BindOptions, Listener};
 
 use crate::cluster::Cluster;
 use crate::demand::Demanded;
 use crate::gate::AtBrokers;
-use crate::port::{Port, Transport, endpoints};
+use crate::options;
+use crate::port::{Port, Transport};
 use crate::runtime::EndpointRuntime;
 
 /// A running proxy without its port. It ends when it is dropped.
@@ -41,12 +41,9 @@ impl ProxyNode {
         let cluster = Cluster::new(runtime, Some(name_servers), name, account, demanded, None);
         let gate = is_guarded.then(|| Arc::new(AtBrokers::new(cluster.clone())) as Arc<dyn Gate>);
         let brokers = Arc::new(cluster.clone());
-        let endpoint = Endpoint::new(
-            brokers,
-            EndpointRuntime::new(runtime),
-            gate,
-            options(config, runtime.system().memory())?,
-        );
+        let pushes = Arc::new(Pushes::new(runtime.system().memory().pushes() as u64));
+        let options = options::of_endpoint(config, pushes)?;
+        let endpoint = Endpoint::new(brokers, EndpointRuntime::new(runtime), gate, options);
         let _following = runtime.spawn(cluster.clone().follow());
         Ok(Self { endpoint, cluster, _following })
     }
@@ -73,7 +70,7 @@ impl Proxy {
         let (config, host) = (&settings.proxy, &settings.server.bind_address);
         let listener = Listener::bind(host, config.grpc_server_port, bind)
             .context("grpcServerPort, the port for clients")?;
-        let idle_ms_max = config.idle_ms_max.max(1000).unsigned_abs();
+        let idle_ms_max = options::idle_ms_max(config);
         let port =
             Port::serve(listener.into_socket(), node.endpoint.clone(), transport, idle_ms_max)
                 .await?;
@@ -100,26 +97,4 @@ impl Readiness {
     pub fn why_not_ready(&self) -> Vec<String> {
         self.0.directory().last_error().into_iter().chain(self.0.why_unchecked()).collect()
     }
-}
-
-fn options(config: &ProxyConfig, memory: MemoryBudget) -> anyhow::Result<Options> {
-    let given = config.grpc_endpoints.trim();
-    // Java: 0 and less mean no limit.
-    let limit = |given: i32| usize::try_from(given).ok().filter(|given| *given > 0);
-    let limit = |given| limit(given).unwrap_or(usize::MAX);
-    Ok(Options {
-        cluster: config.cluster_name.clone(),
-        endpoints: if given.is_empty() { None } else { Some(endpoints(given)?) },
-        message: MessageLimits {
-            body_max: limit(config.max_message_size),
-            user_properties_max: limit(config.user_property_max_num),
-            properties_bytes_max: limit(config.max_user_property_size),
-            group_bytes_max: limit(config.max_message_group_size),
-            lite_topic_bytes_max: limit(config.max_lite_topic_size),
-            allows_empty_bodies: !config.refuse_empty_bodies,
-            allows_any_type: !config.check_message_types,
-            delay_ms_max: config.max_delay_ms,
-        },
-        pushes: Arc::new(Pushes::new(memory.pushes() as u64)),
-    })
 }

@@ -197,10 +197,11 @@ pub struct Broker {
     /// Print the important configuration items and exit
     #[arg(short = 'm', long = "printImportantConfig")]
     pub print_important: bool,
-    /// RocketMQ's flag for the gRPC protocol, which Skua's broker always serves
+    /// Read rmq-proxy.json, too. The broker serves the gRPC protocol also without this flag
     #[arg(long)]
     pub enable_proxy: bool,
-    /// With --enable-proxy: an rmq-proxy.json, for its port and its name servers (-pc)
+    /// With --enable-proxy: the file with the port and the limits for gRPC clients (-pc) [default:
+    /// conf/rmq-proxy.json in RMQ_PROXY_HOME or ROCKETMQ_HOME, if it exists]
     #[arg(long = "proxyConfigPath", value_name = "FILE", requires = "enable_proxy")]
     pub proxy_config: Option<PathBuf>,
 }

@@ -109,25 +109,20 @@ async fn start_controller(
 
 pub fn broker(args: Broker) -> anyhow::Result<()> {
     let Common { config, namesrv_addr, words, print_all, log } = args.common;
-    if args.proxy_config.is_some() && !args.print_important {
+    // RocketMQ reads this file without being told.
+    let usual = in_conf("rmq-proxy.json").filter(|_| args.enable_proxy && !print_all);
+    let proxy_config = args.proxy_config.or(usual);
+    if proxy_config.is_some() && !args.print_important {
         let broker_config = config.map(|path| path.to_string_lossy().into_owned());
-        let (config, mode) = (args.proxy_config, Some("LOCAL".to_owned()));
+        let (config, mode) = (proxy_config, Some("LOCAL".to_owned()));
         return proxy(Proxy { config, namesrv_addr, mode, broker_config, words, print_all, log });
     }
     let (env, advertised) = surroundings(None, &log)?;
     let overrides: Vec<_> =
         namesrv_addr.iter().map(|addrs| ("namesrvAddr", addrs.as_str())).collect();
-    // RocketMQ reads this file without being told. It comes first, so that the broker's logLevel counts.
-    let proxy = match in_conf("rmq-proxy.json").filter(|_| args.enable_proxy) {
-        Some(file) => Some(load(Role::Proxy, Some(&file), &[("proxyMode", "LOCAL")], &env)?),
-        None => None,
-    };
     let settings = load(Role::Broker, config.as_deref(), &overrides, &env)?;
     check_words(&words, &settings)?;
     if args.enable_proxy {
-        if let Some(proxy) = &proxy {
-            check_local_proxy(proxy, &settings)?;
-        }
         check_usual_broker_file(config.as_deref(), &settings)?;
     }
     if print_all {
@@ -213,16 +208,23 @@ pub fn proxy(args: Proxy) -> anyhow::Result<()> {
         return Ok(());
     }
     if settings.proxy.proxy_mode.eq_ignore_ascii_case("LOCAL") {
-        let port = settings.proxy.grpc_server_port.to_string();
-        let mut given = vec![("grpcServerPort", port.as_str())];
+        let mut given = Vec::new();
+        given.extend(settings.given("grpcServerPort").map(|port| ("grpcServerPort", port)));
         if !settings.proxy.namesrv_addr.is_empty() {
             given.push(("namesrvAddr", &settings.proxy.namesrv_addr));
         }
         let config = settings.proxy.broker_config_path.as_ref().map(PathBuf::from);
-        let broker = load(Role::Broker, config.as_deref(), &given, &env)?;
+        let mut broker = load(Role::Broker, config.as_deref(), &given, &env)?;
         check_words(&args.words, &broker)?;
         check_local_proxy(&settings, &broker)?;
         check_usual_broker_file(config.as_deref(), &broker)?;
+        anyhow::ensure!(
+            broker.broker.grpc_server_port >= 0,
+            "{}: grpcServerPort=-1 switches off the port that the mode LOCAL is for. Remove this \
+             line, or start `skua broker` without --enable-proxy",
+            broker.source
+        );
+        broker.local_proxy = Some(Box::new(settings));
         return serve_broker(broker, config, &advertised);
     }
     check_words(&args.words, &settings)?;

@@ -114,8 +114,11 @@ fn keys_and_options_of_another_role_are_named() {
         let mut broker = server(&scene, "broker", free_port(), "storePathRootDir=/proc/nope");
         said(broker.args(["--enable-proxy", "-pc", "proxy.json", "traceOn=false"]), false)
     };
-    let text = with_proxy(json!({ "userPropertyMaxNum": 5 }));
-    has(&text, &["userPropertyMaxNum of the proxy has no effect", "`traceOn` on the command line"]);
+    let text = with_proxy(json!({ "userPropertyMaxNum": 5, "metricsPromExporterPort": 5 }));
+    let warnings =
+        ["metricsPromExporterPort of the proxy has no effect", "`traceOn` on the command"];
+    has(&text, &warnings);
+    assert!(!text.contains("userPropertyMaxNum"), "{text}");
     let keys = json!({ "authenticationEnabled": true });
     has(&with_proxy(keys), &["authenticationEnabled=true must be in the broker's file"]);
 }

@@ -118,6 +118,7 @@ impl Settings {
             namesrv: NamesrvConfig::new(env),
             controller: ControllerConfig::new(env),
             proxy: ProxyConfig::new(env),
+            local_proxy: None,
             env: env.clone(),
             given: BTreeMap::new(),
             misspelt: BTreeSet::new(),

@@ -55,6 +55,8 @@ pub struct Settings {
     pub namesrv: NamesrvConfig,
     pub controller: ControllerConfig,
     pub proxy: ProxyConfig,
+    /// The proxy's file of a broker in the mode LOCAL.
+    pub local_proxy: Option<Box<Settings>>,
     env: Environment,
     /// The values from a file or the command line, by the correct spelling of their keys, including
     /// unknown keys.

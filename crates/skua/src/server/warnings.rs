@@ -72,8 +72,8 @@ pub fn warn_of_readers(settings: &Settings, file: Option<&Path>) {
     }
 }
 
-/// In the mode LOCAL, the broker serves gRPC clients by its own keys. Warns of the proxy's other keys,
-/// and fails if clients would not get the protection that the proxy's file asks for.
+/// In the mode LOCAL, the broker's file sets up all but the port for gRPC clients. Warns of the proxy's
+/// other keys, and fails if clients would not get the protection that the proxy's file asks for.
 pub fn check_local_proxy(proxy: &Settings, broker: &Settings) -> anyhow::Result<()> {
     const READ: [&str; 4] = ["proxyMode", "brokerConfigPath", "grpcServerPort", "namesrvAddr"];
     let source = &proxy.source;
@@ -98,7 +98,8 @@ pub fn check_local_proxy(proxy: &Settings, broker: &Settings) -> anyhow::Result<
         }
     }
     let works = |row: &&Key| matches!(row.effect, Effect::Live | Effect::Restart);
-    for row in proxy.keys().filter(works).filter(|row| !row.protects && !READ.contains(&row.name)) {
+    let is_read = |key| READ.contains(&key) || skua_proxy::PORT_KEYS.contains(&key);
+    for row in proxy.keys().filter(works).filter(|row| !row.protects && !is_read(row.name)) {
         let (key, given) = (row.name, proxy.given(row.name));
         if given.is_some_and(|value| value != row.default_text()) && given != broker.given(key) {
             tracing::warn!(

@@ -1,4 +1,4 @@
-//! A proxy that is told to check its clients, in front of brokers that do and do not check them.
+//! The file of a proxy counts: its limits in the mode LOCAL, and its demand that brokers check clients.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -59,6 +59,34 @@ fn grpc(port: u16, method: &str, body: &[u8], password: Option<&str>) -> Option<
     }
 }
 
+/// A request that sends the body `hi` to the topic `T`.
+fn message() -> Vec<u8> {
+    field(1, &[field(1, &field(2, b"T")), field(3, &field(3, b"ID")), field(4, b"hi")].concat())
+}
+
+#[test]
+fn a_broker_with_enable_proxy_obeys_the_usual_file_of_the_proxy() {
+    let dir = tempfile::tempdir().expect("there is space");
+    let [listen, port] = ports();
+    let conf = format!(
+        "bindAddress=127.0.0.1\nhttpPort=-1\nlistenPort={listen}\nbrokerIP1=127.0.0.1\n\
+         mappedFileSizeCommitLog=16777216\nstorePathRootDir={}/store",
+        dir.path().display()
+    );
+    let file = json!({ "grpcServerPort": port, "maxMessageSize": 1 });
+    fs::create_dir(dir.path().join("conf")).expect("made");
+    fs::write(dir.path().join("conf/rmq-proxy.json"), file.to_string()).expect("written");
+    fs::write(dir.path().join("broker.conf"), conf).expect("written");
+    let mut command = skua();
+    command.args(["broker", "--enable-proxy", "-c", "broker.conf", "--log-file", "log"]);
+    command.env("ROCKETMQ_HOME", dir.path()).current_dir(&dir);
+    let _broker = Server(command.stdout(std::process::Stdio::null()).spawn().expect("it runs"));
+    wait("the limit of the proxy's file", || {
+        let answer = grpc(port, "SendMessage", &message(), None).unwrap_or_default();
+        answer.contains("cannot exceed the max 1,")
+    });
+}
+
 #[test]
 fn a_proxy_that_is_told_to_check_serves_nobody_through_a_broker_that_does_not() {
     let dir = tempfile::tempdir().expect("there is space");
@@ -89,8 +117,7 @@ fn a_proxy_that_is_told_to_check_serves_nobody_through_a_broker_that_does_not() 
     let _proxy = Server(command.stdout(std::process::Stdio::null()).spawn().expect("it runs"));
 
     let topic = field(1, &field(2, b"T"));
-    let message = field(1, &[topic.clone(), field(3, &field(3, b"ID")), field(4, b"hi")].concat());
-    let send = |password| grpc(proxy, "SendMessage", &message, password).unwrap_or_default();
+    let send = |password| grpc(proxy, "SendMessage", &message(), password).unwrap_or_default();
     let admin = Some("admin-pw");
     let is_stored = |answer: &str| answer.contains("\u{2}OK");
     let refuses_all = |name: &str| {
