@@ -47,6 +47,8 @@ pub const IN_FLIGHT_MAX: usize = 65_536;
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub client_id: Arc<str>,
+    /// The namespace of topics and groups that name none. It may be empty.
+    pub namespace: Box<str>,
     pub language: Language,
     /// As remoting clients number it.
     pub version: i32,

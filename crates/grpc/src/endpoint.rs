@@ -364,7 +364,14 @@ pub(crate) fn change(
         invisible_time,
         lite_topic: lite_topic.as_deref().map(Into::into),
         suspend: is_uncounted.then_some(true),
+        only_in_flight: None,
     }
+}
+
+/// A change that the client has not asked for. It may have acknowledged the message through another proxy.
+fn own_change(in_flight: &InFlight, invisible_time: i64, is_uncounted: bool) -> Command {
+    let change = change(in_flight, invisible_time, is_uncounted);
+    Command::request(&ChangeMessageInvisibleTime { only_in_flight: Some(true), ..change })
 }
 
 /// The receipt after such a change.
@@ -424,6 +431,7 @@ pub(crate) mod tests {
         };
         Caller {
             client_id: "client".into(),
+            namespace: "".into(),
             language: Language::JAVA,
             version: 0,
             addr: anywhere,

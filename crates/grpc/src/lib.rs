@@ -18,6 +18,7 @@ mod facts;
 mod handle;
 mod lite;
 mod message;
+mod namespace;
 mod open;
 pub mod proto;
 mod pull;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use md5::{Digest as _, Md5};
 use prost_types::{Duration, Timestamp};
 use skua_protocol::Millis;
+use skua_protocol::names::{DLQ_PREFIX, RETRY_PREFIX};
 use skua_protocol::properties::{self as names, Properties};
 use skua_protocol::record::{
     FLAG_COMPRESSED, FLAG_TRANSACTION_MASK, FLAG_TRANSACTION_PREPARED, Message as Stored,
@@ -126,14 +127,16 @@ impl Default for MessageLimits {
     }
 }
 
-/// The name that a topic or group has in the broker: with its name space as remoting clients write it.
+/// The name that a topic or group has in the broker: with its namespace as remoting clients write it
+/// (Java: `NamespaceUtil.wrapNamespace`).
 pub fn full_name(resource: Option<&Resource>) -> String {
     let Some(Resource { resource_namespace, name }) = resource else { return String::new() };
     if resource_namespace.is_empty() {
-        name.clone()
-    } else {
-        format!("{resource_namespace}%{name}")
+        return name.clone();
     }
+    let prefix = [DLQ_PREFIX, RETRY_PREFIX].into_iter().find(|prefix| name.starts_with(prefix));
+    let (prefix, rest) = name.split_at(prefix.map_or(0, str::len));
+    format!("{prefix}{resource_namespace}%{rest}")
 }
 
 /// The topics that a client publishes or subscribes to.
@@ -431,6 +434,15 @@ pub fn deliver(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_namespace_of_dead_letters_belongs_to_their_group() {
+        let full = |namespace: &str, name: &str| {
+            full_name(Some(&Resource { resource_namespace: namespace.into(), name: name.into() }))
+        };
+        assert_eq!([full("", "T"), full("uat", "T")], ["T", "uat%T"]);
+        assert_eq!([full("", "%DLQ%G"), full("uat", "%DLQ%G")], ["%DLQ%G", "%DLQ%uat%G"]);
+    }
 
     #[test]
     fn a_delivery_time_that_is_too_far_ahead_is_refused() {

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::{Stream, stream};
 use skua_protocol::header::DecodeFieldsError;
-use skua_protocol::names::pop_topic_kind;
+use skua_protocol::names::{attempts_before, pop_topic_kind};
 use skua_protocol::properties::{INNER_MULTI_DISPATCH, INNER_MULTI_QUEUE_OFFSET, POP_CK};
 use skua_protocol::record::Message as Stored;
 use skua_protocol::request::{
@@ -282,6 +282,8 @@ impl Endpoint {
             handle.physical_offset = Some(message.physical_offset);
             if let Some(count) = counts.get(nth, handle.queue, handle.offset) {
                 message.reconsume_times = count;
+            } else if handle.kind == '0' {
+                message.reconsume_times = attempts_before(&pop.topic, message.reconsume_times);
             }
             messages.push((message, handle));
         }

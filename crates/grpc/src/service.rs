@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::{Stream, stream};
 use skua_protocol::Millis;
 use skua_protocol::command::{Language, VERSION};
+use skua_protocol::names;
 use skua_protocol::service::PeerError;
 use tonic::Streaming;
 use tonic::body::Body;
@@ -15,9 +16,11 @@ use tonic::codegen::http::{HeaderMap, Request, Response};
 
 use crate::bodies::{Incoming, read_many, read_one, write_many, write_one};
 use crate::client::{Caller, Client, Room, Said, Stream as ToClient};
+use crate::codec::Asked;
 use crate::endpoint::Endpoint;
 use crate::entry::Admitted;
 use crate::message::timestamp;
+use crate::namespace::Namespaced;
 use crate::proto::telemetry_command::Command as Told;
 use crate::proto::{
     self, Code, PullMessageResponse, ReceiveMessageResponse, SERVICE_NAME, TelemetryCommand,
@@ -46,7 +49,7 @@ impl Endpoint {
                 #[allow(clippy::needless_update, reason = "some answers have a status alone")]
                 if method == $name {
                     return Box::pin(async move {
-                        let request = read_one(body).await?;
+                        let request = read_request(&caller, body).await?;
                         let started = self.runtime.now();
                         let answer = match &caller {
                             Ok(caller) => self.$served(caller, request).await,
@@ -109,9 +112,19 @@ impl Endpoint {
             let message = "client id cannot be empty: the header x-mq-client-id is needed";
             return Err(Refusal::new(Code::ClientIdRequired, message));
         }
+        // The namespace is copied into each topic of the request.
+        let namespace = text(headers, "x-mq-namespace").unwrap_or_default();
+        if !namespace.is_empty() {
+            names::check_topic(namespace).map_err(|error| {
+                let message =
+                    format!("the header x-mq-namespace cannot be part of a name: {error}");
+                Refusal::new(Code::BadRequest, message)
+            })?;
+        }
         let timeout_ms = text(headers, "grpc-timeout").and_then(timeout_ms);
         Ok(Caller {
             client_id: client_id.into(),
+            namespace: namespace.into(),
             language: Language::from_name(text(headers, "x-mq-language").unwrap_or_default()),
             version: text(headers, "x-mq-client-version").and_then(version).unwrap_or(VERSION),
             addr: ends.remote,
@@ -120,6 +133,18 @@ impl Endpoint {
             signed,
         })
     }
+}
+
+/// Reads the one request of a call.
+async fn read_request<T: Asked + Namespaced>(
+    caller: &Known,
+    body: impl Incoming,
+) -> Result<T, tonic::Status> {
+    let mut request: T = read_one(body).await?;
+    if let Ok(caller) = caller {
+        request.default_to(&caller.namespace);
+    }
+    Ok(request)
 }
 
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -153,7 +178,7 @@ fn version(text: &str) -> Option<i32> {
 /// The methods whose answers are streams.
 impl Endpoint {
     async fn receive_message(self: &Arc<Self>, caller: Known, body: impl Incoming) -> Answered {
-        let request = read_one(body).await?;
+        let request = read_request(&caller, body).await?;
         let started = self.runtime.now();
         let received = match caller {
             Ok(caller) => self.receive(&caller, request).await,
@@ -173,7 +198,7 @@ impl Endpoint {
     }
 
     async fn pull_message(self: &Arc<Self>, caller: Known, body: impl Incoming) -> Answered {
-        let request = read_one(body).await?;
+        let request = read_request(&caller, body).await?;
         let started = self.runtime.now();
         let pulled = match caller {
             Ok(caller) => self.pull(&caller, request).await,
@@ -226,7 +251,7 @@ impl Conversation {
         loop {
             // The work is boxed, so that an idle client does not keep its memory.
             let work = match incoming.message().await {
-                Ok(Some(told)) => Ok(Box::pin(async move { self.take(&told).await })),
+                Ok(Some(told)) => Ok(Box::pin(self.take(told))),
                 Ok(None) => break,
                 Err(status) => Err(status),
             };
@@ -251,9 +276,10 @@ impl Conversation {
         self.room.push(&self.client, said).map_err(full)
     }
 
-    async fn take(&self, told: &TelemetryCommand) -> Result<(), tonic::Status> {
+    async fn take(&self, mut told: TelemetryCommand) -> Result<(), tonic::Status> {
+        told.default_to(&self.caller.namespace);
         let has_settings = matches!(told.command, Some(Told::Settings(_)));
-        let answer = match self.endpoint.told(&self.client, told).await {
+        let answer = match self.endpoint.told(&self.client, &told).await {
             Err(refusal) if refusal.code == Code::Unauthorized => {
                 let refused = TelemetryCommand { status: Some(refusal.into()), command: None };
                 return self.say(Ok(refused)).await;

@@ -17,6 +17,8 @@ use crate::proto::{
 use crate::refusal::{Refusal, of_all, ok};
 
 const INVISIBLE_MS_MAX: i64 = 12 * 60 * 60 * 1000;
+/// Entries in one AckMessage, because each becomes a request to a broker. Clients send one.
+const ENTRIES_MAX: usize = 1024;
 /// `delay_level`: to the dead letters.
 const TO_DEAD_LETTERS: i32 = -1;
 
@@ -71,7 +73,12 @@ impl Endpoint {
         if request.entries.is_empty() {
             return Err(Refusal::new(Code::BadRequest, "there is no entry to acknowledge"));
         }
-        // All are begun before the first answer is waited for.
+        if request.entries.len() > ENTRIES_MAX {
+            let len = request.entries.len();
+            let text = format!("{len} entries in one AckMessage: accepted are {ENTRIES_MAX}");
+            return Err(Refusal::new(Code::PayloadTooLarge, text));
+        }
+        // All requests start before the first answer is waited for.
         let begin = |entry: &crate::proto::AckMessageEntry| {
             let lite = entry.lite_topic.clone();
             let in_flight =

@@ -184,6 +184,13 @@ impl Service for Model {
                 if let Some(message) = Self::of_receipt(&mut messages, &header.extra_info) {
                     message.popped_at = pop_time;
                     message.visible_at = pop_time + header.invisible_time;
+                } else if header.only_in_flight == Some(true) {
+                    return Outcome::Reply(Command::response(ResponseCode::NoMessage));
+                } else {
+                    let handle = Handle::parse(&header.extra_info).expect("a receipt of the model");
+                    let is_acknowledged =
+                        messages[handle.offset as usize].popped_at == handle.pop_time;
+                    assert!(!is_acknowledged, "the broker would deliver {handle} again");
                 }
                 Command::success().with_header(&ChangeMessageInvisibleTimeResponse {
                     pop_time,
@@ -278,6 +285,7 @@ impl Run {
         let addr = ([127, 0, 0, 1], 1).into();
         let caller = Caller {
             client_id: format!("consumer-{}", self.next_id).into(),
+            namespace: "".into(),
             language: Language::JAVA,
             version: 0,
             addr,
@@ -487,6 +495,23 @@ impl Run {
         assert!(code == Code::Ok || may_fail, "{code:?} for message {message} at {now}");
     }
 
+    /// A balancer leads an acknowledgement to another proxy, while the first receipt is valid.
+    fn acknowledge_elsewhere(&mut self, at: usize) {
+        let now = self.now();
+        let consumer = &mut self.consumers[at];
+        let is_valid = |work: &Work| {
+            let mut messages = self.broker.messages();
+            Model::of_receipt(&mut messages, &work.receipt).is_some_and(|it| it.visible_at > now)
+        };
+        let Some(picked) = consumer.work.iter().position(is_valid) else { return };
+        let Work { message, receipt, .. } = consumer.work.swap_remove(picked);
+        let entries = vec![AckMessageEntry { receipt_handle: receipt, ..<_>::default() }];
+        let ack = AckMessageRequest { group: named("G"), topic: named("T"), entries };
+        let other = endpoint(&self.world, &self.broker);
+        let acked = other.acknowledge(&consumer.caller, ack).now_or_never().expect("at once");
+        assert!(acked.is_ok() && self.broker.messages()[message].is_done);
+    }
+
     fn step(&mut self) {
         self.reconnect();
         let at = self.dice.below(CONSUMERS as u64) as usize;
@@ -519,6 +544,7 @@ impl Run {
                 self.pass(long, true);
             }
             28..32 if !is_connected => self.connect(at),
+            32 => self.acknowledge_elsewhere(at),
             _ => {
                 let short = self.dice.below(15_000) as i64;
                 self.pass(short, true);
@@ -579,4 +605,16 @@ fn a_repeated_attempt_frees_the_messages_of_its_lost_answer() {
     };
     assert_eq!(["lost", "", "", "other"].map(receive), [4, 2, 0, 0]);
     assert_eq!(receive("lost") + receive("next"), 4);
+}
+
+#[test]
+fn one_call_acknowledges_a_limited_number_of_messages() {
+    let run = Run::new(1);
+    let refusal = |len| {
+        let entries = vec![AckMessageEntry::default(); len];
+        let ack = AckMessageRequest { group: named("G"), topic: named("T"), entries };
+        let acked = run.endpoint.acknowledge(&run.consumers[0].caller, ack).now_or_never();
+        acked.expect("at once").err().map(|refusal| refusal.code)
+    };
+    assert_eq!([1024, 1025].map(refusal), [None, Some(Code::PayloadTooLarge)]);
 }

@@ -80,6 +80,12 @@ pub fn dlq_topic(group: &str) -> String {
     format!("{DLQ_PREFIX}{group}")
 }
 
+/// The failed attempts that count for a group that pops a record from `topic`. A dead letter has the
+/// `reconsume_times` of the group that gave it up, so its readers count from zero.
+pub fn attempts_before(topic: &str, reconsume_times: i32) -> i32 {
+    if topic.starts_with(DLQ_PREFIX) { 0 } else { reconsume_times }
+}
+
 /// Returns true for the topics that hold the retries and dead letters of a group.
 pub fn is_of_group(topic: &str) -> bool {
     topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX)

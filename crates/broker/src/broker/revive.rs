@@ -5,7 +5,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
-use skua_protocol::names::{PREFIXED_TOPIC_LEN_MAX, RETRY_PREFIX, SYSTEM_GROUP_PREFIX};
+use skua_protocol::names::{
+    PREFIXED_TOPIC_LEN_MAX, RETRY_PREFIX, SYSTEM_GROUP_PREFIX, attempts_before,
+};
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, QueueId};
@@ -19,7 +21,7 @@ use crate::escaped::Escaped;
 use crate::group_queue::GroupQueue;
 use crate::identity::Identity;
 use crate::long_poll::Woken;
-use crate::pop::receipt::{normal_topic, retry_topic_v1, retry_topic_v2};
+use crate::pop::receipt::{Receipt, normal_topic, retry_topic_v1, retry_topic_v2};
 use crate::pop::record::{
     Ack, Entry, Outgoing, Stored, is_retried_for, is_retried_for_other, revived_properties,
 };
@@ -239,6 +241,23 @@ impl Pops<'_> {
             self.mark_pops(Mark { topic, group: None, queue: None }, now)?;
         }
         Ok(())
+    }
+
+    /// Whether the message of a receipt is neither acknowledged nor stored again. Only a master may
+    /// call this. It waits for the disk.
+    pub(crate) fn awaits_ack(
+        &self,
+        key: GroupQueue<&str>,
+        offset: i64,
+        receipt: &Receipt,
+        now: Millis,
+    ) -> bool {
+        let Some(queue) = self.pop.revive_queue(receipt.revive_queue) else { return false };
+        self.finish_recovery(now);
+        let end = self.store.appended();
+        while self.store.dispatched() < end && self.store.dispatch() > 0 {}
+        self.read_entries(receipt.revive_queue);
+        lock(&self.pop.revivals[queue.0 as usize]).awaits_ack(key, offset, receipt)
     }
 
     /// Handles a new entry in the revive topic.
@@ -493,12 +512,13 @@ impl Pops<'_> {
         let record = Record::parse(&bytes).map_err(|error| Refused::ForEver(error.to_string()))?;
         let retry_topic = self.ensure_retry_topic(&due.topic, &due.group, now)?;
         let properties = revived_properties(&record, due.pop_time, &due.group);
+        let attempts = attempts_before(&due.topic, record.reconsume_times());
         let again = NewRecord {
             topic: &retry_topic,
             queue_id: QueueId(0),
             born_host: self.identity.store_host,
             store_host: self.identity.store_host,
-            reconsume_times: record.reconsume_times().saturating_add(i32::from(!due.suspend)),
+            reconsume_times: attempts.saturating_add(i32::from(!due.suspend)),
             properties: properties.as_bytes(),
             ..NewRecord::copy_of(&record)
         };

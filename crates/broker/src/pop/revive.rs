@@ -11,6 +11,7 @@ use skua_protocol::Millis;
 use skua_protocol::share::may_take;
 
 use super::INVISIBLE_MS_MAX;
+use super::receipt::Receipt;
 use super::record::{Ack, CheckPoint, Entry, MESSAGES_MAX, Stored};
 use super::resume::deleted_topic;
 use crate::escaped;
@@ -229,6 +230,20 @@ impl Revival {
             .get(&GroupQueue { topic: topic.clone(), group: group.clone(), queue })
             .copied()
             .unwrap_or(0)
+    }
+
+    /// Whether the check point of a receipt still waits for the acknowledgement of this message.
+    pub fn awaits_ack(&self, key: GroupQueue<&str>, offset: i64, receipt: &Receipt) -> bool {
+        let key = Key {
+            topic: key.topic.into(),
+            group: key.group.into(),
+            broker: receipt.broker_name.as_str().into(),
+            queue: key.queue,
+            start_offset: receipt.start_offset,
+            pop_time: receipt.pop_time,
+        };
+        let pending = self.by_key.get(&key).and_then(|at| self.pending.get(at));
+        pending.is_some_and(|pending| pending.open().any(|open| open == offset))
     }
 
     /// When the next check point is due.

@@ -271,10 +271,7 @@ fn bits(text: &str) -> Result<Vec<i64>, RequestError> {
 
 pub fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {
     let Call { broker, peer, now, .. } = *call;
-    let refuse = |error: RequestError| {
-        let header = ChangeMessageInvisibleTimeResponse::default();
-        Outcome::Reply(error.answer().with_header(&header))
-    };
+    let refuse = |error: RequestError| Outcome::Reply(unchanged(error.answer()));
     let mut header: ChangeMessageInvisibleTime = match request.header() {
         Ok(header) => header,
         Err(error) => return reply(Err(error.into())),
@@ -292,8 +289,7 @@ pub fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {
     }
     let (min, max) = bounds(broker, &header.topic, header.queue_id);
     if header.offset < min || header.offset >= max {
-        let nothing = ChangeMessageInvisibleTimeResponse::default();
-        return Outcome::Reply(Command::response(ResponseCode::NoMessage).with_header(&nothing));
+        return Outcome::Reply(unchanged(Command::response(ResponseCode::NoMessage)));
     }
     let receipt = match Receipt::parse(&header.extra_info) {
         Ok(receipt) => receipt,
@@ -308,11 +304,39 @@ pub fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {
     if let Err(error) = checked.and_then(|()| super::pop::check_room(broker, &**peer, group)) {
         return refuse(error);
     }
-    let key = GroupQueue { topic: &*header.topic, group, queue: header.queue_id };
+    // Only a master knows all acknowledgements, and it keeps its role until its requests are done.
+    if header.only_in_flight != Some(true) || !call.is_in_flight {
+        return Outcome::Reply(replace_check_point(broker, &header, &receipt, true, now));
+    }
+    call.blocking(move |broker| {
+        Ok(if broker.pops().awaits_ack(queue_of(&header), header.offset, &receipt, now) {
+            replace_check_point(broker, &header, &receipt, false, now)
+        } else {
+            unchanged(Command::response(ResponseCode::NoMessage))
+        })
+    })
+}
+
+/// Adds the header of an answer that has no new receipt.
+fn unchanged(answer: Command) -> Command {
+    answer.with_header(&ChangeMessageInvisibleTimeResponse::default())
+}
+
+fn queue_of(header: &ChangeMessageInvisibleTime) -> GroupQueue<&str> {
+    GroupQueue { topic: &*header.topic, group: &*header.consumer_group, queue: header.queue_id }
+}
+
+fn replace_check_point(
+    broker: &Broker,
+    header: &ChangeMessageInvisibleTime,
+    receipt: &Receipt,
+    on_connection: bool,
+    now: Millis,
+) -> Command {
     let suspend = header.suspend == Some(true);
     let invisible_time = foreign(broker, receipt.pop_time, receipt.invisible_time);
     let (mut entries, receipt) =
-        changed(key, header.offset, &receipt, header.invisible_time, suspend, now);
+        changed(queue_of(header), header.offset, receipt, header.invisible_time, suspend, now);
     if let [_, Entry::Ack(ack)] = &mut entries {
         ack.invisible_time = invisible_time;
     }
@@ -321,9 +345,9 @@ pub fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {
         invisible_time: receipt.invisible_time,
         revive_qid: receipt.revive_queue,
     };
-    match append(broker, receipt.revive_queue, &entries, true, now) {
-        Ok(()) => Outcome::Reply(Command::success().with_header(&answer)),
-        Err(error) => refuse(error),
+    match append(broker, receipt.revive_queue, &entries, on_connection, now) {
+        Ok(()) => Command::success().with_header(&answer),
+        Err(error) => unchanged(error.answer()),
     }
 }
 
@@ -333,12 +357,8 @@ fn change_ordered(
     receipt: &Receipt,
     now: Millis,
 ) -> Command {
-    let key = GroupQueue {
-        topic: &*header.topic,
-        group: &*header.consumer_group,
-        queue: header.queue_id,
-    };
-    let nothing = || Command::success().with_header(&ChangeMessageInvisibleTimeResponse::default());
+    let key = queue_of(header);
+    let nothing = || unchanged(Command::success());
     let is_past = || header.offset < broker.tables.offsets.committed(key).unwrap_or(-1);
     if is_past() {
         return nothing();

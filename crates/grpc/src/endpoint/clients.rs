@@ -11,7 +11,7 @@ use skua_protocol::share::{give_way, room};
 use skua_protocol::sync::{lock, read_lock, write_lock};
 use skua_protocol::{Command, Millis, RequestCode, json};
 
-use super::{Endpoint, Key, change, changed_handle};
+use super::{Endpoint, Key, changed_handle, own_change};
 use crate::brokers::To;
 use crate::client::{Caller, Client, InFlight};
 use crate::message::{full_name, topics_of};
@@ -148,7 +148,7 @@ impl Endpoint {
     /// Makes a popped message visible at once. With `is_unseen` the attempt does not count, because the
     /// consumer did not get the message.
     pub(crate) async fn give_back(&self, client: &Client, in_flight: &InFlight, is_unseen: bool) {
-        let request = Command::request(&change(in_flight, 0, is_unseen));
+        let request = own_change(in_flight, 0, is_unseen);
         let changed = self.ask_for(client, To::Named(&in_flight.handle.broker), request).await;
         if let Err(cause) = Refusal::check(&changed) {
             tracing::debug!(%cause, handle = %in_flight.handle, "a message comes back later");
@@ -187,7 +187,7 @@ impl Endpoint {
             }
             for (first, in_flight) in client.ending(now, RENEW_AHEAD_MS) {
                 let invisible_ms = in_flight.handle.invisible_ms.max(2 * RENEW_AHEAD_MS);
-                let request = Command::request(&change(&in_flight, invisible_ms, true));
+                let request = own_change(&in_flight, invisible_ms, true);
                 if self.check_client(&client, &request).is_err() {
                     client.release(&first);
                     continue;
@@ -196,6 +196,7 @@ impl Endpoint {
                 let answer = self.ask_for(&client, to, request).await;
                 match changed_handle(&in_flight.handle, &answer) {
                     Ok(handle) => client.prolonged(&first, handle),
+                    Err(cause) if cause.code == Code::MessageNotFound => client.release(&first),
                     Err(cause) => {
                         tracing::warn!(%cause, handle = %in_flight.handle, "not prolonged");
                         client.release(&first);

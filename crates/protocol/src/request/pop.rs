@@ -74,6 +74,9 @@ headers! {
         invisible_time: i64,
         lite_topic: Option<ByteString>,
         suspend: Option<bool>,
+        /// Only in Skua: answer `NO_MESSAGE` if the message is acknowledged or stored again. Without
+        /// this field, such a message is delivered once more, as in RocketMQ.
+        only_in_flight: Option<bool>,
     }
 
     /// Java: `ChangeInvisibleTimeResponseHeader`.

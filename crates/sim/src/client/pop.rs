@@ -140,6 +140,7 @@ impl PopConsumer {
                     invisible_time: habits.invisible_ms,
                     lite_topic: None,
                     suspend: None,
+                    only_in_flight: None,
                 });
                 let answer = client.link.call(request, TIMEOUT_MS).await;
                 let Ok(answer) = answer else { continue };

@@ -1,5 +1,18 @@
+use skua_protocol::body::TopicConfig;
+use skua_protocol::request::{ConsumerSendMsgBack, PopMessage};
+
 use super::*;
-use crate::request::pop::tests::{bodies, popped, request, with_topic};
+use crate::request::pop::tests::{Popped, bodies, change, popped, request, with_topic};
+use crate::test_broker::TestBroker;
+
+/// Lets all popped messages become due.
+fn revive_all(test: &mut TestBroker) {
+    for ms in [10_000, 10] {
+        test.dispatch();
+        test.run_after(ms);
+    }
+    test.dispatch();
+}
 
 #[test]
 fn bit_sets_are_read_from_base64() {
@@ -34,11 +47,7 @@ fn a_batch_acknowledges_what_is_there() {
     let header = skua_protocol::request::BatchAckMessage {};
     let answer = test.with_body(&header, json::to_vec(&batch));
     assert_eq!(answer.code, ResponseCode::Success as i32, "{answer:?}");
-    test.dispatch();
-    test.run_after(10_000);
-    test.dispatch();
-    test.run_after(10);
-    test.dispatch();
+    revive_all(&mut test);
     assert_eq!(bodies(&test.request(&request(32))), ["b"]);
 }
 
@@ -56,4 +65,45 @@ fn a_receipt_cannot_name_a_revive_queue_that_is_not_there() {
     let answer = test.request(&ack);
     assert_eq!(answer.code, ResponseCode::SystemError as i32);
     assert_eq!(answer.remark.as_deref(), Some("the receipt's revive queue 8 does not exist"));
+}
+
+#[test]
+fn a_proxy_cannot_give_back_a_message_that_is_acknowledged() {
+    let mut test = with_topic("");
+    for body in ["acknowledged", "open"] {
+        test.send("T", 0, "", body);
+    }
+    let messages = popped(&test.request(&request(32)));
+    test.request(&crate::request::pop::tests::ack(&messages[0]));
+    let give_back = |message: &Popped| {
+        let header =
+            ChangeMessageInvisibleTime { only_in_flight: Some(true), ..change(message, 0) };
+        ResponseCode::from_i32(test.request(&header).code).expect("a known code")
+    };
+    assert_eq!(give_back(&messages[0]), ResponseCode::NoMessage);
+    assert_eq!(give_back(&messages[1]), ResponseCode::Success);
+    assert_eq!(give_back(&messages[1]), ResponseCode::NoMessage, "its receipt is replaced");
+    revive_all(&mut test);
+    assert_eq!(bodies(&test.request(&request(32))), ["open"]);
+}
+
+#[test]
+fn the_retries_of_a_dead_letter_count_from_zero() {
+    let mut test = with_topic("");
+    test.create_topic(TopicConfig::new("%DLQ%other", 1, 6));
+    test.send("T", 0, "", "dead");
+    let first = popped(&test.request(&request(1))).remove(0);
+    let back = ConsumerSendMsgBack {
+        offset: first.message.physical_offset,
+        group: "other".into(),
+        delay_level: -1,
+        ..ConsumerSendMsgBack::default()
+    };
+    assert_eq!(test.request(&back).code, ResponseCode::Success as i32);
+    let read = PopMessage { topic: "%DLQ%other".into(), ..request(1) };
+    let attempts = [(); 3].map(|()| {
+        revive_all(&mut test);
+        popped(&test.request(&read))[0].message.reconsume_times
+    });
+    assert_eq!(attempts, [1, 1, 2], "the stored dead letter, and two retries");
 }

@@ -103,8 +103,7 @@ pub fn change(popped: &Popped, invisible_time: i64) -> ChangeMessageInvisibleTim
         extra_info: popped.receipt.as_str().into(),
         offset: popped.message.queue_offset,
         invisible_time,
-        lite_topic: None,
-        suspend: None,
+        ..ChangeMessageInvisibleTime::default()
     }
 }
 
