@@ -44,7 +44,7 @@ async function receive(name, consumer, invisible) {
 }
 
 async function run(verb, name, values) {
-  const options = { endpoints: values.namesrv, namespace: '' };
+  const options = { endpoints: values.namesrv, namespace: values.ns || '' };
   if (values.ak) options.sessionCredentials = { accessKey: values.ak, accessSecret: values.sk };
   if (verb === 'producer') {
     clients[name] = new Producer({ ...options, topics: [values.topic] });

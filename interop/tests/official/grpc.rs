@@ -145,6 +145,7 @@ fn retries_and_dead_letters_pass(java: &mut Driver, remoting: &mut Driver, names
         driver.run(&format!("consumer grave group={other}-grave topic={topic} kind={kind}"));
         driver.wait_got("grave", sent.len());
     }
+    assert!(java.got("grave").iter().all(|event| event.number("times") == 0));
     for driver in [java, remoting] {
         let mut retried = driver.events("refused");
         retried.retain(|event| event.get("by") == "never" && event.number("times") == 1);
