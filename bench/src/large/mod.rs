@@ -6,6 +6,7 @@ mod rows;
 mod site;
 mod steps;
 
+use std::collections::VecDeque;
 use std::process::ExitCode;
 use std::time::Instant;
 use std::{fs, io};
@@ -45,16 +46,21 @@ pub fn run(args: &Args) -> io::Result<ExitCode> {
     let kinds = if args.without_java { &[Kind::Skua][..] } else { &[Kind::Skua, Kind::Java] };
     let started = Instant::now();
     for stage in Stage::ALL {
-        for kind in kinds.iter().copied() {
-            let mut site = None;
-            for step in STEPS.iter().filter(|step| step.stage == stage && step.is_for(kind, args)) {
-                while results.rounds(step.name, Competitor::of(kind)) < step.rounds(args) {
-                    let done = round(step, kind, &mut site, args, &mut results);
+        for together in kinds.chunks(stage.competitors_at_once()) {
+            let mut sites: Vec<_> = together.iter().map(|kind| (*kind, None)).collect();
+            for step in STEPS.iter().filter(|step| step.stage == stage) {
+                let mut turns: VecDeque<_> =
+                    sites.iter_mut().filter(|(kind, _)| step.is_for(*kind, args)).collect();
+                while let Some(turn) = turns.pop_front() {
+                    let (kind, site) = (turn.0, &mut turn.1);
+                    if results.rounds(step.name, Competitor::of(kind)) >= step.rounds(args) {
+                        continue;
+                    }
+                    if round(step, kind, site, args, &mut results) {
+                        turns.push_back(turn);
+                    }
                     results.write(&file)?;
                     eprintln!("  after {}", plan::minutes(started.elapsed()));
-                    if !done {
-                        break;
-                    }
                 }
             }
         }

@@ -42,6 +42,8 @@ const CHECKPOINT_LIMIT: Duration = Duration::from_secs(600);
 /// The servers that several steps share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
+    /// One broker with one topic. It runs beside the other competitor's broker.
+    Pair,
     /// One broker with the large installation.
     Large,
     /// One broker with one topic, after some GB of other load.
@@ -53,7 +55,13 @@ pub enum Stage {
 }
 
 impl Stage {
-    pub const ALL: [Self; 4] = [Self::Large, Self::Small, Self::Queues, Self::Raft];
+    pub const ALL: [Self; 5] = [Self::Pair, Self::Large, Self::Small, Self::Queues, Self::Raft];
+
+    /// The number of competitors whose rounds take turns. The others run later, because the memory
+    /// does not hold two large installations.
+    pub fn competitors_at_once(self) -> usize {
+        if self == Self::Pair { 2 } else { 1 }
+    }
 }
 
 pub struct Site {
@@ -79,6 +87,11 @@ impl Site {
     pub fn start(stage: Stage, kind: Kind, args: &Args) -> Self {
         let large = args.sizes.shape;
         match stage {
+            Stage::Pair => {
+                let site = Self::of(SMALL, Setup::Plain, kind, args);
+                site.group.warm_up(args.java_warm_up);
+                site
+            }
             Stage::Large => Self::of(large, Setup::Plain, kind, args),
             Stage::Raft => Self::of(large, Setup::Raft(Link::Fast), kind, args),
             Stage::Queues => {

@@ -38,13 +38,13 @@ pub const RAFT: &str = "traffic-raft";
 
 /// The steps of a stage run in this order.
 pub const STEPS: &[Step] = &[
+    Step { name: "sql", stage: Stage::Pair, with_java: true, run: sql },
     Step { name: LARGE, stage: Stage::Large, with_java: true, run: traffic },
     Step { name: "requests", stage: Stage::Large, with_java: true, run: requests },
     Step { name: "tools", stage: Stage::Large, with_java: false, run: tools },
     Step { name: "join", stage: Stage::Large, with_java: true, run: join },
     Step { name: "restart", stage: Stage::Large, with_java: true, run: restart },
     Step { name: "send", stage: Stage::Large, with_java: true, run: send },
-    Step { name: "sql", stage: Stage::Small, with_java: true, run: sql },
     Step { name: SMALL_TRAFFIC, stage: Stage::Small, with_java: true, run: traffic },
     Step { name: "serial", stage: Stage::Queues, with_java: false, run: serial },
     Step { name: RAFT, stage: Stage::Raft, with_java: true, run: traffic },
@@ -243,11 +243,17 @@ fn restart(site: &mut Site, args: &Args) -> Figures {
     vec![("CPU", cpu), ("seconds", seconds)]
 }
 
+/// The competitors take turns, because this ratio follows the speed of the machine, and that
+/// speed can change by a third within minutes.
 fn sql(site: &mut Site, _: &Args) -> Figures {
+    site.group.thaw();
     site.settle();
     // One pass takes only a part of a second.
     let seconds: f64 =
         (0..SQL_PASSES).map(|_| site.group.filter(FilterBy::Sql).per_second.recip()).sum();
+    site.group.freeze();
+    // Unwritten pages would slow the other competitor down.
+    rustix::fs::sync();
     vec![("rate", f64::from(SQL_PASSES) / seconds)]
 }
 
