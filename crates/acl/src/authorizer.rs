@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
+use skua_protocol::names::{ORDER_TOPIC_CONFIG, SystemTopics};
 use skua_protocol::record::Record;
 use skua_protocol::right::Action;
 use skua_protocol::{Command, Millis, RequestCode};
@@ -319,6 +320,27 @@ impl Authorizer {
         actions: &'static [Action],
     ) -> Result<(), Refusal> {
         self.allow(user, &[Access::own_group(group, actions)], from)
+    }
+
+    /// Returns true if `request` removes a topic from a name server, and its authenticated signer may
+    /// delete this topic here. In ACL 1.0, only administrators delete topics.
+    pub fn may_complete_deletion(&self, request: &Command, from: IpAddr) -> bool {
+        let field = |name: &str| request.fields.get(name);
+        let topic = match RequestCode::from_i32(request.code) {
+            Some(RequestCode::DeleteTopicInNamesrv) => {
+                field("topic").filter(|_| field("clusterName") == Some(self.rules.cluster.as_str()))
+            }
+            Some(RequestCode::DeleteKvConfig) => {
+                field("key").filter(|_| field("namespace") == Some(ORDER_TOPIC_CONFIG))
+            }
+            _ => None,
+        };
+        let is_system =
+            |topic: &str| SystemTopics::new(&self.rules.cluster, "", None).contains(topic);
+        topic.filter(|topic| !self.rules.plain && !is_system(topic)).is_some_and(|topic| {
+            let wanted = [Access::topic_or_group(topic, &[Action::Delete])];
+            self.allow(field(ACCESS_KEY), &wanted, from).is_ok()
+        })
     }
 
     /// Returns true if a super user or an administrator of ACL 1.0 has signed the request.

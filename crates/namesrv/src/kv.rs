@@ -10,9 +10,7 @@ use serde::{Deserialize, Serialize};
 use skua_protocol::body::KvTable;
 use skua_protocol::json::{self, JsonError};
 
-/// The namespace for ordered topics: the keys are topics, the values contain each broker's queue
-/// count. Brokers get it at registration, and clients get it with the route.
-pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
+pub use skua_protocol::names::ORDER_TOPIC_CONFIG;
 
 /// All namespaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

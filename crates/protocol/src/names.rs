@@ -7,6 +7,14 @@ use std::collections::BTreeSet;
 pub const MASTER_ID: i64 = 0;
 /// The part of the name servers' key-value configuration that Skua's brokers write.
 pub const SKUA_NAMESPACE: &str = "skua";
+/// The namespace for ordered topics: the keys are topics, the values contain each broker's queue
+/// count. Brokers get it at registration, and clients get it with the route (Java: `NamesrvUtil`).
+pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
+/// Only in Skua: the field of the answer to `AuthListAcl` that says whether the broker checks the rules.
+pub const AUTHORIZATION_ENABLED: &str = "authorizationEnabled";
+/// Only in Skua: the key of a broker's runtime information with groups that have consumers that
+/// pull and gRPC consumers. Commas separate the names.
+pub const MIXED_GROUPS: &str = "mixedConsumerGroups";
 
 pub const RETRY_PREFIX: &str = "%RETRY%";
 pub const DLQ_PREFIX: &str = "%DLQ%";

@@ -9,8 +9,7 @@ use crate::command::{Context, Done, SubCommand};
 use crate::failure::Failure;
 use crate::options::{required, value};
 
-/// The namespace that lists the queues of ordered topics (Java: `NamesrvUtil`).
-pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
+pub use skua_protocol::names::ORDER_TOPIC_CONFIG;
 
 pub const UPDATE_KV_CONFIG: SubCommand = SubCommand {
     name: "updateKvConfig",

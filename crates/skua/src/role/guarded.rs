@@ -207,6 +207,7 @@ fn vouch(authorizer: &Authorizer, request: &Command, peer: &dyn Peer, now: Milli
     let (signer, cause) = match authorizer.identify(&came, from, now) {
         Ok(Signer::Brokers) => ("brokers", None),
         Ok(Signer::Administrator) => ("administrator", None),
+        Ok(Signer::Other) if authorizer.may_complete_deletion(&came, from) => ("owner", None),
         Ok(Signer::Other) => ("other", None),
         Err(refusal) => {
             if refusal.is_wrong_password() {
@@ -221,7 +222,7 @@ fn vouch(authorizer: &Authorizer, request: &Command, peer: &dyn Peer, now: Milli
     };
     // With the key or a proof, a stranger could try secrets without asking a server.
     let key = BASE64_STANDARD.encode(voucher.public_key());
-    if matches!(signer, "other" | "nobody") && asked.key.as_deref() != Some(&key) {
+    if !matches!(signer, "brokers" | "administrator") && asked.key.as_deref() != Some(&key) {
         authorizer.trials.failed(peer.id(), peer.remote_addr().ip(), now);
         return refuse("this broker answers only name servers at which it has registered");
     }

@@ -1,8 +1,8 @@
 //! Access control of a name server: only brokers may register, and only administrators may change
-//! anything else or read the configuration.
+//! anything else or read the configuration. A user who may delete a topic may also remove its route.
 //!
 //! With `innerClientAuthenticationCredentials` in its file, the name server checks signatures itself.
-//! Without it, the name server accepts everything until a broker with access control registers. From
+//! Without it, the name server accepts everything until it lists a broker with access control. From
 //! then on it asks that broker about the signature of each change.
 //!
 //! A broker signs its answer with the key pair of the brokers' account ([`skua_acl::Voucher`]). The name
@@ -11,7 +11,7 @@
 //! Everybody can send changes. So whoever brings wrong signatures waits for the next check, as at a broker
 //! ([`Trials`]), and [`Checks`] shares the questions to brokers.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
@@ -42,10 +42,14 @@ use crate::security::nonce;
 
 /// How long a broker may take to answer.
 const ASK_MS: u64 = 2_000;
+/// Questions to a new broker that is late, before it is listed without an answer.
+const FIRST_ASKS: usize = 3;
 /// Most brokers that are asked. Several are asked in turn, because each has its own users.
 const VOUCHERS_MAX: usize = 8;
 /// Most brokers whose registrations are remembered.
 const REGISTERED_MAX: usize = 10_000;
+/// Bytes of the longest host name with a port.
+const ADDRESS_LEN_MAX: usize = 260;
 /// The longest change that fits into a question to a broker.
 const CHANGE_LEN_MAX: usize = frame::FRAME_LEN_MAX - 4096;
 
@@ -131,6 +135,8 @@ struct Brokers {
     /// Brokers of RocketMQ whose signature was confirmed, by the sender's address and the registered
     /// one. They may stay registered when no broker is left that can confirm their signature.
     registered: HashMap<(IpAddr, String), Identity>,
+    /// The addresses of brokers that did not offer to check signatures before they were listed.
+    unconfirmed: HashSet<String>,
 }
 
 /// The registering broker: its cluster, name and id, and its account.
@@ -216,6 +222,12 @@ impl Change {
             is_bound,
         }
     }
+
+    /// The address of the broker that registers, if it signs as Skua's brokers do.
+    fn possible_voucher(&self) -> Option<&str> {
+        let (addr, _) = self.registers.as_ref()?;
+        (self.is_bound && addr.len() <= ADDRESS_LEN_MAX).then_some(addr.as_str())
+    }
 }
 
 impl Service for Guard {
@@ -273,7 +285,11 @@ impl Guard {
             matches!(own, Some(Ok(signer)) if may(signer, is_from_brokers(code, &request)));
         let is_guarded = lock(&self.brokers).key.is_some();
         if is_known || self.accounts.is_none() && !is_guarded {
-            self.learn_voucher(Change::of(code, &request, from));
+            let change = Change::of(code, &request, from);
+            if !is_known && self.is_new_broker(&change) {
+                return self.register_after_asking(peer.clone(), change, request, now);
+            }
+            self.learn_voucher(change);
             return self.service.clone().serve(peer, request, now);
         }
         let refused = match own {
@@ -325,10 +341,67 @@ impl Guard {
         Command::error(ResponseCode::NoPermission, remark)
     }
 
+    fn is_new_broker(&self, change: &Change) -> bool {
+        change.possible_voucher().is_some_and(|at| !lock(&self.brokers).unconfirmed.contains(at))
+    }
+
+    /// Lists a broker only after it was asked to check signatures, so that strangers cannot change
+    /// its routes meanwhile.
+    fn register_after_asking(
+        self: Arc<Self>,
+        peer: Arc<dyn Peer>,
+        change: Change,
+        request: Command,
+        now: Millis,
+    ) -> Outcome {
+        lock(&self.waiting).begin(peer.id());
+        Outcome::Later(Box::pin(async move {
+            let is_confirmed = self.ask_new_broker(&change, now).await;
+            let is_there = lock(&self.waiting).end(peer.id());
+            let outcome = match is_confirmed {
+                Err(refused) => return self.refuse(change.code, &*peer, &refused, clock::now()),
+                Ok(_) if !is_there => return Command::success(),
+                Ok(true) => self.service.clone().serve(&peer, request, clock::now()),
+                // Another broker may check signatures by now.
+                Ok(false) => self.change(&peer, change.code, request, clock::now()),
+            };
+            answer_of(outcome).await
+        }))
+    }
+
+    /// Returns true if the broker checks signatures from now on.
+    async fn ask_new_broker(&self, change: &Change, now: Millis) -> Result<bool, Refused> {
+        let addr = change.possible_voucher().unwrap_or_default();
+        let _turn = self.checks.turn(&change.sender, change.frame.len(), now).await?;
+        for _ in 0..FIRST_ASKS {
+            match self.ask(addr, change).await {
+                Verdict::Allowed => {
+                    self.trust(change);
+                    return Ok(true);
+                }
+                Verdict::Late => {}
+                Verdict::Refused(_) | Verdict::NoAnswer => break,
+            }
+        }
+        let mut brokers = lock(&self.brokers);
+        if brokers.unconfirmed.len() >= REGISTERED_MAX {
+            brokers.unconfirmed.clear();
+        }
+        if brokers.unconfirmed.insert(addr.to_owned()) && brokers.key.is_none() {
+            tracing::warn!(
+                broker = addr,
+                "everybody can change this name server, because the broker has no access control \
+                 or cannot be reached at this address. Set the brokers' \
+                 innerClientAuthenticationCredentials in this server's file, or \
+                 authenticationEnabled=false if it may stay open"
+            );
+        }
+        Ok(false)
+    }
+
     /// Asks a broker that has registered whether it can check signatures.
     fn learn_voucher(self: &Arc<Self>, change: Change) {
-        let addr = change.registers.as_ref().map(|(addr, _)| addr.clone());
-        let Some(addr) = addr.filter(|_| change.is_bound) else { return };
+        let Some(addr) = change.possible_voucher().map(str::to_owned) else { return };
         if lock(&self.brokers).vouchers.contains(&addr) {
             return;
         }
@@ -465,6 +538,7 @@ impl Guard {
         let (signer, is_stranger) = match &*signer {
             "brokers" => (Signer::Brokers, false),
             "administrator" => (Signer::Administrator, false),
+            "owner" => return Verdict::Allowed,
             "other" => (Signer::Other, false),
             _ => (Signer::Other, true),
         };

@@ -109,6 +109,12 @@ fn clients_without_an_account_get_nothing_and_replication_works() {
         start("broker", &dir.path().join(folder), &conf)
     };
     let _master = broker("m", master, master_ha, "");
+    // The name server has no accounts. It lets the master check them, before it lists the master.
+    let clusters = request(RequestCode::GetBrokerClusterInfo, &[], "");
+    let is_listed = |answer: Command| String::from_utf8_lossy(&answer.body).contains("127.0.0.1");
+    wait("the master's registration", || call(namesrv, &clusters).is_some_and(is_listed));
+    let probe = request(RequestCode::WipeWritePermOfBroker, &[("brokerName", "none")], "");
+    assert_eq!(code(namesrv, &probe), DENIED);
     let _slave = broker("s", slave, slave_ha, "brokerRole=SLAVE\nbrokerId=1");
 
     // The slave signs its requests and gets the log.
@@ -156,10 +162,8 @@ fn clients_without_an_account_get_nothing_and_replication_works() {
         assert!(got.is_empty(), "{} bytes for a stranger", got.len());
     }
 
-    // The name server has no accounts. It lets the master check them, which it learns from the
-    // registration.
-    let probe = request(RequestCode::WipeWritePermOfBroker, &[("brokerName", "none")], "");
-    wait("a name server that asks", || code(namesrv, &probe) == DENIED);
+    let route = request(RequestCode::GetRouteInfoByTopic, &[("topic", "T")], "");
+    wait("the route", || code(namesrv, &route) == OK);
     let here = "127.0.0.1:9";
     let changes = [
         registration("DefaultCluster", "b", here),
@@ -179,7 +183,6 @@ fn clients_without_an_account_get_nothing_and_replication_works() {
     assert_eq!(code(namesrv, &java), OK);
     let delete = request(RequestCode::DeleteTopicInNamesrv, &[("topic", "Other")], "");
     assert_eq!(code(namesrv, &signed(delete, "admin")), OK);
-    let route = request(RequestCode::GetRouteInfoByTopic, &[("topic", "T")], "");
     let route = call(namesrv, &route).expect("an answer");
     let route = String::from_utf8_lossy(&route.body).into_owned();
     assert!(route.contains(&format!("127.0.0.1:{master}")) && !route.contains(here), "{route}");
@@ -196,6 +199,29 @@ fn clients_without_an_account_get_nothing_and_replication_works() {
         || !call(slave, &ann(RequestCode::AuthGetUser)).expect("an answer").body.is_empty();
     assert_eq!(code(master, &ann(RequestCode::AuthCreateUser)), OK);
     wait("the new user at the slave", has_ann);
+
+    // A user who may delete a topic may remove its route, and no other route.
+    let rule = r#"{"subject":"User:ann","policies":[{"policyType":"Custom","entries":[
+        {"resource":"Topic:own","actions":["Delete"],"decision":"Allow"},
+        {"resource":"Topic:TBW102","actions":["Delete"],"decision":"Allow"}]}]}"#;
+    let rule = request(RequestCode::AuthCreateAcl, &[("subject", "User:ann")], rule);
+    assert_eq!(code(master, &signed(rule, "admin")), OK);
+    let as_ann = |what, fields: &[(&'static str, &str)]| {
+        code(namesrv, &signed(request(what, fields, ""), "ann"))
+    };
+    let unroute = |(topic, cluster): (&str, &str)| {
+        as_ann(RequestCode::DeleteTopicInNamesrv, &[("topic", topic), ("clusterName", cluster)])
+    };
+    let routes =
+        [("own", "DefaultCluster"), ("T", "DefaultCluster"), ("own", "Other"), ("own", "")];
+    assert_eq!(routes.map(unroute), [OK, DENIED, DENIED, DENIED]);
+    assert_eq!(unroute(("TBW102", "DefaultCluster")), DENIED, "brokers keep their own topics");
+    let remove = |(namespace, key): (&str, &str)| {
+        as_ann(RequestCode::DeleteKvConfig, &[("namespace", namespace), ("key", key)])
+    };
+    let keys = [("ORDER_TOPIC_CONFIG", "own"), ("ORDER_TOPIC_CONFIG", "T"), ("other", "own")];
+    assert_eq!(keys.map(remove), [OK, DENIED, DENIED]);
+
     assert_eq!(code(master, &ann(RequestCode::AuthDeleteUser)), OK);
     wait("the deletion at the slave", || !has_ann());
 }
