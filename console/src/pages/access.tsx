@@ -8,7 +8,7 @@ import { UNKNOWN, some, t } from "../words";
 type User = { username: string; userType: string; userStatus: string };
 type Entry = { resource: string; actions: string[]; decision: string; sourceIps?: string[] };
 type Rule = { subject: string; policy?: string; rule: Entry };
-type Book = { users: User[]; rules: Rule[]; checked: boolean };
+type Book = { users: User[]; rules: Rule[]; checked: boolean | null };
 type Save = (change: object, done: string) => Promise<string>;
 
 const types = (): Record<string, string> => ({
@@ -308,7 +308,15 @@ function Lists({ book, save }: { book: Book; save: Save }) {
     ];
     return (
         <>
-            {!book.checked && (
+            {book.checked === null && (
+                <Banner title={t("These rules may not count", "这些规则可能未生效")}>
+                    {t(
+                        "A broker does not say whether it checks them. Look for authorizationEnabled in its configuration.",
+                        "有 Broker 未说明是否启用这些规则。请检查其配置中的 authorizationEnabled。",
+                    )}
+                </Banner>
+            )}
+            {book.checked === false && (
                 <Banner title={t("The brokers do not check these rules", "Broker 未启用这些规则")}>
                     {t(
                         "Set authenticationEnabled and authorizationEnabled in their configuration.",

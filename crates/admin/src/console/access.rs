@@ -6,13 +6,14 @@ use serde_json::{Value, json};
 use skua_protocol::Command;
 use skua_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use skua_protocol::json::to_vec;
+use skua_protocol::names::AUTHORIZATION_ENABLED;
 use skua_protocol::request::{
     AuthCreateAcl, AuthCreateUser, AuthDeleteAcl, AuthDeleteUser, AuthListAcl, AuthListUser,
     AuthUpdateUser,
 };
 
 use super::{Deletion, topics};
-use crate::client::{Answer, Cluster, route};
+use crate::client::{self, Answer, Cluster, route};
 use crate::failure::{Failure, Role};
 
 /// Brokers answer an empty list without a body.
@@ -34,8 +35,14 @@ pub async fn show(cluster: &Cluster, name: &str) -> Result<Value, Failure> {
             ));
         }
     }
-    let config = cluster.broker_config(&answer.addr).await?;
-    let checked = config.get("authorizationEnabled").is_none_or(|value| value == "true");
+    // The result is null if a master does not tell, as RocketMQ's brokers do.
+    let told = client::several(masters.iter().map(|addr| cluster.broker(addr, &all))).await;
+    let checks = |answer: &Result<Answer, Failure>| {
+        answer.as_ref().ok()?.command.fields.get(AUTHORIZATION_ENABLED)?.parse::<bool>().ok()
+    };
+    let told: Vec<_> = told.iter().map(checks).collect();
+    let checked =
+        [Some(false), None].into_iter().find(|it| told.contains(it)).unwrap_or(Some(true));
     Ok(json!({ "users": users.collect::<Vec<_>>(), "rules": rules, "checked": checked }))
 }
 

@@ -4,6 +4,7 @@
 use serde::de::DeserializeOwned;
 use skua_acl::{ACCESS_KEY, AclTable, AclTableError, PolicyType, Resource, User, UserType};
 use skua_protocol::body::{AclInfo, UserInfo};
+use skua_protocol::names::AUTHORIZATION_ENABLED;
 use skua_protocol::request::{
     AuthCreateAcl, AuthCreateUser, AuthDeleteAcl, AuthDeleteUser, AuthGetAcl, AuthGetUser,
     AuthListAcl, AuthListUser, AuthUpdateAcl, AuthUpdateUser,
@@ -144,7 +145,10 @@ pub fn list_acls(call: &Call<'_>, request: Command) -> Answer {
     let header: AuthListAcl = request.header()?;
     let acl_table = users.acl_table().load();
     let (subject, resource) = (&header.subject_filter, &header.resource_filter);
-    Ok(list(&acl_table.acls(subject.as_deref(), resource.as_deref())))
+    let mut answer = list(&acl_table.acls(subject.as_deref(), resource.as_deref()));
+    let is_enabled = call.broker.settings().auth.authorization_enabled;
+    answer.fields.push(AUTHORIZATION_ENABLED, is_enabled.to_string());
+    Ok(answer)
 }
 
 /// Java: an empty list is a success without a body.

@@ -160,6 +160,7 @@ fn the_console_shows_a_cluster_finds_messages_and_makes_changes() {
     }
 
     assert_eq!(place.get("clusters")[0]["brokerName"], "broker-a");
+    assert_eq!(place.get("access?cluster=DefaultCluster")["checked"], false);
     let addr = place.get("clusters")[0]["addr"].as_str().expect("an address").to_owned();
     assert_eq!(place.get(&format!("broker?addr={addr}"))["status"]["brokerActive"], "true");
 
@@ -316,6 +317,9 @@ fn accounts_of_the_cluster_are_checked() {
     assert_eq!(place.post("topic", OWN, &new).0, 401);
     let signed = format!("{OWN}Authorization: Basic {right}\r\n");
     assert_eq!(place.post("topic", &signed, &new).0, 200);
+    let (_, access) =
+        place.get_as("access?cluster=DefaultCluster", Some(right)).expect("an answer");
+    assert_eq!(access["checked"], true, "{access}");
 }
 
 /// ACL 1.0 refuses an unknown account with a general error code, so the console looks at the text.
