@@ -3,14 +3,16 @@
 //! To the broker a client is a [`Peer`], as a connection of the remoting protocol is. The broker's
 //! requests go over the client's telemetry stream.
 
+mod answers;
 mod room;
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use prost::Message as _;
 use skua_protocol::body::{
     ConsumeDirectlyResult, ConsumeResult, ConsumerRunningInfo, MessageQueue, PopProcessQueueInfo,
 };
@@ -20,11 +22,13 @@ use skua_protocol::request::{
     CheckTransactionState, GetConsumerRunningInfo, NotifyUnsubscribeLite,
 };
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
-use skua_protocol::share::{Holder, Part};
+use skua_protocol::share::{Holder, Part, Share, Shares};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, json, properties};
 use tokio::sync::oneshot;
 
+use self::answers::UnconfirmedAnswers;
+pub use self::answers::{Answer, AskedQueue};
 pub use self::room::{Room, Said, Stream};
 use crate::handle::{Handle, TransactionId};
 use crate::message;
@@ -34,14 +38,30 @@ use crate::proto::{
     RecoverOrphanedTransactionCommand, Resource, Settings, Status, TelemetryCommand,
     VerifyMessageCommand, settings,
 };
+use crate::refusal::Refusal;
 use crate::runtime::GrpcRuntime;
 use crate::subscriptions::subscriptions;
 
 /// Calls to one client that wait for its answer.
 const CALLS_MAX: usize = 64;
-/// Messages of one push consumer that come back as soon as it is gone. Further messages come
-/// back when their invisible time is over.
-pub const IN_FLIGHT_MAX: usize = 65_536;
+/// Bytes of an [`InFlight`] with names of usual lengths.
+const IN_FLIGHT_LEN: u64 = 640;
+/// Bytes that each topic needs in decoded settings, besides its encoded length.
+const TOPIC_LEN: usize = 192;
+
+/// The memory of all clients. Each user gets a share of each half.
+#[derive(Clone)]
+pub struct ClientMemory {
+    settings: Shares,
+    in_flight: Shares,
+    half: u64,
+}
+
+impl ClientMemory {
+    pub fn new(bytes_max: u64) -> Self {
+        Self { settings: Shares::default(), in_flight: Shares::default(), half: bytes_max / 2 }
+    }
+}
 
 /// The caller, from the headers and the connection.
 #[derive(Clone, Debug)]
@@ -84,8 +104,14 @@ pub struct InFlight {
     pub lite_topic: Option<String>,
     /// After this moment its invisible time is not prolonged any more.
     pub until: Millis,
-    /// The `attempt_id` of the call that got it, unless the broker repeats attempts itself.
-    pub attempt: Option<Arc<str>>,
+    /// The answer that has brought it to a push consumer.
+    pub answer: Option<Arc<Answer>>,
+}
+
+impl InFlight {
+    fn may_be_lost(&self) -> bool {
+        self.answer.as_ref().is_some_and(|answer| answer.may_be_lost())
+    }
 }
 
 pub struct Client {
@@ -98,8 +124,20 @@ pub struct Client {
     /// Longest body of a message.
     body_max: usize,
     runtime: Arc<dyn GrpcRuntime>,
+    memory: ClientMemory,
     seen: AtomicI64,
+    /// The number of its receives that wait for messages.
+    receives: AtomicUsize,
     state: Mutex<State>,
+}
+
+/// Counts a receive until it is dropped.
+pub struct OpenReceive(Arc<Client>);
+
+impl Drop for OpenReceive {
+    fn drop(&mut self) {
+        self.0.receives.fetch_sub(1, Relaxed);
+    }
 }
 
 #[derive(Default)]
@@ -112,10 +150,25 @@ struct State {
     assumed: Option<Arc<Settings>>,
     streams: u64,
     stream: Option<(u64, Stream)>,
+    /// Set if the stream has ended, and the client has made no call since.
     stream_gone: Option<Millis>,
     calls: HashMap<u64, Call>,
     next_call: u64,
     in_flight: HashMap<Box<str>, InFlight>,
+    unconfirmed: UnconfirmedAnswers,
+    /// Its shares of the [`ClientMemory`]. The first one has the bytes of its settings.
+    settings_share: Option<(Share, u64)>,
+    in_flight_share: Option<Share>,
+    was_out_of_memory: bool,
+}
+
+impl State {
+    /// Brings the share for messages up to date.
+    fn count_in_flight(&mut self) {
+        if let Some(share) = &mut self.in_flight_share {
+            share.set(IN_FLIGHT_LEN * self.in_flight.len() as u64);
+        }
+    }
 }
 
 /// A call that waits for the client's answer.
@@ -127,7 +180,12 @@ struct Call {
 }
 
 impl Client {
-    pub fn new(caller: &Caller, body_max: usize, runtime: Arc<dyn GrpcRuntime>) -> Self {
+    pub fn new(
+        caller: &Caller,
+        body_max: usize,
+        runtime: Arc<dyn GrpcRuntime>,
+        memory: ClientMemory,
+    ) -> Self {
         Self {
             id: ConnectionId::next(),
             client_id: caller.client_id.clone(),
@@ -137,7 +195,9 @@ impl Client {
             local_addr: caller.local_addr,
             body_max,
             seen: AtomicI64::new(runtime.now().0),
+            receives: AtomicUsize::new(0),
             runtime,
+            memory,
             state: Mutex::new(State { signed: caller.signed.clone(), ..State::default() }),
         }
     }
@@ -154,7 +214,36 @@ impl Client {
     /// The client has made another call.
     pub fn called(&self, caller: &Caller, now: Millis) {
         self.see(now);
-        self.state().signed.clone_from(&caller.signed);
+        let mut state = self.state();
+        state.signed.clone_from(&caller.signed);
+        // The clients for Go and Python go on for minutes without a new stream.
+        state.stream_gone = None;
+    }
+
+    pub fn open_receive(self: &Arc<Self>) -> OpenReceive {
+        self.receives.fetch_add(1, Relaxed);
+        OpenReceive(self.clone())
+    }
+
+    fn holder_of(&self, state: &State) -> Holder {
+        let user = state.signed.as_ref().map(|signed| signed.user.clone());
+        user.map_or_else(|| Holder::at(self.addr.ip()), Holder::User)
+    }
+
+    /// Counts `settings` instead of the earlier ones, if the client's user has room for them.
+    fn reserve_settings(&self, state: &mut State, settings: &Settings) -> Result<(), Refusal> {
+        let len = (settings.encoded_len() + TOPIC_LEN * message::topics_of(settings).len()) as u64;
+        let (holder, limit) = (self.holder_of(state), self.memory.half);
+        let before = state.settings_share.as_ref().map_or(0, |(_, before)| *before);
+        if !self.memory.settings.has_room(limit, &holder, len.saturating_sub(before)) {
+            let text = format!(
+                "the clients of {holder} use their share of the {limit} bytes for settings; use \
+                 fewer clients or topics, or more servers"
+            );
+            return Err(Refusal::new(Code::TooManyRequests, text));
+        }
+        state.settings_share = Some((self.memory.settings.take(holder, len), len));
+        Ok(())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -174,7 +263,8 @@ impl Client {
     pub fn assume(&self, settings: impl FnOnce() -> Option<Settings>) {
         let mut state = self.state();
         if state.settings.is_none() && state.assumed.is_none() {
-            state.assumed = settings().map(Arc::new);
+            let kept = settings().filter(|it| self.reserve_settings(&mut state, it).is_ok());
+            state.assumed = kept.map(Arc::new);
         }
     }
 
@@ -194,13 +284,15 @@ impl Client {
         }
     }
 
-    /// Takes the client's settings over, and `stream` as the way to it.
-    pub fn set(&self, settings: Arc<Settings>, now: Millis) {
+    /// Keeps the client's settings. Fails if its user has no memory left for them.
+    pub fn set(&self, settings: Arc<Settings>, now: Millis) -> Result<(), Refusal> {
         let mut state = self.state();
         if state.settings.as_ref() != Some(&settings) {
-            state.settings = Some(settings);
+            self.reserve_settings(&mut state, &settings)?;
+            (state.settings, state.assumed) = (Some(settings), None);
             state.settings_at = now;
         }
+        Ok(())
     }
 
     /// The client as a part of the table of clients, by who uses it.
@@ -213,9 +305,10 @@ impl Client {
         self.state().stream.is_some()
     }
 
-    /// The client has opened a telemetry stream; returns the stream's number.
-    pub fn opened(&self, stream: Stream) -> u64 {
+    /// The client has opened a telemetry stream on `connection`; returns the stream's number.
+    pub fn opened(&self, stream: Stream, connection: SocketAddr) -> u64 {
         let mut state = self.state();
+        state.unconfirmed.stream_changed(Some(connection));
         state.streams += 1;
         let number = state.streams;
         state.stream = Some((number, stream));
@@ -223,30 +316,60 @@ impl Client {
         number
     }
 
-    /// A telemetry stream has ended. Clients open a new one within a second if they live.
+    /// A telemetry stream has ended.
     pub fn stream_ended(&self, number: u64, now: Millis) {
         let mut state = self.state();
         if state.stream.as_ref().is_some_and(|(newest, _)| *newest == number) {
             state.stream = None;
             state.stream_gone = Some(now);
+            state.unconfirmed.stream_changed(None);
         }
     }
 
-    /// Returns true if the client's stream ended `stream_ms` ago, or if it has sent nothing for
-    /// `silent_ms`.
+    /// Returns true if the client has made no call for `silent_ms`, or for `stream_ms` since the end
+    /// of its stream. A receive that waits counts as a call in the second case.
     pub fn is_gone(&self, now: Millis, stream_ms: i64, silent_ms: i64) -> bool {
+        let mut state = self.state();
+        if self.receives.load(Relaxed) > 0 {
+            state.stream_gone = state.stream_gone.and(Some(now));
+        }
         let silent = now.since(Millis(self.seen.load(Relaxed))) > silent_ms;
-        silent || self.state().stream_gone.is_some_and(|gone| now.since(gone) > stream_ms)
+        silent || state.stream_gone.is_some_and(|gone| now.since(gone) > stream_ms)
     }
 
-    /// The client has these messages in hand until it acknowledges them.
-    pub fn hold(&self, messages: impl IntoIterator<Item = (String, InFlight)>) {
+    /// A push consumer starts a receive. Returns the messages of an earlier call with the same
+    /// `attempt_id`, because a client repeats an attempt only if it did not get the answer.
+    pub fn asks(&self, next: &Answer, now: Millis) -> Vec<InFlight> {
         let mut state = self.state();
-        for (first, in_flight) in messages {
-            if state.in_flight.len() < IN_FLIGHT_MAX {
-                state.in_flight.insert(first.into(), in_flight);
-            }
+        state.unconfirmed.asked(next, now);
+        if next.attempt.is_none() {
+            return Vec::new();
         }
+        let lost = state.in_flight.extract_if(|_, in_flight| {
+            in_flight.answer.as_ref().is_some_and(|answer| answer.attempt == next.attempt)
+        });
+        let lost: Vec<_> = lost.map(|(_, in_flight)| in_flight).collect();
+        state.count_in_flight();
+        lost
+    }
+
+    /// The client has the messages of `answer` until it acknowledges them. If there is no memory for
+    /// them, they come back when their first invisible time is over.
+    pub fn hold(&self, answer: &Arc<Answer>, messages: &[InFlight]) {
+        let mut state = self.state();
+        let (holder, limit) = (self.holder_of(&state), self.memory.half);
+        if !self.memory.in_flight.has_room(limit, &holder, IN_FLIGHT_LEN * messages.len() as u64) {
+            if !std::mem::replace(&mut state.was_out_of_memory, true) {
+                tracing::warn!(client_id = %self.client_id, %holder, limit, "messages of a push consumer come again after their first invisible time, because the user's share of the memory for gRPC clients is full");
+            }
+            return;
+        }
+        for in_flight in messages {
+            state.in_flight.insert(in_flight.handle.to_string().into(), in_flight.clone());
+        }
+        state.unconfirmed.sent(answer);
+        state.in_flight_share.get_or_insert_with(|| self.memory.in_flight.take(holder, 0));
+        state.count_in_flight();
     }
 
     /// A message with its newest receipt, by the receipt that the client knows.
@@ -254,29 +377,43 @@ impl Client {
         self.state().in_flight.get(first).cloned()
     }
 
-    pub fn release(&self, first: &str) {
-        self.state().in_flight.remove(first);
+    /// The client has finished a message.
+    pub fn finished(&self, first: &str) {
+        if let Some(answer) = self.release(first).and_then(|in_flight| in_flight.answer) {
+            self.state().unconfirmed.finished(&answer);
+        }
     }
 
-    /// Takes the messages that an earlier call with this `attempt_id` got.
-    pub fn release_attempt(&self, attempt: &str) -> Vec<InFlight> {
+    pub fn release(&self, first: &str) -> Option<InFlight> {
         let mut state = self.state();
-        let lost = state
-            .in_flight
-            .extract_if(|_, in_flight| in_flight.attempt.as_deref() == Some(attempt));
-        lost.map(|(_, in_flight)| in_flight).collect()
+        let in_flight = state.in_flight.remove(first)?;
+        state.count_in_flight();
+        Some(in_flight)
     }
 
     pub fn release_all(&self) -> Vec<InFlight> {
-        std::mem::take(&mut self.state().in_flight).into_values().collect()
+        let mut state = self.state();
+        let all = std::mem::take(&mut state.in_flight);
+        state.count_in_flight();
+        all.into_values().collect()
     }
 
     /// Messages whose invisible time ends within `ahead_ms`, to be prolonged. Forgets messages
-    /// that the client has had for too long.
+    /// that the client has had for too long, or that it may never have got.
     pub fn ending(&self, now: Millis, ahead_ms: i64) -> Vec<(Box<str>, InFlight)> {
         let mut state = self.state();
-        state.in_flight.retain(|_, in_flight| in_flight.until > now);
-        let ends = |in_flight: &InFlight| in_flight.handle.visible_at() - now.0 < ahead_ms;
+        let before = state.in_flight.len();
+        state.in_flight.retain(|_, it| {
+            it.until > now && !(it.may_be_lost() && it.handle.visible_at() <= now.0)
+        });
+        let len = state.in_flight.len();
+        if len < before {
+            state.count_in_flight();
+        }
+        // A burst must not leave a large table behind, because only its entries are counted.
+        state.in_flight.shrink_to(4 * len);
+        state.unconfirmed.clean();
+        let ends = |it: &InFlight| !it.may_be_lost() && it.handle.visible_at() - now.0 < ahead_ms;
         let ending = state.in_flight.iter().filter(|(_, in_flight)| ends(in_flight));
         ending.map(|(first, in_flight)| (first.clone(), in_flight.clone())).collect()
     }
@@ -427,7 +564,7 @@ impl Peer for Client {
     }
 
     fn holder(&self) -> Holder {
-        self.user().map_or_else(|| Holder::at(self.addr.ip()), Holder::User)
+        self.holder_of(&self.state())
     }
 
     fn local_addr(&self) -> SocketAddr {

@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 
 use crate::brokers::{Brokers, To};
 use crate::calls::Calls;
-use crate::client::{Caller, Client, InFlight, Signed};
+use crate::client::{Caller, Client, ClientMemory, InFlight, Signed};
 use crate::facts::{Facts, Group, Topic};
 use crate::handle::Handle;
 use crate::message::{MessageLimits, full_name};
@@ -66,6 +66,8 @@ pub struct Options {
     pub message: MessageLimits,
     /// Bounds what clients are sent by themselves. Ports of the same server share it.
     pub pushes: Arc<Pushes>,
+    /// Bytes for the settings and the messages in flight of all clients.
+    pub client_bytes_max: u64,
 }
 
 pub struct Endpoint {
@@ -76,6 +78,7 @@ pub struct Endpoint {
     system_topics: SystemTopics,
     facts: Facts,
     clients: RwLock<HashMap<Key, Arc<Client>>>,
+    client_memory: ClientMemory,
     /// Clients that made room for others, and have to be ended.
     forgotten: Mutex<Vec<Arc<Client>>>,
     /// Places for long bodies that are opened.
@@ -98,6 +101,7 @@ impl Endpoint {
         let broker_name = brokers.only().map_or("", |name| &**name);
         Arc::new(Self {
             system_topics: SystemTopics::new(&options.cluster, broker_name, None),
+            client_memory: ClientMemory::new(options.client_bytes_max),
             brokers,
             runtime,
             gate,
@@ -421,7 +425,13 @@ pub(crate) mod tests {
 
     pub fn options() -> Options {
         let (message, pushes) = <_>::default();
-        Options { cluster: "C".into(), endpoints: None, message, pushes }
+        Options {
+            cluster: "C".into(),
+            endpoints: None,
+            message,
+            pushes,
+            client_bytes_max: 256 << 20,
+        }
     }
 
     pub fn caller(user: Option<&str>) -> Caller {

@@ -20,7 +20,7 @@ use skua_protocol::{Command, Millis, ResponseCode};
 use tokio::sync::oneshot;
 
 use crate::brokers::To;
-use crate::client::{Caller, Client, InFlight};
+use crate::client::{Answer, AskedQueue, Caller, Client, InFlight};
 use crate::endpoint::Endpoint;
 use crate::handle::Handle;
 use crate::message::{duration_ms, timestamp};
@@ -59,10 +59,8 @@ struct Pop {
     /// The broker that has the messages.
     broker: String,
     is_lite: bool,
-    /// The client gets the messages until it acknowledges them.
-    is_push: bool,
-    /// See [`InFlight::attempt`].
-    attempt: Option<Arc<str>>,
+    /// Set for a push consumer, which keeps the messages until it acknowledges them.
+    answer: Option<Arc<Answer>>,
     max_attempts: i32,
     /// Accepted tags; `None`: all messages. The broker compares their hashes only.
     tags: Option<Vec<String>>,
@@ -75,6 +73,7 @@ impl Endpoint {
         request: ReceiveMessageRequest,
     ) -> Result<Delivery, Refusal> {
         let client = self.client(caller)?;
+        let _open = client.open_receive();
         let broker = self.broker_of(request.message_queue.as_ref())?.to_owned();
         let queue = request.message_queue.clone().unwrap_or_default();
         let topic = self.topic_name(queue.topic.as_ref())?;
@@ -103,16 +102,19 @@ impl Endpoint {
         let is_ordered = group.fifo || group.lite_of.is_some();
         let is_kept = |id: &&str| !is_ordered && (1..=ATTEMPT_LEN_MAX).contains(&id.len());
         let attempt = request.attempt_id.as_deref().filter(is_kept);
-        if let Some(attempt) = attempt {
-            // A client repeats an attempt only if it did not get the answer.
-            self.give_back_soon(&client, client.release_attempt(attempt));
+        let is_push = request.auto_renew;
+        let answer = is_push.then(|| {
+            let queue = AskedQueue { topic: topic.clone(), broker: broker.clone(), id: queue.id };
+            Arc::new(Answer::new(caller, queue, attempt))
+        });
+        if let Some(answer) = &answer {
+            self.give_back_soon(&client, client.asks(answer, now));
         }
         let pop = Pop {
-            attempt: attempt.map(Into::into),
+            answer,
             resource: queue.topic.unwrap_or_default(),
             broker,
             is_lite: group.lite_of.is_some(),
-            is_push: request.auto_renew,
             max_attempts: group.max_attempts,
             tags,
             topic,
@@ -136,7 +138,7 @@ impl Endpoint {
             topic: pop.topic.as_str().into(),
             // A FIFO push consumer polls each queue apart. Others poll one queue after the other,
             // and would wait at an empty one while messages lie in the next.
-            queue_id: if group.fifo && pop.is_push { queue.id } else { ANY_QUEUE },
+            queue_id: if group.fifo && is_push { queue.id } else { ANY_QUEUE },
             max_msg_nums: max,
             invisible_time: invisible_ms,
             poll_time,
@@ -147,7 +149,7 @@ impl Endpoint {
             order: Some(group.fifo),
             attempt_id,
         };
-        if self.brokers.only().is_none() && !pop.is_push && !group.fifo {
+        if self.brokers.only().is_none() && !is_push && !group.fifo {
             let brokers = self.readers(&client, &pop).await?;
             if brokers.len() > 1 {
                 let wanted = (&header, now.plus(poll_time));
@@ -302,7 +304,6 @@ impl Endpoint {
         let mut delivery = Delivery {
             endpoint: self.clone(),
             client,
-            is_push: pop.is_push,
             answers: Box::pin(stream::empty()),
             unseen: Vec::with_capacity(messages.len()),
             len,
@@ -335,11 +336,8 @@ impl Endpoint {
             delivery.code = Code::MessageNotFound;
             status = Status { code: delivery.code as i32, message: "no new message".into() };
         }
-        if pop.is_push {
-            let in_flight = delivery.unseen.iter();
-            delivery
-                .client
-                .hold(in_flight.map(|in_flight| (in_flight.handle.to_string(), in_flight.clone())));
+        if let Some(answer) = pop.answer.as_ref().filter(|_| !delivery.unseen.is_empty()) {
+            delivery.client.hold(answer, &delivery.unseen);
         }
         let ends = [Content::Status(status), Content::DeliveryTimestamp(timestamp(now))];
         let ends = ends.map(|content| ReceiveMessageResponse { content: Some(content) });
@@ -377,7 +375,7 @@ impl Pop {
             handle,
             lite_topic,
             until,
-            attempt: self.attempt.clone(),
+            answer: self.answer.clone(),
         }
     }
 }
@@ -387,7 +385,6 @@ impl Pop {
 pub struct Delivery {
     endpoint: Arc<Endpoint>,
     client: Arc<Client>,
-    is_push: bool,
     answers: Contents<ReceiveMessageResponse>,
     unseen: Vec<InFlight>,
     /// Bytes of the stored messages.
@@ -411,8 +408,8 @@ impl Stream for Delivery {
 impl Drop for Delivery {
     fn drop(&mut self) {
         let unseen = std::mem::take(&mut self.unseen);
-        if self.is_push {
-            unseen.iter().for_each(|in_flight| self.client.release(&in_flight.handle.to_string()));
+        for in_flight in unseen.iter().filter(|in_flight| in_flight.answer.is_some()) {
+            self.client.release(&in_flight.handle.to_string());
         }
         self.endpoint.give_back_soon(&self.client, unseen);
     }

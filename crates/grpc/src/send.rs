@@ -110,8 +110,7 @@ impl Endpoint {
             return Err(Refusal::new(Code::MessagePropertyConflictWithType, text));
         }
         let group = system.message_group.as_deref().or(system.lite_topic.as_deref());
-        let chosen =
-            group.and_then(|group| topic.nth_writable(queue_of_group(group, topic.writable())));
+        let chosen = group.and_then(|group| queue_in_topic(group, name, topic));
         let (to, queue_id) = match chosen {
             Some((broker, queue_id)) => (To::Named(broker), queue_id),
             // Java: the queue that the client names counts for nothing.
@@ -240,6 +239,19 @@ impl Endpoint {
     }
 }
 
+/// The broker and the queue id of a message group in the topic `name`.
+///
+/// A message creates its topic only on its own broker, and more brokers would move the groups. So all
+/// groups of a new topic go to one broker, which every proxy chooses by the topic's name.
+fn queue_in_topic<'a>(group: &str, name: &str, topic: &'a Topic) -> Option<(&'a str, i32)> {
+    if !topic.is_to_come {
+        return topic.nth_writable(queue_of_group(group, topic.writable()));
+    }
+    let brokers = i32::try_from(topic.queues.len()).ok()?;
+    let queues = topic.queues.get(queue_of_group(name, brokers) as usize)?;
+    Some((&queues.broker, queue_of_group(group, queues.writable())))
+}
+
 /// The queue of a message group: a jump consistent hash, as Java's proxy chooses it. Another choice
 /// would break the order of running groups when a cluster moves here.
 fn queue_of_group(group: &str, queues: i32) -> i32 {
@@ -259,6 +271,24 @@ fn queue_of_group(group: &str, queues: i32) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_message_group_keeps_the_queue_of_the_message_that_creates_its_topic() {
+        let topic = |brokers: &[&str], attributes| {
+            let queues =
+                brokers.iter().map(|name| Queues::new((*name).into(), (4, 4), 6)).collect();
+            Topic::of(crate::FoundTopic { queues, attributes })
+        };
+        let new = topic(&["a", "b", "c"], None);
+        for name in ["T", "Orders", "Payments", "Stock"] {
+            let (broker, _) = queue_in_topic("first", name, &new).expect("there are queues");
+            let created = topic(&[broker], Some(<_>::default()));
+            for group in (0..50).map(|number| format!("order-{number}")) {
+                let [before, after] = [&new, &created].map(|it| queue_in_topic(&group, name, it));
+                assert_eq!(before, after, "{group} of {name}");
+            }
+        }
+    }
 
     #[test]
     fn message_groups_have_the_queues_of_javas_proxy() {

@@ -1,10 +1,11 @@
 //! The methods of `MessagingService`: headers in, `Status` out.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::future::select;
 use futures_util::{Stream, stream};
 use skua_protocol::Millis;
 use skua_protocol::command::{Language, VERSION};
@@ -226,12 +227,16 @@ impl Endpoint {
             }
         };
         let room = Room::new(&self.options.pushes, &client);
-        let number = client.opened(ToClient(room.clone()));
+        let number = client.opened(ToClient(room.clone()), caller.addr);
         let told =
             Conversation { endpoint: self.clone(), client, number, caller, room: room.clone() };
         // The answer's headers go out at once: some clients say nothing before they come.
         let mut incoming = read_many(body);
-        self.runtime.spawn(Box::pin(async move { told.listen(&mut incoming).await }));
+        self.runtime.spawn(Box::pin(async move {
+            // The work must end with the call, because nothing counts its memory afterwards.
+            select(pin!(told.listen(&mut incoming)), pin!(told.room.closed())).await;
+            told.client.stream_ended(told.number, told.endpoint.runtime.now());
+        }));
         write_many(Commands(room))
     }
 }
@@ -267,7 +272,6 @@ impl Conversation {
                 break;
             }
         }
-        self.client.stream_ended(self.number, self.endpoint.runtime.now());
     }
 
     async fn say(&self, said: Said) -> Result<(), tonic::Status> {
@@ -307,6 +311,7 @@ impl Conversation {
 fn status_of(refusal: Refusal) -> tonic::Status {
     match refusal.code {
         Code::InternalServerError => tonic::Status::internal(refusal.message),
+        Code::TooManyRequests => tonic::Status::resource_exhausted(refusal.message),
         _ => tonic::Status::invalid_argument(refusal.message),
     }
 }

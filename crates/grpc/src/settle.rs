@@ -51,7 +51,7 @@ impl Endpoint {
             return refuse(format!("receipt handle is expired since {since} ms: `{first}`"));
         }
         let (group, topic) = (group.to_owned(), topic.to_owned());
-        Ok(InFlight { group, topic, handle, lite_topic, until: now, attempt: None })
+        Ok(InFlight { group, topic, handle, lite_topic, until: now, answer: None })
     }
 
     fn topic_and_group(
@@ -93,7 +93,7 @@ impl Endpoint {
                 Err(refusal) => Err(refusal),
             };
             if done.is_ok() {
-                client.release(&entry.receipt_handle);
+                client.finished(&entry.receipt_handle);
             }
             entries.push(AckMessageResultEntry {
                 message_id: entry.message_id,
@@ -132,7 +132,7 @@ impl Endpoint {
         let change = change(&in_flight, ms, request.suspend == Some(true));
         let answer = self.call(caller, &client, at(&in_flight), Command::request(&change)).await?;
         check_ack(&answer)?;
-        client.release(first);
+        client.finished(first);
         let handle = changed_handle(&in_flight.handle, &answer)?;
         Ok(ChangeInvisibleDurationResponse {
             status: Some(ok()),
@@ -156,7 +156,7 @@ impl Endpoint {
         let answer =
             self.call(caller, &client, at(&in_flight), Command::request(&ack(&in_flight))).await?;
         check_ack(&answer)?;
-        client.release(first);
+        client.finished(first);
         Ok(ForwardMessageToDeadLetterQueueResponse { status: Some(ok()) })
     }
 

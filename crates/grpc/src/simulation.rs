@@ -87,6 +87,8 @@ struct Stored {
     popped_at: i64,
     visible_at: i64,
     is_done: bool,
+    /// The answer of its latest pop did not reach the consumer.
+    is_in_lost_answer: bool,
 }
 
 struct Model {
@@ -116,6 +118,7 @@ impl Model {
                 continue;
             }
             left -= 1;
+            message.is_in_lost_answer = false;
             (message.popped_at, message.visible_at) = (pop_time, pop_time + header.invisible_time);
             let host = ([127, 0, 0, 1], 10_911).into();
             let record = NewRecord {
@@ -182,6 +185,8 @@ impl Service for Model {
                 let mut messages = self.messages();
                 let pop_time = self.next_time(now);
                 if let Some(message) = Self::of_receipt(&mut messages, &header.extra_info) {
+                    let is_kept = message.is_in_lost_answer && header.invisible_time > 0;
+                    assert!(!is_kept, "nobody has {}, but it is prolonged", header.extra_info);
                     message.popped_at = pop_time;
                     message.visible_at = pop_time + header.invisible_time;
                 } else if header.only_in_flight == Some(true) {
@@ -217,12 +222,17 @@ impl Service for Model {
 }
 
 /// A message that a consumer works on.
+#[derive(Default)]
 struct Work {
     message: usize,
     receipt: String,
     since: i64,
     /// Others may have the message, because the consumer was gone for too long.
     is_lost: bool,
+    /// The consumer has started another receive since.
+    is_confirmed: bool,
+    /// Its stream has ended before that, so the message may come again after its first invisible time.
+    is_doubted: bool,
 }
 
 struct Consumer {
@@ -233,6 +243,12 @@ struct Consumer {
     /// Its last call, and when its stream ended.
     called_at: i64,
     stream_gone: Option<i64>,
+}
+
+impl Consumer {
+    fn stream_ends(&mut self) {
+        self.work.iter_mut().for_each(|work| work.is_doubted |= !work.is_confirmed);
+    }
 }
 
 struct Run {
@@ -304,16 +320,17 @@ impl Run {
         let is_gone = consumer.stream_gone.is_some_and(|gone| now - gone > 10_000)
             || now - consumer.called_at > 120_000;
         consumer.work.iter_mut().for_each(|work| work.is_lost |= is_gone);
-        consumer.called_at = now;
+        (consumer.called_at, consumer.stream_gone) = (now, None);
     }
 
     /// A consumer opens its telemetry stream and sends its settings.
     fn connect(&mut self, at: usize) {
         self.calls(at);
+        self.consumers[at].stream_ends();
         let caller = &self.consumers[at].caller;
         let client = self.endpoint.client(caller).expect("there is room");
         let room = Room::new(&self.endpoint.options.pushes, &client);
-        let number = client.opened(Stream(room.clone()));
+        let number = client.opened(Stream(room.clone()), caller.addr);
         let subscription = Subscription { group: named("G"), ..Subscription::default() };
         let settings = Settings {
             client_type: Some(ClientType::PushConsumer as i32),
@@ -323,9 +340,7 @@ impl Run {
         let told = TelemetryCommand { status: None, command: Some(Told::Settings(settings)) };
         let answer = self.endpoint.told(&client, &told).now_or_never().expect("at once");
         assert!(answer.expect("good settings").is_some());
-        let consumer = &mut self.consumers[at];
-        consumer.stream = Some((client, number, room));
-        consumer.stream_gone = None;
+        self.consumers[at].stream = Some((client, number, room));
     }
 
     /// Consumers whose stream the endpoint has ended open a new one.
@@ -347,6 +362,7 @@ impl Run {
         if let Some((client, number, _)) = self.consumers[at].stream.take() {
             client.stream_ended(number, Millis(now));
             self.consumers[at].stream_gone = Some(now);
+            self.consumers[at].stream_ends();
         }
     }
 
@@ -378,8 +394,8 @@ impl Run {
         let is_gone = consumer.stream_gone.is_some_and(|gone| now - gone > 10_000)
             || now - consumer.called_at > 120_000;
         // A new endpoint does not know which messages it has to keep from others.
-        let is_forgotten =
-            work.since <= self.restarted_at && now - work.since >= self.consume_timeout();
+        let is_forgotten = (work.is_doubted || work.since <= self.restarted_at)
+            && now - work.since >= self.consume_timeout();
         is_gone || is_forgotten || work.is_lost || now - work.since >= 3 * 60 * 60 * 1000
     }
 
@@ -397,6 +413,7 @@ impl Run {
 
     fn receive(&mut self, at: usize) {
         self.calls(at);
+        self.consumers[at].work.iter_mut().for_each(|work| work.is_confirmed = true);
         let request = ReceiveMessageRequest {
             group: named("G"),
             message_queue: Some(MessageQueue { topic: named("T"), ..MessageQueue::default() }),
@@ -438,6 +455,8 @@ impl Run {
         if !is_whole {
             return;
         }
+        // The connection may also break after everything is written.
+        let is_reset = self.consumers[at].stream.is_some() && self.dice.one_in(8);
         for part in got {
             let Some(Content::Message(message)) = part.content else { continue };
             let system = message.system_properties.expect("all have them");
@@ -452,7 +471,19 @@ impl Run {
                 let work = self.consumers[owner].work.iter_mut();
                 work.filter(|one| one.message == message).for_each(|one| one.is_lost = true);
             }
-            self.consumers[at].work.push(Work { message, receipt, since: now, is_lost: false });
+            if is_reset {
+                self.broker.messages()[message].is_in_lost_answer = true;
+            } else {
+                self.consumers[at].work.push(Work {
+                    message,
+                    receipt,
+                    since: now,
+                    ..<_>::default()
+                });
+            }
+        }
+        if is_reset {
+            self.disconnect(at);
         }
     }
 
@@ -517,8 +548,8 @@ impl Run {
         let at = self.dice.below(CONSUMERS as u64) as usize;
         let is_connected = self.consumers[at].stream.is_some();
         match self.dice.below(40) {
-            0..12 if is_connected => self.receive(at),
-            12..22 if is_connected => self.settle(at),
+            0..12 => self.receive(at),
+            12..22 => self.settle(at),
             22..24 => self.disconnect(at),
             24 if is_connected => {
                 // It ends, and another takes its place.

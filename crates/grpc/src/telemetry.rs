@@ -56,7 +56,7 @@ impl Endpoint {
                     client_properties: HashMap::new(),
                     ..settings.clone()
                 };
-                client.set(Arc::new(kept), self.runtime.now());
+                client.set(Arc::new(kept), self.runtime.now())?;
                 let command = Some(Told::Settings(settings));
                 return Ok(Some(TelemetryCommand { status: Some(ok()), command }));
             }

@@ -95,6 +95,11 @@ impl MemoryBudget {
         self.is_small().then(|| self.part(1024, 64 * KIB, MIB))
     }
 
+    /// The settings of gRPC clients, and the receipts of the messages that they work on.
+    pub fn grpc_clients(self) -> usize {
+        self.part(16, 4 * MIB, 256 * MIB)
+    }
+
     /// Bytes that a gRPC client may send ahead in one call.
     pub fn grpc_call_window(self) -> usize {
         self.part(2048, 64 * KIB, MIB)

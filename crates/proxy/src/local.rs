@@ -47,7 +47,7 @@ impl Port {
             }
         };
         let config = options::of_broker(settings);
-        let options = options::of_endpoint(&config, pushes)?;
+        let options = options::of_endpoint(&config, pushes, transport.budget)?;
         let guard = Guard { authorizer: authorizer.clone(), runtime: runtime.clone() };
         let gate = authorizer.is_enabled().then(|| Arc::new(guard) as Arc<dyn Gate>);
         let own = &settings.broker;

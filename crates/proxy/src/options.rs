@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use skua_config::{ProxyConfig, Settings};
 use skua_grpc::{MessageLimits, Options};
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::pushes::Pushes;
 
 use crate::port::endpoints;
@@ -49,7 +50,11 @@ pub fn idle_ms_max(config: &ProxyConfig) -> u64 {
     config.idle_ms_max.max(1000).unsigned_abs()
 }
 
-pub fn of_endpoint(config: &ProxyConfig, pushes: Arc<Pushes>) -> anyhow::Result<Options> {
+pub fn of_endpoint(
+    config: &ProxyConfig,
+    pushes: Arc<Pushes>,
+    budget: MemoryBudget,
+) -> anyhow::Result<Options> {
     let given = config.grpc_endpoints.trim();
     // Java: 0 and less mean no limit.
     let limit = |given: i32| usize::try_from(given).ok().filter(|given| *given > 0);
@@ -68,5 +73,6 @@ pub fn of_endpoint(config: &ProxyConfig, pushes: Arc<Pushes>) -> anyhow::Result<
             delay_ms_max: config.max_delay_ms,
         },
         pushes,
+        client_bytes_max: budget.grpc_clients() as u64,
     })
 }

@@ -41,8 +41,9 @@ impl ProxyNode {
         let cluster = Cluster::new(runtime, Some(name_servers), name, account, demanded, None);
         let gate = is_guarded.then(|| Arc::new(AtBrokers::new(cluster.clone())) as Arc<dyn Gate>);
         let brokers = Arc::new(cluster.clone());
-        let pushes = Arc::new(Pushes::new(runtime.system().memory().pushes() as u64));
-        let options = options::of_endpoint(config, pushes)?;
+        let budget = runtime.system().memory();
+        let pushes = Arc::new(Pushes::new(budget.pushes() as u64));
+        let options = options::of_endpoint(config, pushes, budget)?;
         let endpoint = Endpoint::new(brokers, EndpointRuntime::new(runtime), gate, options);
         let _following = runtime.spawn(cluster.clone().follow());
         Ok(Self { endpoint, cluster, _following })

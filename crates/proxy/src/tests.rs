@@ -50,6 +50,7 @@ async fn a_call_ends_when_its_time_is_over() {
         endpoints: None,
         message: MessageLimits::default(),
         pushes: Arc::default(),
+        client_bytes_max: 1 << 20,
     };
     let endpoint = Endpoint::new(Arc::new(broker), silent, None, options);
     let plain = ServerTlsOptions { mode: Mode::Disabled, ..ServerTlsOptions::default() };

@@ -205,11 +205,9 @@ fn connections(producers: &Producers, consumers: &Consumers) -> BTreeMap<ClientK
             ConsumeType::Passively => "push",
             ConsumeType::Pop => "pop",
         };
-        group
-            .members
-            .all()
-            .iter()
-            .for_each(|member| count(Some((group.name.clone(), mode)), member));
+        for member in group.members.all() {
+            count(Some((group.name.clone(), if member.pops { "pop" } else { mode })), &member);
+        }
     }
     counts
 }

@@ -72,6 +72,8 @@ struct Writer {
     fingerprints: HashMap<Arc<str>, i32>,
     /// The groups that subscribe to each topic.
     subscribers: HashMap<Arc<str>, BTreeSet<Arc<str>>>,
+    /// The groups that have members that pull and members that pop.
+    mixed: BTreeSet<Arc<str>>,
     notices: Notices,
     next_scan: Option<Millis>,
 }
@@ -90,6 +92,18 @@ impl Writer {
             if groups.is_empty() {
                 self.subscribers.remove(topic);
             }
+        }
+    }
+
+    fn note_members(&mut self, group: &ConsumerGroup) {
+        if !group.members.is_mixed() {
+            self.mixed.remove(&group.name);
+        } else if self.mixed.insert(group.name.clone()) {
+            tracing::warn!(
+                group = %group.name,
+                "the group gets most messages twice, because it has gRPC consumers and older \
+                 consumers. Use only one kind in a group"
+            );
         }
     }
 
@@ -132,6 +146,11 @@ impl Consumers {
         writer.subscribers.get(topic).into_iter().flatten().map(|name| name.to_string()).collect()
     }
 
+    /// The first `max` groups that have gRPC consumers and consumers that pull.
+    pub fn mixed_groups(&self, max: usize) -> Vec<Arc<str>> {
+        lock(&self.writer).mixed.iter().take(max).cloned().collect()
+    }
+
     /// Handles the part of a heartbeat about one group. Returns whether the group's fingerprint has
     /// changed. Call [`send_notices`](Self::send_notices) after this.
     pub fn beat(&self, member: Member, beat: &ConsumerBeat<'_>, now: Millis) -> bool {
@@ -149,10 +168,17 @@ impl Consumers {
             })
         });
         let (name, connection) = (group.name.clone(), member.peer.id());
-        let fingerprint = writer.fingerprints.insert(name.clone(), beat.fingerprint);
         writer.memberships.insert(connection, name.clone(), ());
         writer.next_scan.get_or_insert(now.plus(SCAN_EVERY_MS));
-        let is_new_member = join(&group, member, now);
+        let pops = beat.consume_type == ConsumeType::Pop;
+        let is_new_member = join(&group, Member { pops, ..member }, now);
+        writer.note_members(&group);
+        // Pulls need the group's subscriptions, but each pop brings its own filter.
+        if pops && group.members.has_pulling() {
+            return false;
+        }
+        let fingerprint = writer.fingerprints.insert(name.clone(), beat.fingerprint);
+        let replaces_popping = !pops && group.consume_type == ConsumeType::Pop;
 
         let kind = (beat.consume_type, beat.message_model, beat.consume_from_where);
         let has_new_kind =
@@ -162,7 +188,10 @@ impl Consumers {
             (group.consume_type, group.message_model, group.consume_from_where) = kind;
         }
         let update = beat.subscriptions.map_or_else(Update::default, |new| {
-            update_subscriptions(&mut Arc::make_mut(&mut group).subscriptions, new, beat.since)
+            let current = &mut Arc::make_mut(&mut group).subscriptions;
+            let is_cleared = replaces_popping && !std::mem::take(current).is_empty();
+            let update = update_subscriptions(current, new, beat.since);
+            Update { topics_changed: update.topics_changed || is_cleared, ..update }
         });
         if update.topics_changed {
             before.iter().for_each(|before| writer.unsubscribe(before));
@@ -229,6 +258,7 @@ impl Consumers {
         let Some(group) = self.get(name) else { return };
         let Some(member) = group.members.remove(connection) else { return };
         tracing::info!(group = name, client_id = %member.client_id, "consumer left");
+        writer.note_members(&group);
         if group.members.len() == 0 {
             self.groups.remove(name);
             writer.fingerprints.remove(name);

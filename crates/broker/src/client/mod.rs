@@ -12,7 +12,7 @@ mod requests;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use skua_acl::forwarded;
@@ -37,6 +37,8 @@ pub struct Member {
     pub version: i32,
     /// The account with which the client signs its requests, if access control is on.
     pub user: Option<Box<str>>,
+    /// True for a gRPC consumer. It pops from any queue, so it gets no queues of its own.
+    pub pops: bool,
     seen: AtomicI64,
 }
 
@@ -49,7 +51,7 @@ impl Member {
         now: Millis,
     ) -> Self {
         let seen = AtomicI64::new(now.0);
-        Self { peer, client_id: client_id.into(), language, version, user: None, seen }
+        Self { peer, client_id: client_id.into(), language, version, user: None, pops: false, seen }
     }
 
     /// Sets the account with which the client signs its requests.
@@ -84,33 +86,59 @@ impl Member {
 
 /// The members of a group, by their connections. There may be thousands.
 #[derive(Default)]
-pub struct Members(Mutex<BTreeMap<ConnectionId, Arc<Member>>>);
+pub struct Members {
+    by_connection: Mutex<BTreeMap<ConnectionId, Arc<Member>>>,
+    /// The number of members that pop.
+    popping: AtomicUsize,
+}
 
 impl Members {
     /// All members, oldest connection first.
     pub fn all(&self) -> Vec<Arc<Member>> {
-        lock(&self.0).values().cloned().collect()
+        lock(&self.by_connection).values().cloned().collect()
     }
 
     pub fn get(&self, connection: ConnectionId) -> Option<Arc<Member>> {
-        lock(&self.0).get(&connection).cloned()
+        lock(&self.by_connection).get(&connection).cloned()
     }
 
     pub fn len(&self) -> usize {
-        lock(&self.0).len()
+        lock(&self.by_connection).len()
     }
 
     fn insert(&self, member: Arc<Member>) {
-        lock(&self.0).insert(member.peer.id(), member);
+        self.popping.fetch_add(member.pops.into(), Ordering::Relaxed);
+        let replaced = lock(&self.by_connection).insert(member.peer.id(), member);
+        self.popping.fetch_sub(replaced.is_some_and(|it| it.pops).into(), Ordering::Relaxed);
     }
 
     fn remove(&self, connection: ConnectionId) -> Option<Arc<Member>> {
-        lock(&self.0).remove(&connection)
+        let member = lock(&self.by_connection).remove(&connection)?;
+        self.popping.fetch_sub(member.pops.into(), Ordering::Relaxed);
+        Some(member)
+    }
+
+    /// The members that divide the queues among themselves. Members that pop count only if there
+    /// are no others, because nobody would pull their queues.
+    pub fn sharing_queues(&self) -> Vec<Arc<Member>> {
+        let mut members = self.all();
+        if members.iter().any(|member| !member.pops) {
+            members.retain(|member| !member.pops);
+        }
+        members
+    }
+
+    fn has_pulling(&self) -> bool {
+        self.len() > self.popping.load(Ordering::Relaxed)
+    }
+
+    fn is_mixed(&self) -> bool {
+        self.has_pulling() && self.popping.load(Ordering::Relaxed) > 0
     }
 
     /// The members whose last heartbeat is more than `limit_ms` old.
     fn silent(&self, limit_ms: i64, now: Millis) -> Vec<Arc<Member>> {
-        let members = lock(&self.0);
+        let members = lock(&self.by_connection);
         members
             .values()
             .filter(|member| now.since(member.last_seen()) > limit_ms)

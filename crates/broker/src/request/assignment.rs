@@ -100,7 +100,7 @@ fn assign(
     }
     let group = broker.consumers.get(&asked.consumer_group)?;
     let clients: BTreeSet<String> =
-        group.members.all().iter().map(|member| member.client_id.to_string()).collect();
+        group.members.sharing_queues().iter().map(|member| member.client_id.to_string()).collect();
     let clients: Vec<String> = clients.into_iter().collect();
     let queues: Vec<MessageQueue> = queues.into_iter().collect();
     let allocate: Allocate = match asked.strategy_name.as_str() {

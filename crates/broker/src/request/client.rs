@@ -161,7 +161,11 @@ impl Beat {
             };
             broker.stats().count_beat(|counters| &counters.consumer_beats);
             subscription_changed |= broker.consumers.beat(member.again(), &beat, now);
-            if !short {
+            // The group ignores the subscriptions of a member that pops beside members that pull.
+            let is_ignored = || {
+                broker.consumers.get(group).is_some_and(|it| it.consume_type != beat.consume_type)
+            };
+            if !short && !is_ignored() {
                 let exists = |topic: &str| broker.tables.topics.contains(topic);
                 let of = (group, &member.peer.holder());
                 broker.filters.register(of, &consumer.subscription_data_set, exists, now);
@@ -235,7 +239,10 @@ pub fn list(call: &Call<'_>, request: Command) -> Answer {
     let Some(group) = consumers.get(&header.consumer_group) else {
         return Err(RequestError::NoConsumer(header.consumer_group.to_string()));
     };
-    let members = group.members.all();
+    let members = match header.with_popping {
+        Some(true) => group.members.all(),
+        _ => group.members.sharing_queues(),
+    };
     let body = ConsumerIds { consumer_id_list: members.iter().map(|it| &*it.client_id).collect() };
     Ok(Command::success().with_body(json::to_vec(&body)))
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use skua_protocol::body::KvTable;
 use skua_protocol::record::Record;
-use skua_protocol::{Command, json};
+use skua_protocol::{Command, json, names};
 use skua_store::{Store, UncheckedRecord};
 
 use super::call::{Answer, Call};
@@ -88,9 +88,15 @@ pub fn info(call: &Call<'_>, _: Command) -> Answer {
     if percent >= 50 {
         put("consumerOffsetTablePercent", percent.to_string());
     }
+    let mixed = broker.consumers.mixed_groups(MIXED_GROUPS_MAX);
+    if !mixed.is_empty() {
+        put(names::MIXED_GROUPS, mixed.join(","));
+    }
     Ok(Command::success().with_body(json::to_vec(&KvTable { table })))
 }
 
+/// Most groups that the answer names as mixed.
+const MIXED_GROUPS_MAX: usize = 100;
 /// RocketMQ's name for the version that Skua announces.
 const VERSION_TEXT: &str = "V5_5_0";
 /// The capacity of thread pools that do not exist.

@@ -39,6 +39,7 @@ pub struct Room {
     queue: Mutex<Queue>,
     reader: AtomicWaker,
     emptied: Notify,
+    closing: Notify,
     holder: Holder,
     bytes: AtomicUsize,
     outbox: Outbox,
@@ -66,6 +67,7 @@ impl Room {
             queue: Mutex::default(),
             reader: AtomicWaker::new(),
             emptied: Notify::new(),
+            closing: Notify::new(),
             holder: client.holder(),
             bytes: AtomicUsize::new(0),
             outbox: Outbox::new(all, room.clone()),
@@ -95,6 +97,12 @@ impl Room {
         self.end();
         lock(&self.queue).commands = VecDeque::new();
         self.clear();
+        self.closing.notify_one();
+    }
+
+    /// Returns after [`close`](Self::close). Only one task may wait for this.
+    pub async fn closed(&self) {
+        self.closing.notified().await;
     }
 
     /// Waits until at least half of the places for commands are free.

@@ -11,7 +11,7 @@ fn brokers_get_the_signature_of_the_latest_call() {
         |text: &str| Signed { user: "ann".into(), text: text.into(), signature: "s".into() };
     let caller =
         |text: &str| Caller { signed: Some(Arc::new(signed(text))), ..tests::caller(None) };
-    let client = Client::new(&caller("in the morning"), 0, Arc::new(Still));
+    let client = Client::new(&caller("in the morning"), 0, Arc::new(Still), ClientMemory::new(0));
     client.called(&caller("in the evening"), Millis(1));
     assert_eq!(client.signed().as_deref(), Some(&signed("in the evening")));
 }
@@ -20,9 +20,10 @@ fn brokers_get_the_signature_of_the_latest_call() {
 fn a_client_that_gives_way_loses_its_commands_at_once() {
     let all = Arc::new(Pushes::new(1000));
     let [deaf, other] = ["eve", "ann"].map(|user| {
-        let client = Client::new(&tests::caller(Some(user)), 0, Arc::new(Still));
+        let client =
+            Client::new(&tests::caller(Some(user)), 0, Arc::new(Still), ClientMemory::new(0));
         let room = Room::new(&all, &client);
-        client.opened(Stream(room.clone()));
+        client.opened(Stream(room.clone()), client.addr);
         let long = PrintThreadStackTraceCommand { nonce: "7".repeat(900) };
         assert_eq!(client.tell(Told::PrintThreadStackTraceCommand(long)), Ok(()));
         room
@@ -30,4 +31,56 @@ fn a_client_that_gives_way_loses_its_commands_at_once() {
     let context = &mut Context::from_waker(Waker::noop());
     assert!(matches!(deaf.poll_next(context), Poll::Ready(None)));
     assert!(matches!(other.poll_next(context), Poll::Ready(Some(Ok(_)))));
+}
+
+#[test]
+fn the_settings_of_one_user_leave_memory_for_others() {
+    let topics = vec![Resource { name: "t".repeat(100), ..Resource::default() }; 100];
+    let publishing = crate::proto::Publishing { topics, ..<_>::default() };
+    let pub_sub = Some(settings::PubSub::Publishing(publishing));
+    let (long, memory) =
+        (Arc::new(Settings { pub_sub, ..Settings::default() }), ClientMemory::new(2 << 20));
+    let start = |user| {
+        let client = Client::new(&tests::caller(Some(user)), 0, Arc::new(Still), memory.clone());
+        client.set(long.clone(), Millis(0)).ok().map(|()| client)
+    };
+    let of_eve: Vec<_> = (0..1000).map_while(|_| start("eve")).collect();
+    assert!((20..40).contains(&of_eve.len()), "{} clients of 30 KB", of_eve.len());
+    let ann = start("ann").expect("a part is left");
+    let queue = AskedQueue { topic: "T".into(), broker: "a".into(), id: 0 };
+    let answer = Arc::new(Answer::new(&tests::caller(Some("ann")), queue, None));
+    let in_flight = |offset| InFlight {
+        group: "G".into(),
+        topic: "T".into(),
+        handle: Handle::parse(&format!("0 1 60000 0 0 a 0 {offset}")).expect("well-formed"),
+        lite_topic: None,
+        until: Millis(0),
+        answer: Some(answer.clone()),
+    };
+    // Messages have memory of their own, with room for 1,433 of one user.
+    let messages: Vec<_> = (0..2000).map(in_flight).collect();
+    messages.chunks(100).for_each(|messages| ann.hold(&answer, messages));
+    assert_eq!(ann.release_all().len(), 1400);
+    drop(of_eve);
+    assert!(start("eve").is_some());
+}
+
+#[test]
+fn a_client_without_a_stream_lives_while_it_calls_or_waits_for_messages() {
+    let caller = tests::caller(None);
+    let client = Arc::new(Client::new(&caller, 0, Arc::new(Still), ClientMemory::new(0)));
+    let at = |seconds: i64| Still.now().plus(1000 * seconds);
+    let end_stream = |seconds| {
+        let number = client.opened(Stream(Room::new(&Arc::default(), &client)), caller.addr);
+        client.stream_ended(number, at(seconds));
+    };
+    let is_gone = |seconds| client.is_gone(at(seconds), 10_000, 120_000);
+    end_stream(0);
+    client.called(&caller, at(5));
+    assert_eq!([125, 126].map(is_gone), [false, true]);
+    let receive = client.open_receive();
+    end_stream(10);
+    assert!(!is_gone(30));
+    drop(receive);
+    assert_eq!([40, 41].map(is_gone), [false, true]);
 }

@@ -20,10 +20,12 @@ use crate::refusal::Refusal;
 use crate::subscriptions::heartbeat;
 
 /// Clients at a time. For one more, those of the user with the most are forgotten.
-const CLIENTS_MAX: usize = 65_536;
+const CLIENTS_MAX: u64 = 65_536;
+/// Bytes of a client without its settings and messages. A small memory allows fewer clients.
+const CLIENT_LEN: u64 = 1024;
 /// Longest id of a client, in bytes.
 const CLIENT_ID_MAX: usize = 1024;
-/// A client is gone after this time without a telemetry stream. Running clients reconnect in a second.
+/// A client is gone if it makes no call for this time after the end of its telemetry stream.
 const STREAM_GONE_MS: i64 = 10_000;
 /// After this time without any call a client is gone.
 const SILENT_MS: i64 = 120_000;
@@ -50,12 +52,17 @@ impl Endpoint {
             return Ok(client);
         }
         let mut clients = write_lock(&self.clients);
-        if clients.len() >= CLIENTS_MAX && !clients.contains_key(&key) {
+        if clients.len() as u64 >= self.clients_max() && !clients.contains_key(&key) {
             self.make_room(&mut clients);
         }
         let body_max = self.options.message.body_max;
-        let new = || Arc::new(Client::new(caller, body_max, self.runtime.clone()));
+        let (runtime, memory) = (self.runtime.clone(), self.client_memory.clone());
+        let new = || Arc::new(Client::new(caller, body_max, runtime, memory));
         Ok(clients.entry(key).or_insert_with(new).clone())
+    }
+
+    fn clients_max(&self) -> u64 {
+        CLIENTS_MAX.min(self.options.client_bytes_max / CLIENT_LEN)
     }
 
     /// Forgets clients of the user with the most. Clients without a telemetry stream go first,
@@ -71,7 +78,7 @@ impl Endpoint {
             gone = give_way(parts(true), wanted);
         }
         if let Some(first) = gone.first() {
-            tracing::warn!(forgotten = gone.len(), holder = %first.holder, limit = CLIENTS_MAX, "gRPC clients forgotten to make room for others");
+            tracing::warn!(forgotten = gone.len(), holder = %first.holder, limit = self.clients_max(), "gRPC clients forgotten to make room for others");
         }
         let mut forgotten = lock(&self.forgotten);
         for client in gone.into_iter().map(|part| part.id) {
@@ -138,7 +145,10 @@ impl Endpoint {
     /// that it got here. The brokers know this.
     async fn has_moved(&self, client: &Arc<Client>, in_flight: &InFlight) -> bool {
         self.unregister(client, Some(in_flight.group.clone())).await;
-        let list = GetConsumerListByGroup { consumer_group: in_flight.group.as_str().into() };
+        let list = GetConsumerListByGroup {
+            consumer_group: in_flight.group.as_str().into(),
+            with_popping: Some(true),
+        };
         let to = To::Named(&in_flight.handle.broker);
         let answer = self.ask_for(client, to, Command::request(&list)).await;
         let list = json::from_slice::<ConsumerListResponse>(&answer.body).unwrap_or_default();
@@ -196,7 +206,9 @@ impl Endpoint {
                 let answer = self.ask_for(&client, to, request).await;
                 match changed_handle(&in_flight.handle, &answer) {
                     Ok(handle) => client.prolonged(&first, handle),
-                    Err(cause) if cause.code == Code::MessageNotFound => client.release(&first),
+                    Err(cause) if cause.code == Code::MessageNotFound => {
+                        drop(client.release(&first))
+                    }
                     Err(cause) => {
                         tracing::warn!(%cause, handle = %in_flight.handle, "not prolonged");
                         client.release(&first);

@@ -29,6 +29,8 @@ headers! {
     /// [`crate::body::ConsumerListResponse`].
     request GetConsumerListByGroup => () {
         consumer_group: ByteString,
+        /// Only in Skua: list gRPC consumers also if the group has consumers that pull.
+        with_popping: Option<bool>,
     }
 
     /// Java: `NotifyConsumerIdsChangedRequestHeader`, from broker to consumer, one-way.

@@ -171,7 +171,8 @@ impl PushConsumer {
             return;
         }
         let group = self.habits.group.as_str();
-        let request = Command::request(&GetConsumerListByGroup { consumer_group: group.into() });
+        let header = GetConsumerListByGroup { consumer_group: group.into(), with_popping: None };
+        let request = Command::request(&header);
         let Ok(answer) = self.client.link.call(request, TIMEOUT_MS).await else { return };
         let Ok(list) = json::from_slice::<ConsumerListResponse>(&answer.body) else { return };
         let mut members = list.consumer_id_list;

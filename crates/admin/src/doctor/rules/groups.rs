@@ -1,6 +1,8 @@
-//! Consumer groups that are too slow or have no consumer.
+//! Consumer groups that are too slow, have no consumer, or have two kinds of consumers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use skua_protocol::names::MIXED_GROUPS;
 
 use super::{Bounds, Finding, Level, Tell};
 use crate::doctor::facts::Facts;
@@ -8,13 +10,21 @@ use crate::doctor::facts::Facts;
 pub(super) fn examine(facts: &Facts, bounds: &Bounds, out: &mut Vec<Finding>) {
     // Every master has a part of the lag, but all consumers connect to each master.
     let mut groups: BTreeMap<&str, (i64, Option<usize>)> = BTreeMap::new();
+    let mut mixed = BTreeSet::new();
     for broker in facts.brokers.iter().filter(|broker| broker.is_master()) {
         let Ok(answer) = &broker.answer else { continue };
+        mixed.extend(answer.runtime.get(MIXED_GROUPS).into_iter().flat_map(|it| it.split(',')));
         for group in &answer.groups {
             let (lag, consumers) = groups.entry(&group.name).or_default();
             *lag += group.lag;
             *consumers = (*consumers).max(group.consumers);
         }
+    }
+    for name in mixed {
+        let what = "it has gRPC consumers and older consumers, so it gets most messages twice";
+        let advice =
+            format!("stop the consumers of one kind: mqadmin consumerConnection -g {name}");
+        out.tell(Level::Warning, "group-mixed", name, what, advice);
     }
     for (name, (lag, consumers)) in groups {
         if lag <= 0 {

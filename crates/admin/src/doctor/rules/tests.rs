@@ -388,6 +388,12 @@ fn groups_that_lag_or_have_no_consumer_are_told() {
 }
 
 #[test]
+fn a_group_with_both_kinds_of_consumers_is_told() {
+    let mixed = told_of(|answer| run(answer, "mixedConsumerGroups", "G"));
+    assert_eq!(mixed, [(Level::Warning, "group-mixed")]);
+}
+
+#[test]
 fn keys_that_do_nothing_or_are_misspelt_are_told() {
     let misspelt = told_of(|answer| set(answer, "flushDiskTyp", "SYNC_FLUSH"));
     assert_eq!(misspelt, [(Level::Warning, "config-key")]);

@@ -138,3 +138,30 @@ fn a_silent_client_is_removed_after_two_minutes_and_its_connection_closed() {
     assert_eq!(notices(&consumers, &alive), ["g"]);
     assert_eq!(consumers.run_due(NOW.plus(400_000), |_| true), None, "nobody is left");
 }
+
+#[test]
+fn consumers_that_pop_take_no_queues_and_no_subscriptions_from_those_that_pull() {
+    let consumers = Consumers::new(120_000);
+    let (old, grpc) = (TestPeer::new(1), TestPeer::new(2));
+    let (pulled, popped) =
+        ([subscription("T", 1), subscription("%RETRY%g", 1)], [subscription("T", 9)]);
+    let pop = || {
+        let beat = ConsumerBeat { consume_type: ConsumeType::Pop, ..beat("g", &popped) };
+        consumers.beat(member(&grpc, "grpc", NOW), &beat, NOW);
+    };
+    let state = || {
+        let group = consumers.get("g").expect("it has members");
+        let sharing = group.members.sharing_queues();
+        let ids: Vec<&str> = sharing.iter().map(|member| &*member.client_id).collect();
+        let versions: Vec<_> = group.subscriptions.values().map(|it| it.data.sub_version).collect();
+        (ids.join(","), versions, consumers.mixed_groups(9).len())
+    };
+    pop();
+    assert_eq!(state(), ("grpc".to_owned(), vec![9], 0));
+    consumers.beat(member(&old, "old", NOW), &beat("g", &pulled), NOW);
+    pop();
+    assert_eq!(state(), ("old".to_owned(), vec![1, 1], 1));
+    consumers.closed(old.id(), true);
+    pop();
+    assert_eq!(state(), ("grpc".to_owned(), vec![9], 0));
+}
