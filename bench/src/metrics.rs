@@ -36,7 +36,7 @@ impl Competitor {
 
     pub fn of(kind: Kind) -> Self {
         match kind {
-            Kind::Java => Self::Java,
+            Kind::Java | Kind::Java4 => Self::Java,
             Kind::Skua => Self::Skua,
         }
     }

@@ -13,6 +13,7 @@
     <module>client-4.9.8</module>
     <module>quickstart</module>
     <module>server</module>
+    <module>server-4.9.8</module>
   </modules>
 
   <build>

@@ -20,7 +20,10 @@ const START: Duration = Duration::from_secs(120);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Skua,
+    /// RocketMQ 5.5.0.
     Java,
+    /// RocketMQ 4.9.8.
+    Java4,
 }
 
 impl Kind {
@@ -37,8 +40,17 @@ impl Kind {
     pub(crate) fn start(self, command: &mut Command, log: PathBuf) -> Process {
         match self {
             Self::Skua => Process::start(command, log),
-            Self::Java => Process::start_java_server(command, log),
+            Self::Java | Self::Java4 => Process::start_java_server(command, log),
         }
+    }
+
+    /// The script that starts a Java server of this version.
+    fn java_server(self, tuning: &Tuning) -> Command {
+        files::cache();
+        let mut command = process::command(files::java_server());
+        command.envs((self == Self::Java4).then_some(("SKUA_JAVA_VERSION", "4.9.8")));
+        command.envs(tuning.java_options.map(|options| ("SKUA_JAVA_OPTS", options)));
+        command
     }
 }
 
@@ -81,13 +93,9 @@ impl Namesrv {
         let port = if host.is_here() { ports::free() } else { 9876 };
         let dir = scene.folder(name);
         let command = match kind {
-            Kind::Java => {
-                files::cache();
-                let mut command = process::command(files::java_server());
+            Kind::Java | Kind::Java4 => {
+                let mut command = kind.java_server(tuning);
                 command.arg("namesrv").arg(&dir).arg(port.to_string()).args(&tuning.settings);
-                if let Some(options) = tuning.java_options {
-                    command.env("SKUA_JAVA_OPTS", options);
-                }
                 command
             }
             Kind::Skua => {
@@ -179,14 +187,10 @@ impl Broker {
     ) -> Process {
         let name = dir.file_name().and_then(|n| n.to_str()).expect("named by `start`");
         let command = match kind {
-            Kind::Java => {
-                files::cache();
-                let mut command = process::command(files::java_server());
+            Kind::Java | Kind::Java4 => {
+                let mut command = kind.java_server(tuning);
                 command.arg("broker").arg(dir).args([&port.to_string(), namesrv]);
                 command.arg(format!("brokerName={name}")).args(&tuning.settings);
-                if let Some(options) = tuning.java_options {
-                    command.env("SKUA_JAVA_OPTS", options);
-                }
                 command
             }
             Kind::Skua => {
@@ -365,9 +369,9 @@ impl Cluster {
 
     pub fn start_of(scene: &Scene, kind: Kind) -> Self {
         match kind {
-            Kind::Java => {
-                let namesrv = Namesrv::start(scene, Kind::Java);
-                let broker = Broker::start(scene, Kind::Java, "broker-a", &namesrv.addr);
+            Kind::Java | Kind::Java4 => {
+                let namesrv = Namesrv::start(scene, kind);
+                let broker = Broker::start(scene, kind, "broker-a", &namesrv.addr);
                 Self::Pair { namesrv, broker }
             }
             Kind::Skua => {

@@ -111,7 +111,7 @@ impl Site {
     pub fn of(shape: Shape, setup: Setup, kind: Kind, args: &Args) -> Self {
         let (own, given) = match kind {
             Kind::Java if shape != SMALL => (JAVA_LARGE, &args.java_set),
-            Kind::Java => (&[][..], &args.java_set),
+            Kind::Java | Kind::Java4 => (&[][..], &args.java_set),
             Kind::Skua => (&[][..], &args.set),
         };
         let settings = own.iter().copied().chain(given.iter().cloned().map(kept)).collect();

@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(180);
 fn double_write(kind: Kind) -> Vec<&'static str> {
     match kind {
         Kind::Skua => vec!["brokerRole=SYNC_MASTER"],
-        Kind::Java => vec!["brokerRole=SYNC_MASTER", "inSyncReplicas=2"],
+        Kind::Java | Kind::Java4 => vec!["brokerRole=SYNC_MASTER", "inSyncReplicas=2"],
     }
 }
 

@@ -131,6 +131,23 @@ impl NameServers {
     }
 }
 
+// The option of the tools that move clients from one broker to another.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct ClientRefresh {
+    /// How long a client can keep an old route: its pollNameServerInterval, and 5 s more
+    #[arg(long = "client-refresh", value_name = "SECONDS", default_value_t = Self::DEFAULT.seconds, value_parser = clap::value_parser!(u16).range(1..))]
+    pub seconds: u16,
+}
+
+impl ClientRefresh {
+    /// RocketMQ's clients ask for routes every 30 s (`ClientConfig.pollNameServerInterval`).
+    pub const DEFAULT: Self = Self { seconds: 35 };
+
+    pub fn duration(self) -> Duration {
+        Duration::from_secs(self.seconds.into())
+    }
+}
+
 /// Splits `a:1;b:2` and drops blanks and empty parts.
 pub fn split_addresses(list: &str) -> Vec<String> {
     skua_config::addresses::split(list).map(str::to_owned).collect()
