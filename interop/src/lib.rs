@@ -15,6 +15,7 @@
 //! - [`Net`], [`Node`]: a network namespace for each server.
 //! - [`Admin`]: Java's mqadmin, with many commands in one JVM, or Skua's.
 //! - [`golden`]: command lines for both mqadmins, and the comparison of their output.
+//! - [`Ledger`]: clients that send and receive every kind of message, and count what is lost.
 //! - [`check`]: compares sent messages with received messages.
 //! - [`differential`]: compares the answers of both servers to one corpus of requests.
 
@@ -27,6 +28,7 @@ mod driver;
 mod event;
 mod files;
 pub mod golden;
+mod ledger;
 mod net;
 mod ports;
 mod process;
@@ -45,6 +47,7 @@ pub use controllers::Controllers;
 pub use driver::{Client, Driver, Encoding};
 pub use event::Event;
 pub use files::{cargo, grpc_drivers, quickstart_classpath, skua_binary, use_binary};
+pub use ledger::{Account, Clients, Ledger, Traffic};
 pub use net::{Host, Net, Node};
 pub use ports::free as free_port;
 pub use process::{Process, command as child_command};

@@ -18,9 +18,10 @@ use skua_protocol::body::{
     SubscriptionGroupConfigList, TopicConfigList, TopicList,
 };
 use skua_protocol::names::{
-    CHECK_MAX_TIME_TOPIC, CHECKPOINT_TOPIC, DLQ_PREFIX, LITE_PREFIX, OFFSET_MOVED_TOPIC,
-    PREFIXED_TOPIC_LEN_MAX, REPLY_SUFFIX, RETRY_PREFIX, SCHEDULE_TOPIC, SELF_TEST_TOPIC,
-    SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER, TRACE_DATA_PREFIX, TRACE_TOPIC,
+    CHECK_MAX_TIME_TOPIC, CHECKPOINT_TOPIC, DLQ_PREFIX, HALF_TOPIC, LITE_PREFIX,
+    OFFSET_MOVED_TOPIC, PREFIXED_TOPIC_LEN_MAX, REPLY_SUFFIX, RETRY_PREFIX, SCHEDULE_TOPIC,
+    SELF_TEST_TOPIC, SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER, TRACE_DATA_PREFIX,
+    TRACE_TOPIC,
 };
 use skua_protocol::properties::{ORIGIN_GROUP, REAL_TOPIC, RETRY_TOPIC};
 use skua_protocol::record::Record;
@@ -173,7 +174,12 @@ fn on(
             else {
                 return on(request, actions, *named, wanted);
             };
-            if request.fields.get(field).is_some_and(|value| !value.trim().is_empty()) {
+            // A producer answers a broker's question with the topic of half messages. The handler
+            // checks the real topic of the message.
+            let ends_half = request.code == RequestCode::EndTransaction as i32;
+            let names_one =
+                |name: &str| !(name.trim().is_empty() || ends_half && name == HALF_TOPIC);
+            if request.fields.get(field).is_some_and(names_one) {
                 on(request, actions, *named, wanted)?;
             }
         }

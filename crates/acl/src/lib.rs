@@ -19,6 +19,7 @@ mod resource;
 mod sign;
 mod trials;
 mod voucher;
+pub mod yaml;
 
 pub use acl_table::{
     AclTable, AclTableError, Decision, Entry, Policy, PolicyType, User, UserStatus, UserType,
@@ -31,6 +32,6 @@ pub use credentials::{Credentials, CredentialsError};
 pub use ip::{Network, NetworkError};
 pub use placeholder::is_placeholder;
 pub use resource::{Action, Pattern, Resource, ResourceType};
-pub use sign::{ACCESS_KEY, SIGNATURE, SigningKey};
+pub use sign::{ACCESS_KEY, PASSWORD_PROOF, SIGNATURE, SigningKey};
 pub use trials::{Trials, Turn, Wait};
 pub use voucher::{Statement, Voucher};

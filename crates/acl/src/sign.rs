@@ -18,6 +18,9 @@ pub(crate) const MARK: &str = "skua1 ";
 pub const ACCESS_KEY: &str = "AccessKey";
 /// The field with the signature.
 pub const SIGNATURE: &str = "Signature";
+/// Only in Skua: the field of `AuthGetUser` with a [proof](SigningKey::password_proof) of a password.
+/// The answer has the field too, with `true` if the user has this password, else with `false`.
+pub const PASSWORD_PROOF: &str = "passwordProof";
 /// A field that old clients add after signing, to query messages by unique key.
 const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 /// Java: ordinal of `MQVersion.Version.V4_9_3`, the last version that adds the field after signing.
@@ -78,6 +81,17 @@ impl SigningKey {
     /// Returns the value of [`SIGNATURE`] for this request and secret.
     pub fn sign(&self, request: &Command) -> String {
         self.over(request, true).signature
+    }
+
+    /// A text from which a broker can tell whether `user` has this secret. It is no signature.
+    pub fn password_proof(&self, user: &str) -> String {
+        let mut mac = Mac::new(self, "password proof");
+        mac.add(user.as_bytes());
+        BASE64_STANDARD.encode(mac.finish())
+    }
+
+    pub fn verify_password_proof(&self, user: &str, proof: &str) -> bool {
+        self.password_proof(user).as_bytes().ct_eq(proof.as_bytes()).into()
     }
 
     /// Checks the signature with this secret. A wrong signature takes as long as a correct one.

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use skua_acl::{PASSWORD_PROOF, SigningKey};
 use skua_protocol::Command;
 use skua_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use skua_protocol::json::to_vec;
 use skua_protocol::names::AUTHORIZATION_ENABLED;
 use skua_protocol::request::{
-    AuthCreateAcl, AuthCreateUser, AuthDeleteAcl, AuthDeleteUser, AuthListAcl, AuthListUser,
-    AuthUpdateUser,
+    AuthCreateAcl, AuthCreateUser, AuthDeleteAcl, AuthDeleteUser, AuthGetUser, AuthListAcl,
+    AuthListUser, AuthUpdateUser,
 };
 
 use crate::client::{self, Answer, Cluster, route};
@@ -28,7 +29,7 @@ pub struct Access {
     pub incomplete: BTreeSet<String>,
 }
 
-#[derive(Clone, Deserialize, Serialize)]
+#[derive(Clone, Deserialize, PartialEq, Serialize)]
 pub struct Rule {
     pub subject: String,
     pub policy: Option<String>,
@@ -69,23 +70,72 @@ impl Access {
         Ok(Self { users, rules, checked, incomplete: holders.into_keys().collect() })
     }
 
-    async fn at(cluster: &Cluster, addr: &str) -> Result<Self, Failure> {
-        let users = list::<UserInfo>(&cluster.broker(addr, &AuthListUser { filter: None }).await?)?;
+    pub async fn at(cluster: &Cluster, addr: &str) -> Result<Self, Failure> {
+        let users = users_at(cluster, addr).await?;
         let users = users.into_iter().map(|user| UserInfo { password: None, ..user }).collect();
-        let all = AuthListAcl { subject_filter: None, resource_filter: None };
-        let (answer, mut rules) = (cluster.broker(addr, &all).await?, Vec::new());
-        for acl in list::<AclInfo>(&answer)? {
-            let subject = acl.subject.unwrap_or_default();
-            for PolicyInfo { entries, policy_type } in acl.policies {
-                let rule =
-                    |rule| Rule { subject: subject.clone(), policy: policy_type.clone(), rule };
-                rules.extend(entries.into_iter().map(rule));
-            }
-        }
-        let checked = answer.command.fields.get(AUTHORIZATION_ENABLED);
-        let checked = checked.and_then(|text| text.parse().ok());
+        let (rules, checked) = rules_at(cluster, addr).await?;
         Ok(Self { users, rules, checked, incomplete: BTreeSet::new() })
     }
+}
+
+/// The users of one broker, with their passwords if the broker shows them.
+pub async fn users_at(cluster: &Cluster, addr: &str) -> Result<Vec<UserInfo>, Failure> {
+    list(&cluster.broker(addr, &AuthListUser { filter: None }).await?)
+}
+
+/// The rules of one broker, and whether it enforces them, if it tells that.
+pub async fn rules_at(cluster: &Cluster, addr: &str) -> Result<(Vec<Rule>, Option<bool>), Failure> {
+    let all = AuthListAcl { subject_filter: None, resource_filter: None };
+    let (answer, mut rules) = (cluster.broker(addr, &all).await?, Vec::new());
+    for acl in list::<AclInfo>(&answer)? {
+        let subject = acl.subject.unwrap_or_default();
+        for PolicyInfo { entries, policy_type } in acl.policies {
+            let rule = |rule| Rule { subject: subject.clone(), policy: policy_type.clone(), rule };
+            rules.extend(entries.into_iter().map(rule));
+        }
+    }
+    let checked = answer.command.fields.get(AUTHORIZATION_ENABLED);
+    Ok((rules, checked.and_then(|text| text.parse().ok())))
+}
+
+/// Asks a Skua broker whether a user has this password. `None` if the broker does not tell.
+pub async fn has_password(
+    cluster: &Cluster,
+    addr: &str,
+    user: &str,
+    password: &str,
+) -> Result<Option<bool>, Failure> {
+    let mut request = Command::request(&AuthGetUser { username: Some(user.into()) });
+    request.fields.push(PASSWORD_PROOF, SigningKey::new(password).password_proof(user));
+    let answer = cluster.call(addr, request).await?.accepted(Role::Broker)?;
+    Ok(answer.command.fields.get(PASSWORD_PROOF).and_then(|text| text.parse().ok()))
+}
+
+pub fn is_super(user: &UserInfo) -> bool {
+    user.user_type.as_ref().is_some_and(|kind| kind.eq_ignore_ascii_case("super"))
+}
+
+pub fn is_enabled(user: &UserInfo) -> bool {
+    user.user_status.as_ref().is_none_or(|status| !status.eq_ignore_ascii_case("disable"))
+}
+
+/// The body that creates or changes a user. A change keeps the settings that are `None`.
+pub fn user_info(
+    name: &str,
+    password: Option<String>,
+    is_super: Option<bool>,
+    is_enabled: Option<bool>,
+) -> UserInfo {
+    UserInfo {
+        username: Some(name.to_owned()),
+        password,
+        user_type: is_super.map(|is| if is { "Super" } else { "Normal" }.to_owned()),
+        user_status: is_enabled.map(|is| if is { "enable" } else { "disable" }.to_owned()),
+    }
+}
+
+pub fn subject(user: &str) -> String {
+    format!("User:{user}")
 }
 
 pub enum Change {
@@ -127,6 +177,19 @@ impl Change {
                 })
             }
         })
+    }
+
+    /// Makes the change at one broker. It succeeds if a slave has it from its master already.
+    pub async fn apply_at(
+        self,
+        cluster: &Cluster,
+        addr: &str,
+        is_slave: bool,
+    ) -> Result<(), Failure> {
+        match cluster.call(addr, self.request()?).await?.accepted(Role::Broker) {
+            Err(failure) if is_slave && is_about_existence(&failure) => Ok(()),
+            answer => answer.map(drop),
+        }
     }
 
     /// Makes the change at every broker of the cluster `name`, slaves included, because RocketMQ's

@@ -36,6 +36,20 @@ pub async fn put(
     cluster.broker_with(addr, &UpdateAndCreateSubscriptionGroup {}, body).await.map(drop)
 }
 
+/// The harm that new settings can do.
+pub fn warnings(old: &SubscriptionGroupConfig, new: &SubscriptionGroupConfig) -> Vec<&'static str> {
+    let [was_ordered, is_ordered] = [old, new].map(|it| it.consume_message_orderly);
+    let all = [
+        (old.consume_enable && !new.consume_enable, "The consumers will get no more messages."),
+        (was_ordered && !is_ordered, "gRPC consumers will get messages out of order."),
+        (
+            is_ordered && !was_ordered,
+            "gRPC consumers will not get the retries that wait now. Restart them after the change.",
+        ),
+    ];
+    all.into_iter().filter_map(|(is_true, text)| is_true.then_some(text)).collect()
+}
+
 /// Deletes a group at these brokers, with its offsets, its retries and its dead letters.
 pub async fn remove(cluster: &Cluster, name: &str, brokers: &[BrokerData]) -> Result<(), Failure> {
     route::require_masters(brokers)?;

@@ -1,19 +1,34 @@
 //! `skua cluster switch`: makes a slave the master while clients send.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
 use serde::Serialize;
-use skua_protocol::Command;
-use skua_protocol::request::{HandOver, HandOverResponse};
+use skua_protocol::request::{GetBrokerClusterInfo, HandOver, HandOverResponse};
+use skua_protocol::{Command, ResponseCode};
 
+use crate::access::Access;
 use crate::client::route::MASTER_ID;
-use crate::client::{CALL_TIMEOUT, Cluster, NameServers};
+use crate::client::{Answer, CALL_TIMEOUT, ClientRefresh, Cluster, NameServers, all};
 use crate::failure::{Failure, Role};
 
 /// Longest time for the change itself, after the slave has caught up.
 const MOVE: Duration = Duration::from_secs(30);
+
+/// The same for a master of RocketMQ. After a failure, it needs up to a minute to register again.
+const TAKEOVER: Duration = Duration::from_secs(120);
+/// The first version whose name server prefers the master with the higher state version.
+const V5_0_0: i32 = 413;
+/// The first version that ignores `plain_acl.yml`.
+const V5_3_3: i32 = 479;
+/// Keys with which a RocketMQ master keeps waiting messages outside its log.
+const NOT_IN_LOG: [(&str, &str, &str); 3] = [
+    ("popConsumerKVServiceEnable", "true", "popped messages"),
+    ("timerRocksDBEnable", "true", "the progress of timers"),
+    ("transWriteOriginTransHalfEnable", "false", "open transactions"),
+];
 
 /// Make a slave the master. No send fails meanwhile.
 #[derive(Debug, Parser)]
@@ -23,12 +38,14 @@ pub struct Args {
     /// The broker name that master and slave share.
     #[arg(short, long)]
     broker: String,
-    /// Id of the slave that becomes master; required if there are several slaves.
-    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i64).range(1..))]
-    to: Option<i64>,
+    /// Broker id or address of the slave that becomes master; required if there are several slaves.
+    #[arg(long, value_name = "ID|ADDRESS")]
+    to: Option<String>,
     /// Seconds for the slave to catch up; requests do not wait for that.
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     catch_up: u16,
+    #[command(flatten)]
+    client_refresh: ClientRefresh,
     /// Print the result as JSON.
     #[arg(long)]
     json: bool,
@@ -74,10 +91,18 @@ async fn switch(args: &Args) -> Result<Moved, Failure> {
         Failure::other(format!("broker {broker} is not registered (known: {})", known.join(", ")))
     })?;
     let mut slaves = data.broker_addrs.iter().filter(|(id, _)| **id != MASTER_ID);
-    let slave = match args.to {
-        Some(id) => slaves
-            .find(|(known, _)| **known == id)
-            .ok_or_else(|| Failure::other(format!("broker {broker} has no slave with id {id}")))?,
+    let slave = match &args.to {
+        Some(to) if data.broker_addrs.get(&MASTER_ID) == Some(to) => {
+            return Err(Failure::other(format!(
+                "{to} is the master of {broker} already, or takes that role over just now"
+            )));
+        }
+        Some(to) => {
+            let by = if to.parse::<i64>().is_ok() { "id" } else { "address" };
+            let missing = format!("broker {broker} has no slave with {by} {to}");
+            let found = slaves.find(|(id, addr)| id.to_string() == *to || *addr == to);
+            found.ok_or_else(|| Failure::other(missing))?
+        }
         None => match (slaves.next(), slaves.next()) {
             (Some(slave), None) => slave,
             (None, _) => return Err(Failure::other(format!("broker {broker} has no slave"))),
@@ -97,8 +122,20 @@ async fn switch(args: &Args) -> Result<Moved, Failure> {
         broker_id: *slave.0,
         slave_address: slave.1.as_str().into(),
         timeout_millis: i64::try_from(catch_up.as_millis()).ok(),
+        client_refresh_millis: Some(i64::from(args.client_refresh.seconds) * 1000),
     });
-    let answer = cluster.call_within(master, request, catch_up + MOVE).await?;
+    let mut answer = cluster.call_within(master, request.clone(), catch_up + MOVE).await?;
+    if answer.command.code == ResponseCode::RequestCodeNotSupported as i32 {
+        let others = data.broker_addrs.values().filter(|addr| ![master, slave.1].contains(addr));
+        check_takeover(&cluster, &answer, slave.1, &Vec::from_iter(others)).await?;
+        let refresh = args.client_refresh;
+        eprintln!(
+            "{master} runs RocketMQ. Clients move to {} first, which takes {} s",
+            slave.1, refresh.seconds
+        );
+        let limit = 2 * catch_up + refresh.duration() + TAKEOVER;
+        answer = cluster.call_within(slave.1, request, limit).await?;
+    }
     let done: HandOverResponse = answer.accepted(Role::Broker)?.header()?;
     Ok(Moved {
         broker: broker.clone(),
@@ -108,4 +145,76 @@ async fn switch(args: &Args) -> Result<Moved, Failure> {
         offset: done.offset,
         waited_millis: done.waited_millis,
     })
+}
+
+/// Fails if the slave cannot take over without a loss or a failed request. The answer is any answer
+/// of the RocketMQ master.
+async fn check_takeover(
+    cluster: &Cluster,
+    Answer { addr: master, command: Command { version, .. }, .. }: &Answer,
+    slave: &str,
+    other_slaves: &[&String],
+) -> Result<(), Failure> {
+    let refuse = |why: String| Err(Failure::other(format!("nothing was changed: {why}")));
+    let (keys, slave_keys) =
+        (cluster.broker_config(master).await?, cluster.broker_config(slave).await?);
+    let is = |key: &str, value: &str| keys.get(key).is_some_and(|given| given == value);
+    // Only Skua has this key.
+    let is_skua = |keys: &BTreeMap<String, String>| keys.contains_key("slaveRefill");
+    if !is_skua(&slave_keys) {
+        return refuse(format!("{master} and {slave} both run RocketMQ. Replace the slave first"));
+    }
+    for answer in cluster.every_namesrv(&GetBrokerClusterInfo {}).await? {
+        if answer.command.version < V5_0_0 {
+            return refuse(format!(
+                "the name server {} runs RocketMQ 4, and would send clients back to {master}. \
+                 Replace the name servers first",
+                answer.addr
+            ));
+        }
+    }
+    if let Some((key, value, state)) = NOT_IN_LOG.iter().find(|(key, value, _)| is(key, value)) {
+        return refuse(format!(
+            "{master} keeps {state} in RocksDB ({key}={value}), so the slave lacks them. \
+             `skua migrate check` prints the steps for this broker"
+        ));
+    }
+    let goes_on_alone = slave_keys.get("enableAutoInSyncReplicas").is_some_and(|it| it == "true");
+    // A slave of RocketMQ stays with the old master, and so does one with a fixed address.
+    let follows = |keys: &BTreeMap<_, String>| {
+        is_skua(keys) && keys.get("haMasterAddress").is_none_or(String::is_empty)
+    };
+    let others = all(other_slaves.iter().map(|addr| cluster.broker_config(addr))).await;
+    let can_go_on = goes_on_alone || others.iter().flatten().any(follows);
+    if is("brokerRole", "SYNC_MASTER") && !is("enableControllerMode", "true") && !can_go_on {
+        return refuse(format!(
+            "the new master would be a SYNC_MASTER without a slave until {master} runs Skua, so \
+             its sends would fail. Start another Skua slave, or run `skua mqadmin \
+             updateBrokerConfig -b {slave} -k enableAutoInSyncReplicas -v true` for that time"
+        ));
+    }
+    for key in ["aclEnable", "authenticationEnabled", "authorizationEnabled"] {
+        let is_obeyed = key != "aclEnable" || *version < V5_3_3;
+        if is(key, "true") && is_obeyed && slave_keys.get(key).is_none_or(|it| it != "true") {
+            return refuse(format!(
+                "{master} has {key}=true, but {slave} would let every client in. Give the slave the \
+                 master's keys for access control"
+            ));
+        }
+    }
+    if is("authenticationEnabled", "true") {
+        let (wanted, held) =
+            (Access::at(cluster, master).await?, Access::at(cluster, slave).await?);
+        let has_user = |name: &_| held.users.iter().any(|user| user.username == *name);
+        let users = wanted.users.iter().map(|user| &user.username).filter(|name| !has_user(name));
+        let rules = wanted.rules.iter().filter(|rule| !held.rules.contains(rule));
+        let mut lacking = users.flatten().chain(rules.map(|rule| &rule.subject));
+        if let Some(name) = lacking.next() {
+            return refuse(format!(
+                "{slave} lacks the user or a rule of {name}, so it would refuse clients. Run `skua \
+                 mqadmin copyUser -f {master} -t {slave}`, and the same with copyAcl"
+            ));
+        }
+    }
+    Ok(())
 }

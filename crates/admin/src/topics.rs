@@ -1,10 +1,13 @@
 //! Changes and deletes topics, for the command line and the console.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
+use clap::ValueEnum;
 use skua_protocol::QueueCount;
-use skua_protocol::body::{BrokerData, TopicConfig, TopicStats};
-use skua_protocol::names::SEND_LIMIT;
+use skua_protocol::attributes::Attributes;
+use skua_protocol::body::{BrokerData, PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicStats};
+use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT};
 use skua_protocol::request::{DeleteTopicInBroker, DeleteTopicInNamesrv};
 
 use crate::client::{Cluster, ROUTE_RETRY, route};
@@ -12,14 +15,92 @@ use crate::commands::kv::{self, ORDER_TOPIC_CONFIG};
 use crate::commands::topic::merge_order;
 use crate::failure::Failure;
 use crate::offsets::between;
+use crate::table::{counted, joined};
 
 /// How often the route of a new topic is asked for.
 const ROUTE_TRIES: usize = 30;
 
+/// Queues of a new topic on each broker, as with `mqadmin updateTopic`.
+pub const QUEUES: i32 = 8;
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum Access {
+    ReadWrite = (PERM_READ | PERM_WRITE) as isize,
+    Read = PERM_READ as isize,
+    Write = PERM_WRITE as isize,
+    None = 0,
+}
+
+/// The name of a topic's [`Access`].
+pub fn access(config: &TopicConfig) -> String {
+    let bits = config.perm & Access::ReadWrite as i32;
+    let found = Access::value_variants().iter().find(|access| **access as i32 == bits);
+    found.and_then(Access::to_possible_value).map(|name| name.get_name().into()).unwrap_or_default()
+}
+
+pub fn message_type(config: &TopicConfig) -> String {
+    config.attributes.get(MESSAGE_TYPE).map_or("normal".to_owned(), |kind| kind.to_lowercase())
+}
+
+/// Whether the order of a key's messages depends on the number of queues.
+pub fn is_ordered(config: &TopicConfig) -> bool {
+    config.order || message_type(config) == "fifo"
+}
+
+/// The attributes other than the type and the limit, as `name=value`.
+pub fn other_attributes(config: &TopicConfig) -> String {
+    let is_other = |name: &str| ![MESSAGE_TYPE, SEND_LIMIT].contains(&name);
+    let others = config.attributes.iter().filter(|(name, _)| is_other(name));
+    joined(others.map(|(name, value)| format!("{name}={value}")))
+}
+
+/// The attributes of a request that turns `old` into `new`. Brokers take only the differences, and
+/// refuse some attributes even with their old value.
+pub fn attribute_changes(old: &Attributes, new: &Attributes) -> Attributes {
+    let set = new.iter().filter(|(name, value)| old.get(*name) != Some(value));
+    let set = set.map(|(name, value)| (format!("+{name}"), value.clone()));
+    let gone = old.keys().filter(|name| !new.contains_key(*name));
+    set.chain(gone.map(|name| (format!("-{name}"), String::new()))).collect()
+}
+
+/// The harm that new settings can do at one broker. `stats` has the queues that would be removed.
+pub fn warnings(old: &TopicConfig, new: &TopicConfig, stats: &TopicStats) -> Vec<String> {
+    let removed = new.read_queue_nums.get()..old.read_queue_nums.get();
+    let messages = counted(messages_in(stats, &removed), "message");
+    let queues = counted(removed.len() as i64, "queue");
+    let limit = |config| max_rate(config).unwrap_or(i64::MAX);
+    let all = [
+        (!removed.is_empty(), &*format!("{queues} with {messages} will no longer be read")),
+        (old.is_readable() && !new.is_readable(), "consumers will be refused"),
+        (old.is_writable() && !new.is_writable(), "producers will be refused"),
+        (limit(new) < limit(old), "sends above the limit will be refused"),
+        (is_ordered(old) && old.write_queue_nums != new.write_queue_nums, KEYS_MOVE),
+        (message_type(old) != message_type(new), "gRPC producers must send the new type"),
+        (
+            other_attributes(old) != other_attributes(new),
+            "attributes may change how long messages stay",
+        ),
+    ];
+    all.into_iter().filter(|(is_true, _)| *is_true).map(|(_, text)| text.to_owned()).collect()
+}
+
+/// The harm if an ordered topic gets other queues.
+pub const KEYS_MOVE: &str =
+    "keys will move to other queues, so new messages may overtake older ones";
+
 /// Waits a few seconds at most, until a name server knows a new topic on this many brokers.
 pub async fn wait_for_route(cluster: &Cluster, topic: &str, brokers: usize) {
+    wait_until_route(cluster, topic, |route| route.broker_datas.len() >= brokers).await;
+}
+
+/// Waits a few seconds at most, until the route of a topic is complete.
+pub async fn wait_until_route(
+    cluster: &Cluster,
+    topic: &str,
+    is_complete: impl Fn(&RouteData) -> bool,
+) {
     for _ in 0..ROUTE_TRIES {
-        if cluster.route(topic).await.is_ok_and(|route| route.broker_datas.len() >= brokers) {
+        if cluster.route(topic).await.is_ok_and(|route| is_complete(&route)) {
             break;
         }
         tokio::time::sleep(ROUTE_RETRY).await;
@@ -56,12 +137,22 @@ pub async fn remove(cluster: &Cluster, topic: &str, brokers: &[BrokerData]) -> R
     for addr in brokers.iter().filter_map(route::master_addr) {
         cluster.broker(addr, &DeleteTopicInBroker { topic: topic.into() }).await?;
     }
-    for broker in brokers {
-        let cluster_name = Some(broker.cluster.as_str().into());
-        cluster.every_namesrv(&DeleteTopicInNamesrv { topic: topic.into(), cluster_name }).await?;
-    }
+    remove_routes(cluster, topic, brokers.iter().map(|broker| broker.cluster.as_str())).await?;
     if kv::get(cluster, ORDER_TOPIC_CONFIG, topic).await?.is_some() {
         kv::remove(cluster, ORDER_TOPIC_CONFIG, topic).await?;
+    }
+    Ok(())
+}
+
+/// Deletes the routes of a topic to all brokers of these clusters, at every name server.
+pub async fn remove_routes<'a>(
+    cluster: &Cluster,
+    topic: &str,
+    clusters: impl Iterator<Item = &'a str>,
+) -> Result<(), Failure> {
+    for name in BTreeSet::from_iter(clusters) {
+        let header = DeleteTopicInNamesrv { topic: topic.into(), cluster_name: Some(name.into()) };
+        cluster.every_namesrv(&header).await?;
     }
     Ok(())
 }

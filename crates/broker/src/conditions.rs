@@ -63,6 +63,16 @@ impl Conditions<'_> {
         if self.0.is_master() { self.0.durability().slaves_needed() } else { 0 }
     }
 
+    /// The number of clients at this broker's own gRPC port. They know no other broker.
+    pub fn grpc_clients(self) -> usize {
+        let port = self.0.settings().broker.grpc_server_port;
+        let producers = self.0.producers.all().into_iter().flat_map(|(_, group)| group.all());
+        let consumers = self.0.consumers.all().into_iter().flat_map(|group| group.members.all());
+        let own =
+            producers.chain(consumers).filter(|it| i32::from(it.peer.local_addr().port()) == port);
+        own.map(|member| member.client_id.clone()).collect::<std::collections::BTreeSet<_>>().len()
+    }
+
     /// The number of users whose rules have no effect, because authorization is off.
     pub fn rules_not_enforced(self) -> usize {
         let is_enforced = self.0.settings().auth.authorization_enabled;

@@ -11,13 +11,13 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use bytestring::ByteString;
 use skua_protocol::body::{
-    ConsumerOffsets, DataVersion, EpochCache, KvTable, MessageRequestModes, SubscriptionGroupTable,
-    TimerMetrics, TopicConfigSerializeWrapper,
+    ConsumerOffsets, DataVersion, EpochCache, HaRuntimeInfo, KvTable, MessageRequestModes,
+    SubscriptionGroupTable, TimerMetrics, TopicConfigSerializeWrapper,
 };
 use skua_protocol::header::Fields;
 use skua_protocol::request::{GetAllSubscriptionGroupConfig, GetAllTopicConfig};
 use skua_protocol::sync::lock;
-use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode, json};
+use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode, ResponseCode, json};
 use skua_store::TimerCheckpoint;
 
 use crate::broker::Broker;
@@ -76,10 +76,10 @@ impl JavaTables {
         broker.slave_state.topics_known_until.store(known_until, Ordering::SeqCst);
         let groups = self.groups().await?;
         broker.tables.groups.copy_from_master(groups);
-        let body = self.body(RequestCode::GetAllMessageRequestMode).await?;
-        let modes = json::from_trusted::<MessageRequestModes>(&body);
-        let modes = modes.map_err(with("request modes"))?;
-        broker.tables.modes.copy_from_master(modes);
+        if let Some(body) = self.body_since_5(RequestCode::GetAllMessageRequestMode).await? {
+            let modes = json::from_trusted::<MessageRequestModes>(&body);
+            broker.tables.modes.copy_from_master(modes.map_err(with("request modes"))?);
+        }
         broker.scheduler().wake_to_export(broker.clock.now());
 
         let offsets = json::from_trusted(&self.body(RequestCode::GetAllConsumerOffset).await?);
@@ -103,10 +103,26 @@ impl JavaTables {
             let epochs: EpochCache = json::from_trusted(&body).map_err(with(of_log))?;
             return Ok(epochs.max_offset.max(0) as u64);
         }
+        // For its runtime information, RocketMQ 5 reads its whole timer wheel.
+        let status = self.body_since_5(RequestCode::GetBrokerHaStatus).await?;
+        let status = status.and_then(|status| json::from_trusted(&status).ok());
+        if let Some(HaRuntimeInfo { master: true, master_commit_log_max_offset: end, .. }) = status
+        {
+            return Ok(end.max(0) as u64);
+        }
         let body = self.body(RequestCode::GetBrokerRuntimeInfo).await?;
         let KvTable { table } = json::from_trusted(&body).map_err(with(of_log))?;
         let end = table.get("commitLogMaxOffset").ok_or("it is missing").map_err(with(of_log))?;
         Ok(end.parse::<i64>().map_err(with(of_log))?.max(0) as u64)
+    }
+
+    /// Like [`body`](Self::body), for a request that RocketMQ 4 does not know.
+    async fn body_since_5(&self, code: RequestCode) -> Result<Option<Bytes>, CopyError> {
+        const UNKNOWN: i32 = ResponseCode::RequestCodeNotSupported as i32;
+        match self.body(code).await {
+            Err(CopyError::Refused { answer: UNKNOWN, .. }) => Ok(None),
+            body => body.map(Some),
+        }
     }
 
     /// The body of an answer to a request without fields.

@@ -52,6 +52,7 @@ mod store_options;
 mod swap_map;
 mod table_change;
 mod tables;
+mod takeover;
 #[cfg(test)]
 mod test_broker;
 #[cfg(test)]
@@ -80,9 +81,10 @@ pub use registration::Registration;
 pub use replica_deletions::ReplicaDeletions;
 pub use replica_set::{Quorum, ReplicaSetRules};
 pub use request::{GROUP_ORIGIN, NOT_TAKEN, has_replica_at, is_consuming, is_long_poll};
-pub use role::{Changed, LeadError, Leadership, MasterAddresses, Role, Succession};
+pub use role::{Changed, LeadError, Leadership, MasterAddresses, Role, Succession, Takeover};
 pub use runtime::{BrokerRuntime, CallFailed, TimedWork};
 pub use stats::Distribution;
 pub use store_options::{Machine, store_options};
+pub use takeover::TakeoverState;
 pub use topic_table::note_new_topics;
 pub use users::{ChangeError, UsersError, brokers_administer, configured_users, inner_credentials};

@@ -45,6 +45,17 @@ pub struct MasterAddresses {
     pub address: Option<String>,
 }
 
+/// The phase in which a slave takes over from a RocketMQ master. It registers with the master's id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Takeover {
+    /// Clients move to this slave, which forwards their changes to the master.
+    Forwarding,
+    /// Changes wait here, and the master's tables are copied for the last time.
+    Holding,
+    /// The takeover has failed, so the master's next registration replaces that of this slave.
+    Reverting,
+}
+
 /// Who is master, as this broker knows it. Each change publishes a new value, so that no reader
 /// sees the role of one moment with the epoch or the master of another.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,6 +66,8 @@ pub struct Leadership {
     pub epoch: i64,
     /// The master that a slave follows and forwards to.
     pub master: MasterAddresses,
+    /// Set while this slave takes over from a RocketMQ master.
+    pub takeover: Option<Takeover>,
     /// This broker is the master of `epoch`, or is handing that role over.
     pub(crate) holds_epoch: bool,
     /// This master started without a part of its store, and has not got that part back yet.
@@ -143,6 +156,7 @@ impl RoleState {
             role,
             epoch: 0,
             master: MasterAddresses::default(),
+            takeover: None,
             holds_epoch: role == Role::Master,
             is_incomplete: role == Role::Neither(MASTER_ID),
             forwards_to_master: false,
@@ -160,12 +174,16 @@ impl RoleState {
     /// Counts a request that only a master can serve, until the guard is dropped. `None` if this
     /// broker is not master. A master that hands over its role waits for these requests.
     pub fn begin_request(&self) -> Option<MasterRequest<'_>> {
-        let shard = SHARD.with(|shard| *shard);
-        // Count before reading the role, because a change of the role sets the role first and reads
-        // the counters afterwards.
-        self.in_flight[shard].0.fetch_add(1, Ordering::SeqCst);
-        let request = MasterRequest { state: self, shard };
+        let request = self.count_request();
         (self.get() == Role::Master).then_some(request)
+    }
+
+    /// Counts a request in any role. Call this before reading the role, because a change of the role
+    /// sets the role first and reads the counters afterwards.
+    pub fn count_request(&self) -> MasterRequest<'_> {
+        let shard = SHARD.with(|shard| *shard);
+        self.in_flight[shard].0.fetch_add(1, Ordering::SeqCst);
+        MasterRequest { state: self, shard }
     }
 
     fn end_request(&self, shard: usize) {
@@ -221,10 +239,17 @@ impl RoleState {
         self.current.load().forwards_to_master
     }
 
+    /// Whether clients take this slave for its RocketMQ master.
+    pub fn takes_over(&self) -> bool {
+        self.current.load().takeover.is_some()
+    }
+
     /// Publishes the role together with the other changes that `change` makes.
     pub fn set(&self, role: Role, change: impl FnOnce(&mut Leadership)) {
         self.publish(|next| {
             (next.role, next.is_incomplete) = (role, false);
+            // A slave is `Neither` just before its promotion, and must stay in the routes then.
+            next.takeover = next.takeover.filter(|_| matches!(role, Role::Neither(_)));
             change(next);
         });
     }

@@ -13,7 +13,6 @@ use crate::cold_data;
 use crate::error::SettingsError;
 use crate::group_table::AutoCreateGroups;
 use crate::retention::retention_rules;
-use crate::runtime::BrokerRuntime;
 
 pub struct LiveSettings {
     current: ArcSwap<Settings>,
@@ -39,18 +38,18 @@ impl LiveSettings {
         *lock(&self.version)
     }
 
-    /// Sets new values of configuration keys. If one is wrong, none changes.
+    /// Sets new values of configuration keys after `save` has succeeded. If one is wrong, none changes.
     pub fn update(
         &self,
         changes: &Properties,
         by: Editor,
         store: &Store,
-        runtime: &dyn BrokerRuntime,
+        save: impl FnOnce(&Settings) -> std::io::Result<()>,
         now: Millis,
     ) -> Result<(), SettingsError> {
         let mut version = lock(&self.version);
         let settings = self.current.load().updated(changes, by)?;
-        runtime.save_settings(&settings)?;
+        save(&settings)?;
         store.set_retention(retention_rules(&settings.store));
         store.set_read_ahead(settings.store.data_read_ahead_enable);
         self.current.store(Arc::new(settings));

@@ -3,7 +3,7 @@
 //! Readers take no lock. A change is in the log before its request is answered, because a topic
 //! with acknowledged messages must exist after a crash.
 
-pub mod attributes;
+pub use skua_protocol::attributes;
 mod system;
 
 use std::cell::Cell;
@@ -195,6 +195,11 @@ impl TopicTable {
 
     pub fn is_ordered(&self, topic: &str) -> bool {
         self.get(topic).is_some_and(|topic| topic.config.order)
+    }
+
+    /// A request that has waited for messages asks this, because the permission may have changed.
+    pub fn is_unreadable(&self, topic: &str) -> bool {
+        self.get(topic).is_some_and(|topic| !topic.config.is_readable())
     }
 
     pub fn version(&self) -> DataVersion {

@@ -1,5 +1,6 @@
 //! The brokers that were registered and are gone. Routes forget them at once, so tools could not tell
-//! that a broker is missing. The list is only in memory.
+//! that a broker is missing. The list is only in memory. It leaves out a broker that was closed to all
+//! clients, because no client misses it.
 
 use std::collections::VecDeque;
 
@@ -20,8 +21,8 @@ pub struct LostBrokers(VecDeque<(LostBroker, Millis)>);
 
 impl LostBrokers {
     pub fn add(&mut self, members: &[RemovedMember], cause: LossCause, now: Millis) {
-        for RemovedMember { cluster, broker_name, broker_id, addr, .. } in members {
-            if cluster.len() + broker_name.len() + addr.len() > TEXTS_LEN_MAX {
+        for RemovedMember { cluster, broker_name, broker_id, addr, was_closed, .. } in members {
+            if *was_closed || cluster.len() + broker_name.len() + addr.len() > TEXTS_LEN_MAX {
                 continue;
             }
             if self.0.len() == LOST_MAX {

@@ -35,7 +35,7 @@ use crate::replication::{EpochLog, MasterStart, Replication};
 use crate::role::RoleChanger;
 use crate::routes::Routes;
 use crate::runtime::{CallerOptions, Runtime, Task, Thread};
-use crate::switch::Switch;
+use crate::switch::{self, Switch};
 use crate::text::host_and_port;
 
 /// Longest sleep of timed work, so that a clock that goes back delays it by no more than this.
@@ -276,13 +276,6 @@ impl Node {
                 replicas.clone(),
                 MasterStart { auth, slaves, lacks, serves, java_slaves, epoch_log, replica_set },
             )?;
-            let _ = outbound.switch.set(Arc::new(Switch::new(
-                runtime.clone(),
-                &role,
-                store.clone(),
-                replicas,
-                client.clone(),
-            )));
             replication = Some(started);
         }
         let parts = epoch_log.zip(replica_set).map(|(log, replica_set)| controller::Parts {
@@ -296,6 +289,17 @@ impl Node {
             serves: serves.clone(),
         });
         let member = parts.map(|parts| Member::start(parts, address)).transpose()?;
+        if replication.is_some() {
+            let _ = outbound.switch.set(Arc::new(Switch::new(switch::Parts {
+                runtime: runtime.clone(),
+                role: Arc::downgrade(&role),
+                store: store.clone(),
+                replicas,
+                client: client.clone(),
+                name_servers: name_servers.clone(),
+                elections: member.as_ref().map(Member::elections),
+            })));
+        }
         let mut online = serves.subscribe();
         let acting = Acting::start(runtime, &broker, &name_servers, &client, &mut online);
         let parts = registration::Parts {
@@ -353,6 +357,9 @@ impl Node {
     /// flushes the store and removes its abort file.
     pub async fn stop(self, close_ports: impl Future<Output = ()>) -> anyhow::Result<()> {
         let runtime = &self.outbound.runtime;
+        if let Some(switch) = self.outbound.switch.get() {
+            switch.stop().await;
+        }
         if let Some(raft) = &self.raft {
             raft.leave().await;
         }

@@ -33,6 +33,9 @@ const FORWARD_CHECK: Duration = Duration::from_millis(100);
 /// Clients have moved if they have sent nothing for this many milliseconds.
 const QUIET_MS: i64 = 1500;
 
+/// Why a role cannot be moved any more.
+pub const STOPPING: &str = "the broker is stopping";
+
 /// How a broker becomes master.
 #[derive(Clone, Copy)]
 pub struct Promotion {

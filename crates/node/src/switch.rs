@@ -5,6 +5,11 @@
 //! take over, becomes a slave itself, and forwards the waiting requests to the new master. The old
 //! master saves its new role before the other one does, and takes it back only if it knows that the
 //! other one has done nothing. So there are never two masters, whichever process fails.
+//!
+//! In controller mode, an election replaces these last steps. For a master of RocketMQ, see
+//! [`java_takeover`].
+
+mod java_takeover;
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -19,11 +24,14 @@ use skua_protocol::request::{HandOver, HandOverResponse, TakeOver, TakeOverRespo
 use skua_protocol::service::BoxFuture;
 use skua_remoting::CallError;
 use skua_store::Store;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
-use crate::role::{ClosedLog, HandoverError, Promotion, RoleChanger};
+use crate::elector::controller::Elections;
+use crate::name_servers::NameServers;
+use crate::role::{ClosedLog, HandoverError, Promotion, RoleChanger, STOPPING};
 use crate::runtime::{Client, Runtime};
 use crate::text::with_causes;
+use java_takeover::JavaTakeover;
 
 /// The slave may lag by this many bytes when requests begin to wait.
 const NEAR: u64 = 1 << 20;
@@ -44,52 +52,87 @@ const LOOK: Duration = Duration::from_millis(2);
 /// The pause before a question or the saving of a role is repeated.
 const AGAIN: Duration = Duration::from_millis(100);
 
+/// The parts of the node that a switch uses.
+pub struct Parts {
+    pub runtime: Runtime,
+    pub role: Weak<RoleChanger>,
+    pub store: Arc<Store>,
+    pub replicas: Arc<Replicas>,
+    pub client: Client,
+    pub name_servers: NameServers,
+    /// Set in controller mode.
+    pub elections: Option<Elections>,
+}
+
 pub struct Switch {
-    runtime: Runtime,
-    role: Weak<RoleChanger>,
-    store: Arc<Store>,
-    replicas: Arc<Replicas>,
-    client: Client,
+    parts: Parts,
     /// Held while a role is moved.
     busy: Mutex<()>,
+    stops: watch::Sender<bool>,
 }
 
 impl Switch {
-    pub fn new(
-        runtime: Runtime,
-        role: &Arc<RoleChanger>,
-        store: Arc<Store>,
-        replicas: Arc<Replicas>,
-        client: Client,
-    ) -> Self {
-        Self {
-            runtime,
-            role: Arc::downgrade(role),
-            store,
-            replicas,
-            client,
-            busy: Mutex::default(),
-        }
+    pub fn new(parts: Parts) -> Self {
+        Self { parts, busy: Mutex::default(), stops: watch::Sender::new(false) }
     }
 
     fn role(&self) -> Result<Arc<RoleChanger>, String> {
-        self.role.upgrade().ok_or_else(|| "the broker is stopping".to_owned())
+        self.parts.role.upgrade().ok_or_else(|| STOPPING.to_owned())
     }
 
-    /// Does the master's part.
+    fn steps<'a>(&'a self, role: &'a Arc<RoleChanger>) -> PairSteps<'a> {
+        PairSteps { runtime: &self.parts.runtime, role, store: &self.parts.store }
+    }
+
+    /// For a broker that stops. A slave that takes over from RocketMQ gives the routes back, and
+    /// forwards until clients have them.
+    pub async fn stop(&self) {
+        self.stops.send_replace(true);
+        if self.role().is_ok_and(|role| role.broker.leadership().takeover.is_some()) {
+            drop(self.busy.lock().await);
+        }
+    }
+
+    /// Does the master's part. If the master is RocketMQ, its slave does both parts.
     pub async fn hand_over(&self, asked: HandOver) -> Result<HandOverResponse, String> {
         let _busy = self.busy.try_lock().map_err(|_| "another change of roles is running")?;
         let role = self.role()?;
-        if self.store.is_controlled() {
-            return Err("a controller decides who is master; use `mqadmin electMaster`".to_owned());
+        let millis = |ms: Option<i64>| Some(Duration::from_millis(u64::try_from(ms?).ok()?));
+        let catch_up = millis(asked.timeout_millis).unwrap_or(CATCH_UP);
+        let Parts { runtime, store, client, name_servers, elections, .. } = &self.parts;
+        if let Some(refresh) = millis(asked.client_refresh_millis)
+            && let Some(master) = role.broker.master_address()
+            && role.broker.role() == Role::Slave(asked.broker_id)
+        {
+            let (elections, stops) = (elections.as_ref(), self.stops.subscribe());
+            let (role, id) = (&role, asked.broker_id);
+            let takeover = JavaTakeover {
+                runtime,
+                role,
+                store,
+                client,
+                name_servers,
+                elections,
+                stops,
+                id,
+                master,
+            };
+            return takeover.run(catch_up, refresh).await;
         }
         if !role.broker.is_master() {
             return Err("this broker is not the master".to_owned());
         }
+        if let Some(elections) = elections {
+            let log = elections.hand_over(asked.broker_id).await?;
+            role.wait_until(ASK_AGAIN, || role.broker.master_address().is_some()).await;
+            return Ok(HandOverResponse {
+                master_address: asked.slave_address,
+                offset: log.end.0 as i64,
+                waited_millis: runtime.elapsed(log.since).as_millis() as i64,
+            });
+        }
         let (id, slave) = (asked.broker_id, asked.slave_address);
-        let limit = asked.timeout_millis.and_then(|ms| u64::try_from(ms).ok());
-        let limit = limit.map_or(CATCH_UP, Duration::from_millis);
-        self.wait_held(id, limit, || self.store.appended().0.saturating_sub(NEAR)).await?;
+        self.wait_held(id, catch_up, || self.parts.store.appended().0.saturating_sub(NEAR)).await?;
 
         tracing::info!(slave = id, "requests wait while the role of master moves to the slave");
         match role.hand_over(|log| self.appoint(&role, (id, &slave), log)).await {
@@ -97,7 +140,7 @@ impl Switch {
                 let (ha, address) = (Some(taken.ha_address.to_string()), Some(slave.to_string()));
                 role.set_master(None, MasterAddresses { ha, address });
                 role.follow(id).await;
-                let waited_millis = self.runtime.elapsed(log.since).as_millis() as i64;
+                let waited_millis = self.parts.runtime.elapsed(log.since).as_millis() as i64;
                 tracing::info!(master = %slave, waited_millis, "the role was moved");
                 Ok(HandOverResponse {
                     master_address: slave,
@@ -122,14 +165,14 @@ impl Switch {
     /// take over.
     async fn appoint(
         &self,
-        role: &RoleChanger,
+        role: &Arc<RoleChanger>,
         (id, addr): (i64, &str),
         log: ClosedLog,
     ) -> Result<(TakeOverResponse, ClosedLog), HandoverError> {
         if !log.was_idle {
             return Err(HandoverError::NothingDone("earlier requests do not end".to_owned()));
         }
-        let held = self.wait_held(id, log.time_left(&self.runtime), || log.end.0).await;
+        let held = self.wait_held(id, log.time_left(&self.parts.runtime), || log.end.0).await;
         held.map_err(HandoverError::NothingDone)?;
         let kind = role.broker.current_settings().store.broker_role;
         let take_over = TakeOver {
@@ -137,12 +180,18 @@ impl Switch {
             offset: log.end.0 as i64,
             broker_role: text(kind).into(),
         };
-        let taken = match self.save(role, BrokerRole::Slave, id).await {
-            Ok(()) => self.ask(addr, &take_over).await,
+        let taken = match self.steps(role).save(BrokerRole::Slave, id).await {
+            Ok(()) => {
+                let request = Command::request(&take_over);
+                let answer = self.steps(role).ask(&self.parts.client, addr, request).await;
+                answer.and_then(|it| {
+                    it.header().map_err(|error| HandoverError::Unknown(error.to_string()))
+                })
+            }
             Err(cause) => Err(HandoverError::NothingDone(cause)),
         };
         if matches!(taken, Err(HandoverError::NothingDone(_)))
-            && let Err(error) = self.save(role, kind, MASTER_ID).await
+            && let Err(error) = self.steps(role).save(kind, MASTER_ID).await
         {
             tracing::error!(error, "the role for the next start cannot be saved");
         }
@@ -156,11 +205,11 @@ impl Switch {
         limit: Duration,
         wanted: impl Fn() -> u64,
     ) -> Result<(), String> {
-        let runtime = &self.runtime;
+        let runtime = &self.parts.runtime;
         let began = runtime.instant();
         loop {
-            let end = self.store.appended().0;
-            let views = self.replicas.views(end);
+            let end = self.parts.store.appended().0;
+            let views = self.parts.replicas.views(end);
             let slave = views.iter().find(|view| view.progress.broker_id == Some(id));
             let held = slave.and_then(|slave| slave.progress.acked);
             let wanted = wanted();
@@ -187,21 +236,67 @@ impl Switch {
         }
     }
 
-    async fn ask(
+    /// Does the slave's part. If the question is repeated, the answer is the same.
+    pub async fn take_over(&self, asked: TakeOver) -> Result<TakeOverResponse, String> {
+        let _busy = self.busy.lock().await;
+        let (runtime, role) = (&self.parts.runtime, self.role()?);
+        let broker = role.broker.clone();
+        let answer = TakeOverResponse { ha_address: broker.ha_address().into() };
+        if self.parts.store.is_controlled() {
+            // The master is about to ask the controller to elect this broker.
+            role.handed_over_at.store(asked.offset as u64, Ordering::SeqCst);
+            return Ok(answer);
+        }
+        let id = match broker.role() {
+            // This broker took over before, and the answer was lost. It may have restarted since.
+            Role::Master => return Ok(answer),
+            Role::Neither(id) => {
+                return Err(format!("this broker is not a slave; its brokerId is {id}"));
+            }
+            Role::Slave(id) => id,
+        };
+        let (held, end) = (self.parts.store.appended().0, asked.offset as u64);
+        if held != end {
+            return Err(format!("the slave's log ends at {held}, the master's at {end}"));
+        }
+        role.stop_following().await;
+        let kind = match &*asked.broker_role {
+            "SYNC_MASTER" => BrokerRole::SyncMaster,
+            _ => BrokerRole::AsyncMaster,
+        };
+        match self.steps(&role).become_master(kind, id).await {
+            // Without this wait, clients might find no master for a moment.
+            Ok(registered) => drop(runtime.timeout(REGISTERED, registered).await),
+            Err(cause) => {
+                role.follow(id).await;
+                return Err(cause);
+            }
+        }
+        Ok(answer)
+    }
+}
+
+/// The steps that the two brokers of a pair have in common.
+struct PairSteps<'a> {
+    pub runtime: &'a Runtime,
+    pub role: &'a Arc<RoleChanger>,
+    pub store: &'a Arc<Store>,
+}
+
+impl PairSteps<'_> {
+    /// Asks the other broker to change its role, again and again while the result is not known.
+    pub async fn ask(
         &self,
+        client: &Client,
         addr: &str,
-        take_over: &TakeOver,
-    ) -> Result<TakeOverResponse, HandoverError> {
+        request: Command,
+    ) -> Result<Command, HandoverError> {
         let began = self.runtime.instant();
         // A refusal says nothing about an earlier attempt that had no answer.
         let mut has_open_attempt = false;
         loop {
-            let cause = match self.client.call(addr, Command::request(take_over), ANSWER_MS).await {
-                Ok(answer) if answer.code == 0 => {
-                    return answer
-                        .header()
-                        .map_err(|error| HandoverError::Unknown(error.to_string()));
-                }
+            let cause = match client.call(addr, request.clone(), ANSWER_MS).await {
+                Ok(answer) if answer.code == 0 => return Ok(answer),
                 Ok(answer) => format!("{addr}: {}", answer.remark.unwrap_or_default()),
                 Err(error) => {
                     has_open_attempt |= !matches!(
@@ -223,52 +318,8 @@ impl Switch {
         }
     }
 
-    /// Does the slave's part. If the question is repeated, the answer is the same.
-    pub async fn take_over(&self, asked: TakeOver) -> Result<TakeOverResponse, String> {
-        let _busy = self.busy.lock().await;
-        let (runtime, role) = (&self.runtime, self.role()?);
-        let broker = role.broker.clone();
-        let answer = TakeOverResponse { ha_address: broker.ha_address().into() };
-        if self.store.is_controlled() {
-            // The master is about to ask the controller to elect this broker.
-            role.handed_over_at.store(asked.offset as u64, Ordering::SeqCst);
-            return Ok(answer);
-        }
-        let id = match broker.role() {
-            // This broker took over before, and the answer was lost. It may have restarted since.
-            Role::Master => return Ok(answer),
-            Role::Neither(id) => {
-                return Err(format!("this broker is not a slave; its brokerId is {id}"));
-            }
-            Role::Slave(id) => id,
-        };
-        let (held, end) = (self.store.appended().0, asked.offset as u64);
-        if held != end {
-            return Err(format!("the slave's log ends at {held}, the master's at {end}"));
-        }
-        role.stop_following().await;
-        match self.become_master(&role, &asked, id).await {
-            // Without this wait, clients might find no master for a moment.
-            Ok(registered) => drop(runtime.timeout(REGISTERED, registered).await),
-            Err(cause) => {
-                role.follow(id).await;
-                return Err(cause);
-            }
-        }
-        Ok(answer)
-    }
-
     /// After an error, the configuration file has the role of the slave `id`.
-    async fn become_master(
-        &self,
-        role: &Arc<RoleChanger>,
-        asked: &TakeOver,
-        id: i64,
-    ) -> Result<BoxFuture<()>, String> {
-        let kind = match &*asked.broker_role {
-            "SYNC_MASTER" => BrokerRole::SyncMaster,
-            _ => BrokerRole::AsyncMaster,
-        };
+    pub async fn become_master(&self, kind: BrokerRole, id: i64) -> Result<BoxFuture<()>, String> {
         let promotion = Promotion {
             epoch: 0,
             succession: Succession::Clean,
@@ -278,18 +329,18 @@ impl Switch {
         let store = self.store.clone();
         let flushed = self.runtime.spawn_blocking(move |_| store.flush_now()).await;
         flushed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-        if let Err(cause) = self.save(role, kind, MASTER_ID).await {
+        if let Err(cause) = self.save(kind, MASTER_ID).await {
             // The write may have failed only at its last sync.
-            let _ = self.save(role, BrokerRole::Slave, id).await;
+            let _ = self.save(BrokerRole::Slave, id).await;
             return Err(cause);
         }
-        let error = match role.promote(promotion, || Ok(())).await {
+        let error = match self.role.promote(promotion, || Ok(())).await {
             Ok(registered) => return Ok(registered),
             Err(error) => error,
         };
         // The old master must not get a refusal while this broker's file says "master".
         let mut has_failed = false;
-        while let Err(error) = self.save(role, BrokerRole::Slave, id).await {
+        while let Err(error) = self.save(BrokerRole::Slave, id).await {
             if !std::mem::replace(&mut has_failed, true) {
                 tracing::error!(error, "the role for the next start cannot be saved");
             }
@@ -299,8 +350,8 @@ impl Switch {
     }
 
     /// Saves the role for the next start.
-    async fn save(&self, role: &RoleChanger, kind: BrokerRole, id: i64) -> Result<(), String> {
-        let broker = role.broker.clone();
+    async fn save(&self, kind: BrokerRole, id: i64) -> Result<(), String> {
+        let broker = self.role.broker.clone();
         let saved = self.runtime.spawn_blocking(move |_| broker.note_role(kind, id)).await;
         saved.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }

@@ -7,6 +7,7 @@
 #[macro_use]
 mod named;
 
+pub mod attributes;
 pub mod blocking;
 pub mod body;
 pub mod by_name;

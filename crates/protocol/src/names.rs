@@ -31,6 +31,14 @@ pub const SEND_LIMIT: &str = "max.messages.per.second";
 /// given it up.
 pub const RESENT: &str = "resent";
 
+/// Only in Skua: a field of `UpdateBrokerConfig`. The change also counts if the file cannot be written.
+pub const MAY_STAY_UNSAVED: &str = "mayStayUnsaved";
+/// Only in Skua: with this field, `GetBrokerRuntimeInfo` also tells under this key how many clients use the
+/// broker's own gRPC port.
+pub const GRPC_CLIENTS: &str = "grpcClients";
+/// A broker has a group with this prefix from the start of a drain until its undo.
+pub const DRAIN_GROUP_PREFIX: &str = "CID_RMQ_SYS_DRAIN_";
+
 // Keys of a broker's runtime information that only Skua has.
 pub const SKUA_VERSION: &str = "skuaVersion";
 /// The broker's wall clock.

@@ -13,9 +13,9 @@ use crate::client::admin::Admin;
 use crate::client::link::Route;
 use crate::client::{Client, grpc, nasty, pop, producer, push, tables, witness};
 use crate::history::{History, What};
-use crate::machine::{Machine, QUEUES_MAX, Running, Site};
+use crate::machine::{Machine, QUEUES_MAX, Running, Site, ip};
 use crate::plan::{Brokers, ConsumeMode, DELAY_LEVELS, Fault, Group, Plan};
-use crate::servers::Servers;
+use crate::servers::{SUCCESSOR, Servers};
 use crate::world::{OPERATOR, World};
 
 /// The topic that is created and deleted again and again.
@@ -37,6 +37,7 @@ pub struct Cluster {
     /// True when producers must send no new messages.
     pub sending_ends: Rc<Cell<bool>>,
     pub is_ready: Cell<bool>,
+    pub numbers: producer::Numbers,
 }
 
 impl Cluster {
@@ -53,6 +54,7 @@ impl Cluster {
             members: RefCell::default(),
             sending_ends: Rc::default(),
             is_ready: Cell::new(false),
+            numbers: producer::Numbers::default(),
         })
     }
 
@@ -84,7 +86,8 @@ impl Cluster {
         loop {
             world.sleep(world.paced(world.between(10, ROUTE_MS))).await;
             let name_server = world.pick(&self.servers.name_servers);
-            if let Some(master) = self.masters_at(&name_server, AUTO_CREATE_TOPIC).pop() {
+            let mut masters = self.masters_at(&name_server, AUTO_CREATE_TOPIC).into_iter();
+            if let Some(master) = masters.rfind(|master| master.ip() != ip(SUCCESSOR)) {
                 self.route.master.set(master);
             }
         }
@@ -142,7 +145,7 @@ impl Cluster {
             pause_ms: plan.pause_ms,
             delay_levels: DELAY_LEVELS.to_vec(),
         };
-        let numbers = producer::Numbers::default();
+        let numbers = self.numbers.clone();
         for _ in 0..plan.producers {
             let (client, stops) =
                 (Client::new(self.to_proxy.as_ref().unwrap_or(route)), &self.sending_ends);

@@ -20,11 +20,14 @@
 //! only reports the failure. [`planted`] lists mistakes that the simulation must find. When you add
 //! a new kind of check, add such a mistake, too.
 //!
+//! [`drain`] runs `skua cluster drain` under the same faults.
+//!
 //! A [`scenario`] is a history that is written by hand. The tests in `tests/sim/directed/` use it.
 
 pub mod checker;
 pub mod client;
 pub mod cluster;
+pub mod drain;
 pub mod grpc;
 pub mod history;
 pub mod machine;

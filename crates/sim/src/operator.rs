@@ -566,6 +566,7 @@ impl Operator {
         if id == MASTER_ID || self.is_busy.replace(true) {
             return;
         }
+        let is_handover = self.cluster.plan.brokers != Brokers::Controlled || world.one_in(2);
         let (addr, request) = match self.cluster.plan.brokers {
             Brokers::Group => {
                 let asked = RaftControl {
@@ -575,7 +576,7 @@ impl Operator {
                 };
                 (from.addr(), Command::request(&asked))
             }
-            Brokers::Controlled => {
+            Brokers::Controlled if !is_handover => {
                 let asked = ControllerElectMaster {
                     cluster_name: "DefaultCluster".into(),
                     broker_name: "broker-a".into(),
@@ -587,11 +588,15 @@ impl Operator {
             }
             _ => {
                 let slave_address = to.addr().to_string().into();
-                let asked = HandOver { broker_id: id, slave_address, timeout_millis: Some(3000) };
+                let asked = HandOver {
+                    broker_id: id,
+                    slave_address,
+                    timeout_millis: Some(3000),
+                    ..HandOver::default()
+                };
                 (from.addr(), Command::request(&asked))
             }
         };
-        let is_handover = self.cluster.plan.brokers != Brokers::Controlled;
         self.note(What::LeadMoves { to: to.name.clone(), is_handover });
         self.old_master.set(Some(from.addr()));
         if crashes {

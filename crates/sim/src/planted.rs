@@ -48,6 +48,8 @@ pub enum Planted {
     RefusalUndoesEarlierAttempt,
     /// A proxy keeps its connection to a silent broker, and does not probe that broker.
     SilentBrokersStayInUse,
+    /// A drain takes this topic for empty.
+    DrainOverlooks(&'static str),
 }
 
 impl Planted {

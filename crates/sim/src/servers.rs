@@ -24,6 +24,7 @@ cleanFileForciblyEnable=false
 
 /// The number of the first host of each kind.
 const BROKERS: u8 = 1;
+pub const SUCCESSOR: u8 = 50;
 const CONTROLLERS: u8 = 51;
 const NAME_SERVERS: u8 = 101;
 const PROXY: u8 = 151;
@@ -121,6 +122,13 @@ impl Servers {
             Machine::new(&self.site, Role::Broker, &format!("n{nth}"), BROKERS + nth, conf);
         self.brokers.borrow_mut().push(machine.clone());
         machine
+    }
+
+    /// A second master that takes over from a drained one. It gets no faults.
+    pub fn successor(&self) -> Rc<Machine> {
+        let (own, shared) = (ip(SUCCESSOR), &self.shared_conf);
+        let conf = format!("brokerName=broker-b\nbrokerIP1={own}\nbrokerIP2={own}\n{shared}");
+        Machine::new(&self.site, Role::Broker, "the successor", SUCCESSOR, conf)
     }
 
     /// A new machine for a Raft group. Its file lists itself and the other members.

@@ -52,6 +52,9 @@ pub enum Program {
     Raft(Raft),
     /// Show the brokers of a cluster, and move their roles
     Cluster(Cluster),
+    /// Move a RocketMQ cluster to Skua
+    #[command(subcommand)]
+    Migrate(Migrate),
     /// Measure a server, or the store on a disk
     Bench(skua_load::Args),
     /// Look for faults in a cluster, and say how to repair them
@@ -113,10 +116,22 @@ pub struct Cluster {
 pub enum ClusterOf {
     /// List the brokers with their roles, and the problems of the cluster
     Status(skua_admin::verbs::cluster::Status),
+    /// Move the clients of a broker to the other brokers, and wait until it can be switched off
+    Drain(skua_admin::verbs::Single<skua_admin::verbs::drain::Args>),
     /// Stop waiting for a broker that will not return
     Forget(skua_admin::verbs::Single<skua_admin::verbs::cluster::Forget>),
     /// Move a master's role to its slave; no send fails meanwhile
     Switch(skua_admin::switch::Args),
+}
+
+#[derive(Subcommand)]
+pub enum Migrate {
+    /// Show what moves as it is and what would not work, and print the steps; changes nothing
+    Check(skua_admin::migrate::Check),
+    /// Take from a running RocketMQ broker what Skua cannot read from its store
+    Prepare(crate::tools::prepare::Args),
+    /// Wait until a server does its work again
+    Wait(skua_admin::migrate::wait::Args),
 }
 
 #[derive(Args)]

@@ -31,7 +31,7 @@ use std::process::ExitCode;
 use clap::CommandFactory;
 use skua_node::with_causes;
 
-use crate::cli::{Cli, ClusterOf, Program, Raft, RaftOf};
+use crate::cli::{Cli, ClusterOf, Migrate, Program, Raft, RaftOf};
 use crate::tools::{bundle, completion, generate};
 
 /// Runs the program that the command line names.
@@ -67,6 +67,7 @@ pub fn main() -> ExitCode {
             | Program::SupportBundle(_)
             | Program::Doctor(_)
             | Program::Cluster(_)
+            | Program::Migrate(Migrate::Check(_) | Migrate::Wait(_))
             | Program::Raft(Raft { what: RaftOf::Group(_) })
     );
     if calls {
@@ -109,10 +110,15 @@ pub fn main() -> ExitCode {
         Program::Cluster(cluster) => {
             return match cluster.what {
                 ClusterOf::Status(args) => skua_admin::verbs::cluster::status(&args),
+                ClusterOf::Drain(args) => skua_admin::verbs::drain::run(&args),
                 ClusterOf::Forget(args) => skua_admin::verbs::cluster::forget(&args),
                 ClusterOf::Switch(args) => skua_admin::switch::run(&args),
             };
         }
+        Program::Migrate(Migrate::Check(args)) => return skua_admin::migrate::check(&args),
+        Program::Migrate(Migrate::Wait(args)) => return skua_admin::migrate::wait::run(&args),
+        Program::Migrate(Migrate::Prepare(args)) => server::broker_settings(&args.config)
+            .and_then(|settings| tools::prepare::run(&args, settings)),
         Program::Bench(args) => return skua_load::run(&args),
         Program::Doctor(args) => return skua_admin::doctor::run(&args),
         Program::Completion { shell } => {

@@ -414,10 +414,15 @@ pub fn store_options(place: &skua_storetool::StoreLocation) -> anyhow::Result<St
     Ok(options)
 }
 
+/// The settings of a broker's file for a tool.
+pub fn broker_settings(file: &Path) -> anyhow::Result<Settings> {
+    let (env, _) = surroundings(None, &LogArgs::default())?;
+    load(Role::Broker, Some(file), &[], &env)
+}
+
 /// Makes the member of a stopped broker its whole group.
 pub fn restore_group(args: &RaftRestore) -> anyhow::Result<()> {
-    let (env, _) = surroundings(None, &LogArgs::default())?;
-    let settings = load(Role::Broker, Some(&args.config), &[], &env)?;
+    let settings = broker_settings(&args.config)?;
     let options = group_options(&settings)?;
     let options = options.context("enableDLegerCommitLog is not true there")?;
     let name = options.id;

@@ -29,9 +29,11 @@ mod multi_dispatch;
 mod next_start;
 mod options;
 mod other_copies;
+mod preparation;
 mod record_check;
 mod recovery;
 mod retention;
+mod rocksdb;
 mod set_aside;
 mod signal;
 mod start_check;
@@ -59,6 +61,7 @@ pub use options::{
     FileSize, FlushRules, IndexOptions, OnDamage, StoreOptions, TimerOptions, TransferRules,
 };
 pub use other_copies::{Fetched, OtherCopies};
+pub use preparation::{InRocksDb, OpenPop, PREPARED_FILE, Preparation, TableLayout, TableVersions};
 pub use recovery::Recovered;
 pub use retention::RetentionRules;
 pub use set_aside::{REFILL_MARK, SetAsideError, aside_name, is_of_member, move_aside};

@@ -40,6 +40,7 @@ use crate::handles::Handles;
 use crate::index::{Index, Keys};
 use crate::log_end::LogEnd;
 use crate::options::StoreOptions;
+use crate::preparation::Preparation;
 use crate::recovery::{Recovered, Recovery};
 use crate::signal::{Signal, run_steps};
 use crate::start_check::check_start;
@@ -175,6 +176,7 @@ impl Store {
         check_start(&options, &*disk)?;
         let lock_path = options.root.join("lock");
         let lock_file = disk.lock(&lock_path)?.ok_or(OpenError::Locked(lock_path))?;
+        let prepared = Preparation::take(&disk, &options)?;
 
         let abort = AbortFile::new(Arc::clone(&disk), &options.root);
         let has_failed = disk.read_whole(&disk_failed_path(&options))?.is_some();
@@ -296,12 +298,46 @@ impl Store {
             queues,
             handles,
         };
+        if let Some(prepared) = prepared {
+            store.empty_deleted_queues(&prepared)?;
+            store.continue_expired_queues(&prepared)?;
+            prepared.finish(&*store.disk, &store.options.root)?;
+        }
         if let Some(timer) = store.options.timer {
             let (root, files) = (&store.options.root, store.config_files());
             let timer = Timer::open(timer, root, &store.disk, files, last_run, &store, now)?;
             store.timer = Some(timer);
         }
         Ok(store)
+    }
+
+    /// Empties the queues that recovery has built from the records of deleted topics.
+    fn empty_deleted_queues(&self, prepared: &Preparation) -> DiskResult<()> {
+        let Some(end) = prepared.log_end.filter(|_| prepared.rebuilds_queues()) else {
+            return Ok(());
+        };
+        for topic in self.queues.topics("")? {
+            self.queues.empty_chosen(&topic, end, |id| prepared.was_empty(&topic, id))?;
+        }
+        self.flush_all()
+    }
+
+    /// Gives their ends to the queues of which the log has no message any more.
+    fn continue_expired_queues(&self, prepared: &Preparation) -> DiskResult<()> {
+        if prepared.queue_ends.is_empty() || self.log.min() == 0 {
+            return Ok(());
+        }
+        for (topic, ends) in prepared.queue_ends.iter().filter(|it| crate::is_storable_topic(it.0))
+        {
+            for (&id, &end) in ends.iter().filter(|(_, end)| **end > 0) {
+                // A crash may have left a part of the blank entries.
+                let max = self.end_of_queue(topic, QueueId(id))?;
+                if self.min_offset(topic, QueueId(id)).is_none_or(|min| min >= max) {
+                    self.continue_queue_at(topic, QueueId(id), QueueOffset(end))?;
+                }
+            }
+        }
+        self.flush_all()
     }
 
     /// Returns what recovery found at the start.

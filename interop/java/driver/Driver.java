@@ -21,9 +21,11 @@ import org.apache.rocketmq.remoting.RPCHook;
  *          [timer=delay:MS|sec:S|deliver:MS] [due=MS]   due: the delay that receivers expect
  * recall   NAME topic=T handle=H                   takes back a timer message
  * flood    NAME topic=T prefix=P [threads=N] [pause=MS]   sends until `halt NAME`; tells when each was begun and ended
+ *          [keys=N]                                ordered messages of N keys. A transactor can flood, too
  * halt     NAME
  * consumer NAME namesrv=A group=G topic=T kind=concurrent|orderly|broadcast|pop|lite [tags=EXPR] [sql=EXPR] [trace=true] [ak=USER sk=SECRET]
- *          [fail=N] [retries=N] [delay=L] [poll=MS] fail: how often each message is refused
+ *          [fail=N] [retries=N] [delay=L] [poll=MS] [beat=MS]   beat: for heartbeats; fail: how often each message is refused
+ *          [invisible=MS]                          for pops
  *          [poison=N]                              an orderly consumer always refuses the message at this queue offset
  * scan     NAME namesrv=A topic=T [sql=EXPR;…]      reads every queue from its least to its greatest offset; once per
  *          EXPR as NAME.0, NAME.1 …                 in SQL and properties `~` stands for a blank
@@ -42,6 +44,13 @@ public final class Driver {
     /** A producer or consumer that has been started. */
     interface Client {
         void stop() throws Exception;
+    }
+
+    /** A client that can send until it is halted. */
+    interface Producer extends Client {
+        void flood(Command c);
+
+        void halt() throws Exception;
     }
 
     public static void main(String[] args) throws Exception {
@@ -97,10 +106,10 @@ public final class Driver {
                 ((Sender) clients.get(c.name)).recall(c);
                 break;
             case "flood":
-                ((Sender) clients.get(c.name)).flood(c);
+                ((Producer) clients.get(c.name)).flood(c);
                 break;
             case "halt":
-                ((Sender) clients.get(c.name)).halt();
+                ((Producer) clients.get(c.name)).halt();
                 break;
             case "query":
                 ((Sender) clients.get(c.name)).query(c);

@@ -31,6 +31,7 @@ final class Receiver {
         consumer.setNamesrvAddr(c.get("namesrv"));
         consumer.setInstanceName(c.name);
         consumer.setPollNameServerInterval(c.number("poll", 30_000));
+        consumer.setHeartbeatBrokerInterval(c.number("beat", 30_000));
         Driver.nameSpace(consumer, c);
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
         consumer.setConsumeThreadMin(4);
@@ -51,6 +52,8 @@ final class Receiver {
                     // The broker assigns queues, and says whether they are popped. Only 5.x can.
                     consumer.getClass().getMethod("setClientRebalance", boolean.class)
                         .invoke(consumer, false);
+                    consumer.getClass().getMethod("setPopInvisibleTime", long.class)
+                        .invoke(consumer, (long) c.number("invisible", 60_000));
                 }
                 // fall through
             case "concurrent":

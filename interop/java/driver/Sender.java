@@ -11,12 +11,13 @@ import org.apache.rocketmq.client.producer.RequestCallback;
 import org.apache.rocketmq.client.producer.SendCallback;
 import org.apache.rocketmq.client.producer.SendResult;
 import org.apache.rocketmq.client.producer.SendStatus;
+import org.apache.rocketmq.client.producer.selector.SelectMessageQueueByHash;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.message.MessageQueue;
 
 /** A producer; tells each acknowledged message as {@code sent}, each refused one as {@code lost}. */
-final class Sender implements Driver.Client {
+final class Sender implements Driver.Producer {
     private static final int BATCH = 10;
 
     private final String name;
@@ -155,17 +156,21 @@ final class Sender implements Driver.Client {
             .add("topic", reply.getTopic()).print();
     }
 
-    void flood(Command c) {
+    @Override
+    public void flood(Command c) {
         flooding = true;
         AtomicInteger next = new AtomicInteger();
         int pause = c.number("pause", 0);
+        int keys = c.number("keys", 0);
         for (int i = 0; i < c.number("threads", 4); i++) {
             Thread thread = new Thread(() -> {
                 while (flooding) {
-                    Message m = message(c, next.getAndIncrement());
+                    int number = next.getAndIncrement();
+                    Message m = message(c, number);
                     try {
                         long begun = Line.micros();
-                        SendResult result = producer.send(m);
+                        SendResult result = keys == 0 ? producer.send(m)
+                            : producer.send(m, new SelectMessageQueueByHash(), number % keys);
                         check(result);
                         sentLine(m, result, result.getQueueOffset(), result.getMsgId())
                             .add("begun", begun).add("ended", Line.micros()).print();
@@ -184,7 +189,7 @@ final class Sender implements Driver.Client {
         }
     }
 
-    private static void pause(int millis) {
+    static void pause(int millis) {
         try {
             Thread.sleep(millis);
         } catch (InterruptedException e) {
@@ -208,7 +213,8 @@ final class Sender implements Driver.Client {
         }
     }
 
-    void halt() throws Exception {
+    @Override
+    public void halt() throws Exception {
         flooding = false;
         for (Thread thread : flood) {
             thread.join();
@@ -314,7 +320,7 @@ final class Sender implements Driver.Client {
             .body(m.getBody()).add("tag", m.getTags()).add("id", id).add("handle", handle(result));
     }
 
-    private static void check(SendResult result) {
+    static void check(SendResult result) {
         if (result.getSendStatus() != SendStatus.SEND_OK) {
             throw new IllegalStateException("sent with " + result.getSendStatus());
         }

@@ -11,17 +11,19 @@ import org.apache.rocketmq.common.message.MessageExt;
  * A transaction producer: tells each half message as {@code half}, each question of the server about
  * one as {@code asked}.
  */
-final class Transactor implements Driver.Client {
+final class Transactor implements Driver.Producer {
     private final String name;
     private final TransactionMQProducer producer;
     private volatile LocalTransactionState answer;
+    private volatile boolean flooding;
+    private Thread flood;
 
     Transactor(Command c) throws Exception {
         name = c.name;
         producer = new TransactionMQProducer(c.get("group"), Driver.hook(c));
         producer.setNamesrvAddr(c.get("namesrv"));
         producer.setInstanceName(c.name);
-        producer.setSendMsgTimeout(10_000);
+        producer.setSendMsgTimeout(c.number("timeout", 10_000));
         producer.setPollNameServerInterval(c.number("poll", 30_000));
         producer.setHeartbeatBrokerInterval(c.number("poll", 30_000));
         answer(c);
@@ -69,8 +71,37 @@ final class Transactor implements Driver.Client {
         }
     }
 
+    /** Commits every second message at once, and leaves the others to the server's question. */
     @Override
-    public void stop() {
+    public void flood(Command c) {
+        flooding = true;
+        flood = new Thread(() -> {
+            for (int i = 0; flooding; i++) {
+                byte[] body = (c.get("prefix") + "-" + i + " transaction").getBytes(StandardCharsets.UTF_8);
+                Message m = new Message(c.get("topic"), "A", body);
+                try {
+                    Sender.check(producer.sendMessageInTransaction(m, state(i % 2 == 0 ? "commit" : "unknown")));
+                    Line.of("sent").add("by", name).add("topic", m.getTopic()).body(body).add("tag", "A").print();
+                } catch (Exception e) {
+                    Line.of("lost").add("by", name).body(body).add("why", e + " " + e.getCause()).print();
+                }
+                Sender.pause(c.number("pause", 20));
+            }
+        });
+        flood.start();
+    }
+
+    @Override
+    public void halt() throws InterruptedException {
+        flooding = false;
+        if (flood != null) {
+            flood.join();
+        }
+    }
+
+    @Override
+    public void stop() throws InterruptedException {
+        halt();
         producer.shutdown();
     }
 

@@ -2,11 +2,12 @@
 //! at name servers of both kinds, and clients work with all of them.
 
 use std::cell::RefCell;
+use std::fs;
 use std::time::Duration;
 
 use serde_json::json;
 use skua_interop::{
-    Admin, Broker, Client, Driver, Host, Kind, Namesrv, Scene, Tuning, wait_until, wire,
+    Admin, Broker, Client, Driver, Host, Kind, Namesrv, Scene, Tuning, skua, wait_until, wire,
 };
 
 use super::access::{ACCESS, ADMIN, ANN, as_user, make_topic, send_fields, users};
@@ -26,6 +27,47 @@ fn pair(scene: &Scene, kinds: [Kind; 2], name: &'static str, namesrv: &str) -> [
         Broker::start_tuned(scene, kind, &folder, namesrv, tuning)
     };
     [start(kinds[0], MASTER), start(kinds[1], ["brokerRole=SLAVE", "brokerId=1"])]
+}
+
+/// Checks that `skua apply` reaches masters and slaves of both kinds, and that each keeps all settings.
+fn apply_and_export(scene: &Scene, namesrv: &str, java_slave: &str) {
+    const FILE: &str = "topics:
+- {name: mine, queues: 1}
+- {name: sorted, queues: 2, type: fifo, order: true, attributes: {max.messages.per.second: 9}}
+groups:
+- {name: pops, pop: [{topic: sorted, shareQueues: 1}], forbiddenTopics: [mine], retryPolicy: {multiplier: 3}}
+- {name: lists, retryPolicy: {delaysMillis: [1, 2]}, attributes: {priority.factor: 5}, subscriptions: [{topic: mine}]}
+users:
+- {name: eve, passwordEnv: EVE, rules: [{resource: 'Topic:*', allow: [get], from: [127.0.0.0/8], default: true}]}
+";
+    let run = |line: &str, password: &str, expected: &str| {
+        let mut command = skua();
+        command.args(line.split(' ')).args(["-n", namesrv]).current_dir(scene.path());
+        command.envs([
+            ("SKUA_ACCESS_KEY", ADMIN.0),
+            ("SKUA_SECRET_KEY", ADMIN.1),
+            ("EVE", password),
+        ]);
+        let output = command.output().expect("it runs");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let is_right =
+            output.status.success() && text.contains(expected) && !text.contains("-secret");
+        assert!(is_right, "{line}: {text}");
+    };
+    fs::write(scene.path().join("file.yml"), FILE).expect("a file");
+    run("apply -f file.yml --yes", "first-secret", "+ user eve on java-a,java-a/1,skua-b,skua-b/1");
+    run("apply -f file.yml --yes", "eve-secret", "password old -> new");
+    run("apply -f file.yml", "eve-secret", "No difference");
+    let fields = json!({"topic": "mine", "queueId": "0"});
+    assert_eq!(as_user(java_slave, ("eve", "eve-secret"), 30, fields, "").0, 0);
+    run("export -o all.yml", "", "3 topics, 2 groups, 6 users");
+    run("export -b java-a --passwords secrets", "", "passwordFile");
+    run("apply -f all.yml --prune", "", "No difference");
+    let less = "topics: [{name: mine, queues: 1}, {name: sorted, queues: 2, brokers: [java-a]}]\ngroups: []";
+    fs::write(scene.path().join("file.yml"), less).expect("a file");
+    run("apply -f file.yml --prune --yes", "", "- topic sorted on skua-b ");
+    run("apply -f file.yml --prune", "", "No difference");
+    run("mqadmin topicRoute -t sorted", "", "java-a");
 }
 
 #[test]
@@ -58,6 +100,8 @@ fn brokers_and_name_servers_of_both_kinds_work_together() {
             (slave.log() == master.log()).then_some(())
         });
     }
+
+    apply_and_export(&scene, &namesrv, &of_skua[1].addr);
 
     let account = format!("ak={} sk={} poll=1000", ANN.0, ANN.1);
     driver.run(&format!("producer p group=producers {account} timeout=8000"));

@@ -98,6 +98,7 @@ fn a_request_that_does_not_name_what_it_is_about_is_refused() {
     }
     // The half message contains the topic.
     assert_eq!(ask(EndTransaction, &[("topic", " ")]), Ok(vec![]));
+    assert_eq!(ask(EndTransaction, &[("topic", "RMQ_SYS_TRANS_HALF_TOPIC")]), Ok(vec![]));
 }
 
 #[test]

@@ -49,7 +49,10 @@ impl Addresses {
             return Ok(Self::Some(all?));
         }
         if text.contains(['*', '-']) {
-            return ranges(text).map(Self::Ranges).ok_or_else(wrong);
+            let ranges = ranges(text).ok_or_else(wrong)?;
+            // Java compares the first part as text, so a range there matches no address.
+            let is_open = ranges.first().is_some_and(|first| first.start() != first.end());
+            return Ok(if is_open { Self::Nobody } else { Self::Ranges(ranges) });
         }
         Ok(Self::Some(vec![ip(text)?]))
     }
@@ -90,19 +93,23 @@ fn ranges(text: &str) -> Option<Vec<RangeInclusive<u16>>> {
             }
             _ => return None,
         };
-        Some(parts).filter(|parts| parts.len() == 8 && is_wild_after_range(parts, u16::MAX))
+        Some(parts).filter(|parts| parts.len() == 8 && is_wild_after_range(parts))
     } else {
         let parts: Option<Vec<_>> =
             text.split('.').map(|part| range(part.trim(), 10, 255)).collect();
-        parts.filter(|parts| parts.len() == 4 && is_wild_after_range(parts, 255))
+        let mut parts = parts.filter(|parts| parts.len() == 4)?;
+        // Java ignores the parts after the first range, so `1.2.3-4.5` means `1.2.3-4.*`.
+        let first = text.split('.').position(|part| part.contains(['*', '-']))?;
+        parts[first + 1..].fill(0..=255);
+        Some(parts)
     }
 }
 
-/// After the first range, all parts must be `*`: `1.2.3-4.*` is valid, `1.2.3-4.5` is not.
-fn is_wild_after_range(parts: &[RangeInclusive<u16>], max: u16) -> bool {
+/// After the first range, all parts must be `*`: `1::3-4:*` is valid, `1::3-4:5` is not.
+fn is_wild_after_range(parts: &[RangeInclusive<u16>]) -> bool {
     let mut rest = parts.iter().skip_while(|part| part.start() == part.end());
     rest.next();
-    rest.all(|part| (*part.start(), *part.end()) == (0, max))
+    rest.all(|part| (*part.start(), *part.end()) == (0, u16::MAX))
 }
 
 fn range(part: &str, radix: u32, max: u16) -> Option<RangeInclusive<u16>> {
@@ -142,6 +149,7 @@ mod tests {
         assert!(within("192.0.2-4.*", "192.0.3.9") && !within("192.0.2-4.*", "192.0.5.9"));
         assert!(!within("192.0.2.*", "192.0.20.1") && !within("192.0.2.*", "::1"));
         assert!(within("192.0.2.*", "::ffff:192.0.2.9"));
+        assert!(within("192.*.3.4", "192.0.2.9") && !within("191-193.*.*.*", "192.0.2.9"));
     }
 
     #[test]
@@ -163,8 +171,7 @@ mod tests {
             "1.2.3.256",
             "1.2.3.4-",
             "1.2.3.9-4",
-            "1.2.3-4.5",
-            "1.*.3.4",
+            "1::3-4:5",
             "1.2.3.{1,a}",
             "{1,2}",
             "1.2.3{1,2}",

@@ -1,16 +1,13 @@
 //! Reads `plain_acl.yml`.
 
-use std::collections::HashMap;
-
 use skua_protocol::names::RETRY_PREFIX;
-use yaml_rust2::parser::{Event, Parser};
-use yaml_rust2::{Yaml, YamlLoader};
 
 use super::{Account, AddressError, Addresses, Permission, Rules};
 use crate::acl_table::{
     AclTable, AclTableError, Decision, Entry, Policy, PolicyType, User, UserType,
 };
 use crate::resource::{Action, Resource, ResourceType};
+use crate::yaml::{self, Node, Value};
 
 /// The longest accepted file. An account takes a few hundred bytes.
 pub const FILE_LEN_MAX: usize = 16 << 20;
@@ -37,8 +34,6 @@ pub enum FileError {
     White { access_key: String, source: AddressError },
     #[error("globalWhiteRemoteAddresses: {0}")]
     GlobalWhite(AddressError),
-    #[error("account {access_key}: {key} needs `{member}`")]
-    Member { access_key: String, key: &'static str, member: &'static str },
 }
 
 /// The result of copying the accounts of ACL 1.0 into an ACL table.
@@ -47,96 +42,21 @@ pub struct Migrated {
     pub users: usize,
 }
 
-/// The deepest nesting of lists and tables. Accounts need three levels.
-const DEPTH_MAX: usize = 32;
-/// The most nodes that anchors and aliases may add. Nested aliases can multiply the size of a
-/// document.
+/// The most nodes that anchors and aliases may add.
 const COPIES_MAX: usize = 100_000;
 
-/// Returns the first document. Checks depth and size first, because the YAML library recurses for
-/// each level and copies the target of each alias.
-fn document(text: &str) -> Result<Yaml, String> {
-    let mut parser = Parser::new_from_str(text);
-    let mut nodes = NodeCounter::default();
-    loop {
-        let (event, mark) = parser.next_token().map_err(|error| error.to_string())?;
-        nodes.count(&event).map_err(|cause| format!("line {}: {cause}", mark.line()))?;
-        if event == Event::StreamEnd {
-            break;
-        }
-    }
-    let documents = YamlLoader::load_from_str(text).map_err(|error| error.to_string())?;
-    Ok(documents.into_iter().next().unwrap_or(Yaml::Null))
+fn document(text: &str) -> Result<Node, String> {
+    yaml::parse(text, COPIES_MAX).map_err(|mistake| mistake.to_string())
 }
 
-/// Counts the nodes of a document and of its anchors.
-#[derive(Default)]
-struct NodeCounter {
-    /// The anchor and the number of nodes of each list or table that has not ended.
-    open: Vec<(usize, usize)>,
-    anchored: HashMap<usize, usize>,
-    copies: usize,
+fn scalar(yaml: &Node, key: &str) -> Option<String> {
+    yaml.get(key)?.text().map(str::to_owned)
 }
 
-impl NodeCounter {
-    fn count(&mut self, event: &Event) -> Result<(), String> {
-        match *event {
-            Event::SequenceStart(anchor, _) | Event::MappingStart(anchor, _) => {
-                self.open.push((anchor, 1));
-                if self.open.len() > DEPTH_MAX {
-                    return Err(format!("more than {DEPTH_MAX} levels"));
-                }
-            }
-            Event::SequenceEnd | Event::MappingEnd => {
-                let (anchor, nodes) = self.open.pop().unwrap_or_default();
-                self.add(anchor, nodes)?;
-            }
-            Event::Scalar(_, _, anchor, _) => self.add(anchor, 1)?,
-            Event::Alias(anchor) => {
-                let nodes = self.anchored.get(&anchor).copied().unwrap_or(1);
-                self.copy(nodes)?;
-                self.add(0, nodes)?;
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// Adds a complete node. The library keeps a copy of each node that has an anchor.
-    fn add(&mut self, anchor: usize, nodes: usize) -> Result<(), String> {
-        if anchor > 0 {
-            self.anchored.insert(anchor, nodes);
-            self.copy(nodes)?;
-        }
-        if let Some((_, outer)) = self.open.last_mut() {
-            *outer += nodes;
-        }
-        Ok(())
-    }
-
-    fn copy(&mut self, nodes: usize) -> Result<(), String> {
-        self.copies += nodes;
-        if self.copies > COPIES_MAX {
-            Err(format!("anchors and aliases make more than {COPIES_MAX} nodes"))
-        } else {
-            Ok(())
-        }
-    }
-}
-
-fn scalar(yaml: &Yaml) -> Option<String> {
-    match yaml {
-        Yaml::String(text) | Yaml::Real(text) => Some(text.clone()),
-        Yaml::Integer(number) => Some(number.to_string()),
-        Yaml::Boolean(truth) => Some(truth.to_string()),
-        _ => None,
-    }
-}
-
-fn list<'a>(yaml: &'a Yaml, key: &'static str) -> Result<&'a [Yaml], FileError> {
-    match &yaml[key] {
-        Yaml::Array(items) => Ok(items),
-        Yaml::Null | Yaml::BadValue => Ok(&[]),
+fn list<'a>(yaml: &'a Node, key: &'static str) -> Result<&'a [Node], FileError> {
+    match yaml.get(key).map(|node| &node.value) {
+        Some(Value::List(items)) => Ok(items),
+        Some(Value::Null) | None => Ok(&[]),
         _ => Err(FileError::NotAList(key)),
     }
 }
@@ -144,7 +64,7 @@ fn list<'a>(yaml: &'a Yaml, key: &'static str) -> Result<&'a [Yaml], FileError> 
 /// Reads `accessKey` and `secretKey` from the top level of a file such as `tools.yml`.
 pub fn account(text: &str) -> Result<(Option<String>, Option<String>), String> {
     let yaml = document(text)?;
-    Ok((scalar(&yaml["accessKey"]), scalar(&yaml["secretKey"])))
+    Ok((scalar(&yaml, "accessKey"), scalar(&yaml, "secretKey")))
 }
 
 impl Rules {
@@ -157,8 +77,8 @@ impl Rules {
         let yaml = document(text).map_err(FileError::Yaml)?;
         let mut white = Vec::new();
         for addresses in list(&yaml, "globalWhiteRemoteAddresses")? {
-            let text = scalar(addresses).unwrap_or_default();
-            white.push(Addresses::parse(&text).map_err(FileError::GlobalWhite)?);
+            let text = addresses.text().unwrap_or_default();
+            white.push(Addresses::parse(text).map_err(FileError::GlobalWhite)?);
         }
         let accounts = list(&yaml, "accounts")?.iter().enumerate();
         let accounts: Result<Vec<_>, _> =
@@ -227,8 +147,8 @@ fn policies(account: &Account) -> Vec<Policy> {
         .collect()
 }
 
-fn read_account(number: usize, yaml: &Yaml) -> Result<Account, FileError> {
-    let text = |key: &str| scalar(&yaml[key]);
+fn read_account(number: usize, yaml: &Node) -> Result<Account, FileError> {
+    let text = |key: &str| scalar(yaml, key);
     let long_enough = |text: &String| text.chars().count() > 6;
     let (Some(access_key), Some(secret)) =
         (text("accessKey").filter(long_enough), text("secretKey").filter(long_enough))
@@ -242,60 +162,29 @@ fn read_account(number: usize, yaml: &Yaml) -> Result<Account, FileError> {
     let key = || access_key.clone();
     account.white = Addresses::parse(&text("whiteRemoteAddress").unwrap_or_default())
         .map_err(|source| FileError::White { access_key: key(), source })?;
-    account.admin = text("admin").is_some_and(|text| text.eq_ignore_ascii_case("true"));
+    // Java reads YAML 1.1, and then converts the value to a boolean.
+    let is_true =
+        |text: String| ["true", "yes", "on", "y", "t", "1"].contains(&&*text.to_lowercase());
+    account.admin = text("admin").is_some_and(is_true);
     let default = |name| text(name).map_or(Permission::DENY, |text| Permission::parse(&text));
     account.default_topic = default("defaultTopicPerm");
     account.default_group = default("defaultGroupPerm");
-    for (name, table) in [("topicPerms", &mut account.topics), ("groupPerms", &mut account.groups)]
-    {
+    // Java: a retry topic in `topicPerms` stands for its group, and wins over `groupPerms`.
+    for (name, are_groups) in [("groupPerms", true), ("topicPerms", false)] {
         for permission in list(yaml, name)? {
-            let value = scalar(permission).unwrap_or_default();
+            let value = permission.text().unwrap_or_default();
             let parts: Vec<_> = value.split('=').filter(|part| !part.is_empty()).collect();
             let [resource, permission] = parts[..] else {
+                let value = value.to_owned();
                 return Err(FileError::Permission { access_key: key(), key: name, value });
             };
-            table.insert(plain_name(resource.trim()).to_owned(), Permission::parse(permission));
+            let (table, resource) = match resource.trim().strip_prefix(RETRY_PREFIX) {
+                _ if are_groups => (&mut account.groups, resource.trim()),
+                Some(group) => (&mut account.groups, group),
+                None => (&mut account.topics, resource.trim()),
+            };
+            table.insert(resource.to_owned(), Permission::parse(permission));
         }
     }
-    read_resources(&mut account, yaml)?;
-    for permissions in list(yaml, "namespacePerms")? {
-        let member = "namespace";
-        let name = scalar(&permissions[member]).ok_or_else(|| FileError::Member {
-            access_key: key(),
-            key: "namespacePerms",
-            member,
-        })?;
-        let of = |key: &str| scalar(&permissions[key]).map(|text| Permission::parse(&text));
-        account.namespaces.insert(name, [of("topicPerm"), of("groupPerm")]);
-    }
     Ok(account)
-}
-
-fn read_resources(account: &mut Account, yaml: &Yaml) -> Result<(), FileError> {
-    for permissions in list(yaml, "resourcePerms")? {
-        let member = |member: &'static str| {
-            scalar(&permissions[member]).ok_or_else(|| FileError::Member {
-                access_key: account.access_key.clone(),
-                key: "resourcePerms",
-                member,
-            })
-        };
-        let (resource, kind, permission) = (member("resource")?, member("type")?, member("perm")?);
-        let name = match scalar(&permissions["namespace"]) {
-            Some(namespace) => format!("{namespace}{}{resource}", super::NAMESPACE_SEPARATOR),
-            None => resource,
-        };
-        let table = if kind.eq_ignore_ascii_case("GROUP") {
-            &mut account.groups
-        } else {
-            &mut account.topics
-        };
-        table.insert(name, Permission::parse(&permission));
-    }
-    Ok(())
-}
-
-/// Older files write groups as their retry topics.
-fn plain_name(name: &str) -> &str {
-    name.strip_prefix(RETRY_PREFIX).unwrap_or(name)
 }

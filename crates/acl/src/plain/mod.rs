@@ -1,6 +1,6 @@
 //! The access control lists of RocketMQ 4: accounts in `plain_acl.yml` (Java:
-//! `PlainPermissionManager` and `PlainPermissionChecker` of 4.9). The texts of refusals are those
-//! of Java.
+//! `PlainAccessValidator` and `PlainPermissionManager` of 4.9.8). The texts of refusals are those
+//! of Java. `docs/run/mixed-access.md` lists the requests for which Skua is stricter.
 
 mod address;
 pub mod file;
@@ -8,6 +8,7 @@ pub mod file;
 use std::collections::HashMap;
 use std::net::IpAddr;
 
+use skua_protocol::body::HeartbeatData;
 use skua_protocol::names::{RETRY_PREFIX, TRACE_TOPIC};
 use skua_protocol::right::{Body, Right};
 use skua_protocol::{Command, RequestCode};
@@ -18,8 +19,6 @@ use crate::sign::{ACCESS_KEY, Signed, SigningKey};
 
 pub use address::{AddressError, Addresses};
 pub use file::{FileError, Migrated};
-
-const NAMESPACE_SEPARATOR: char = '%';
 
 /// The rights of an account on a topic or group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,8 +58,6 @@ pub struct Account {
     pub default_group: Permission,
     pub topics: HashMap<String, Permission>,
     pub groups: HashMap<String, Permission>,
-    /// The rights on topics and on groups, by namespace.
-    pub namespaces: HashMap<String, [Option<Permission>; 2]>,
 }
 
 /// The sender of a request.
@@ -151,7 +148,6 @@ impl Account {
             default_group: Permission::DENY,
             topics: HashMap::new(),
             groups: HashMap::new(),
-            namespaces: HashMap::new(),
         }
     }
 
@@ -162,29 +158,20 @@ impl Account {
     fn permits(&self, access: &Access) -> bool {
         let is_group = access.kind == ResourceType::Group;
         let publish = access.actions.contains(&Action::Pub);
-        let (own, default, of_namespace) = if is_group {
-            (&self.groups, self.default_group, 1)
+        let (own, default) = if is_group {
+            (&self.groups, self.default_group)
         } else {
-            (&self.topics, self.default_topic, 0)
+            (&self.topics, self.default_topic)
         };
         // To read a single message, the right to publish or to subscribe is enough.
         let looks = access.actions == [Action::Get];
         let allows = |permission: Permission| {
             permission.allows(publish) || looks && !is_group && permission.publish
         };
-        if own.get(&access.name).copied().is_some_and(allows) {
-            return true;
+        match own.get(&access.name) {
+            Some(permission) => allows(*permission),
+            None => !access.is_of_system() && allows(default),
         }
-        if access.is_of_system() {
-            return false;
-        }
-        // Java: if the rule for a resource denies access, the namespace and the default can still
-        // allow it.
-        let namespace = access.name.split_once(NAMESPACE_SEPARATOR).map(|(namespace, _)| namespace);
-        let in_namespace = namespace
-            .and_then(|namespace| self.namespaces.get(namespace))
-            .and_then(|permissions| permissions[of_namespace]);
-        in_namespace.is_some_and(allows) || allows(default)
     }
 }
 
@@ -287,14 +274,26 @@ impl Account {
     }
 }
 
+/// The rights that users and rules ask for, and two more that RocketMQ 4 asks for.
 fn wanted(code: RequestCode, request: &Command, cluster: &str) -> Result<Vec<Access>, Unreadable> {
     let mut wanted = access::accesses(request, cluster)?;
-    if code == RequestCode::ConsumerSendMsgBack
-        && let Some(topic) = request.fields.get("originTopic")
-        && !topic.starts_with(RETRY_PREFIX)
-    {
-        let name = topic.to_owned();
-        wanted.push(Access { kind: ResourceType::Topic, name, actions: &[Action::Pub] });
+    let is_retry = |topic: &str| topic.starts_with(RETRY_PREFIX);
+    match code {
+        // Java: a sender to a retry topic needs the right to consume as its producer group.
+        RequestCode::SendMessageV2 if request.fields.get("b").is_some_and(is_retry) => {
+            let group = request.fields.get("a");
+            wanted.extend(group.map(|group| Access::own_group(group, &[Action::Sub])));
+        }
+        // Java: a subscription to a retry topic needs the right on the group of that topic.
+        RequestCode::HeartBeat => {
+            let heartbeat = HeartbeatData::decode(&request.body).map_err(|_| Unreadable::Body)?;
+            for consumer in &heartbeat.consumer_data_set {
+                let topics = consumer.subscription_data_set.iter().map(|of| of.topic.as_str());
+                let groups = topics.filter_map(|topic| topic.strip_prefix(RETRY_PREFIX));
+                wanted.extend(groups.map(|group| Access::own_group(group, &[Action::Sub])));
+            }
+        }
+        _ => {}
     }
     Ok(wanted)
 }

@@ -26,6 +26,7 @@ accounts:
       - groupA=DENY
       - groupB=PUB|SUB
       - groupC=SUB
+    # RocketMQ 4.9.8 does not know this key.
     namespacePerms:
       - namespace: space
         topicPerm: PUB
@@ -68,16 +69,15 @@ fn pull(topic: &'static str, group: &'static str) -> Result<(), String> {
 #[test]
 fn accounts_may_what_their_lists_say() {
     assert_eq!(send("topicB"), Ok(()));
-    for topic in ["topicA", "topicC", "other"] {
+    for topic in ["topicA", "topicC", "other", "space%t"] {
         let refused = send(topic).expect_err("no right to publish");
         assert_eq!(refused, format!("No default permission for topic:{topic}"));
     }
-    assert_eq!(send("space%t"), Ok(()), "the namespace permits");
     assert_eq!(send(TRACE_TOPIC), Ok(()), "traces are for everybody");
     assert_eq!(pull("topicC", "groupB"), Ok(()));
     assert_eq!(pull("topicC", "anyGroup"), Ok(()), "the default of groups");
-    // As in Java, the default also counts for a group that is denied.
-    assert_eq!(pull("topicC", "groupA"), Ok(()));
+    // The default counts only for a group without a rule.
+    assert_eq!(pull("topicC", "groupA"), Err("No default permission for group:groupA".to_owned()));
     assert_eq!(
         pull("topicA", "groupB").expect_err("denied"),
         "No default permission for topic:topicA"

@@ -8,15 +8,31 @@ use skua_protocol::body::{
 use skua_protocol::names::AUTO_CREATE_TOPIC;
 use skua_protocol::request::{
     GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetConsumeStats, GetConsumerConnectionList,
-    GetTopicStatsInfo, QueryTopicConsumeByWho, UpdateAndCreateTopic,
+    GetTopicConfig, GetTopicStatsInfo, QueryTopicConsumeByWho, UpdateAndCreateTopic,
 };
 
 use super::{Cluster, all};
-use crate::failure::Failure;
+use crate::failure::{Failure, Role};
 
 impl Cluster {
     pub async fn topics(&self, addr: &str) -> Result<TopicConfigSerializeWrapper, Failure> {
         self.broker(addr, &GetAllTopicConfig::default()).await?.json()
+    }
+
+    pub async fn topic(&self, addr: &str, name: &str) -> Result<TopicConfig, Failure> {
+        match self.broker(addr, &GetTopicConfig { topic: name.into() }).await {
+            // Brokers of RocketMQ 4 tell only the whole table.
+            Err(old) if old.is_code(ResponseCode::RequestCodeNotSupported) => {
+                let found = self.topics(addr).await?.topic_config_table.remove(name);
+                found.ok_or_else(|| Failure::Refused {
+                    code: ResponseCode::TopicNotExist as i32,
+                    remark: format!("the broker has no topic {name}"),
+                    role: Role::Broker,
+                    addr: addr.to_owned(),
+                })
+            }
+            answer => answer?.json(),
+        }
     }
 
     /// All groups. Use this for one group too, because the request for one group creates it.
@@ -63,23 +79,27 @@ impl Cluster {
     /// Creates or changes a topic. `topic.attributes` has only the changes: their names begin with
     /// `+` (set) or `-` (remove).
     pub async fn put_topic(&self, addr: &str, topic: &TopicConfig) -> Result<(), Failure> {
-        let attribute = |(name, value): (&String, &String)| match value.as_str() {
-            "" => name.clone(),
-            value => format!("{name}={value}"),
-        };
-        let attributes: Vec<String> = topic.attributes.iter().map(attribute).collect();
-        let header = UpdateAndCreateTopic {
-            topic: topic.topic_name.as_str().into(),
-            default_topic: AUTO_CREATE_TOPIC.into(),
-            read_queue_nums: topic.read_queue_nums.get(),
-            write_queue_nums: topic.write_queue_nums.get(),
-            perm: topic.perm,
-            topic_filter_type: topic.topic_filter_type.name().into(),
-            topic_sys_flag: Some(topic.topic_sys_flag),
-            order: topic.order,
-            attributes: Some(attributes.join(",").into()),
-            force: None,
-        };
-        self.broker(addr, &header).await.map(drop)
+        self.broker(addr, &topic_request(topic)).await.map(drop)
+    }
+}
+
+/// The request of [`Cluster::put_topic`].
+pub fn topic_request(topic: &TopicConfig) -> UpdateAndCreateTopic {
+    let attribute = |(name, value): (&String, &String)| match value.as_str() {
+        "" => name.clone(),
+        value => format!("{name}={value}"),
+    };
+    let attributes: Vec<String> = topic.attributes.iter().map(attribute).collect();
+    UpdateAndCreateTopic {
+        topic: topic.topic_name.as_str().into(),
+        default_topic: AUTO_CREATE_TOPIC.into(),
+        read_queue_nums: topic.read_queue_nums.get(),
+        write_queue_nums: topic.write_queue_nums.get(),
+        perm: topic.perm,
+        topic_filter_type: topic.topic_filter_type.name().into(),
+        topic_sys_flag: Some(topic.topic_sys_flag),
+        order: topic.order,
+        attributes: Some(attributes.join(",").into()),
+        force: None,
     }
 }

@@ -10,6 +10,7 @@ pub mod rehearsal;
 pub mod route;
 pub mod unique_id;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::OnceLock;
@@ -23,13 +24,16 @@ use skua_protocol::ResponseCode;
 use skua_protocol::body::{ClusterInfo, KvTable, RouteData};
 use skua_protocol::record::Message;
 use skua_protocol::request::{
-    GetBrokerClusterInfo, GetBrokerConfig, GetBrokerRuntimeInfo, GetRouteInfoByTopic, Request,
+    GetBrokerClusterInfo, GetBrokerConfig, GetBrokerRuntimeInfo, GetKvConfig, GetRouteInfoByTopic,
+    Request,
 };
+use skua_protocol::request_code::Server;
 use skua_protocol::{Command, RequestCode, json};
 use skua_remoting::{Client, ClientOptions};
 
 use crate::failure::{Failure, Role};
 
+pub(crate) use calls::topic_request;
 use rehearsal::Rehearsal;
 
 /// Default of the longest wait for one answer, as in Java's mqadmin.
@@ -49,6 +53,13 @@ pub fn connect_with(options: ClientOptions) {
     let _ = OPTIONS.set(options);
 }
 
+/// The user that signs the calls of this process.
+pub fn account() -> Option<String> {
+    let mut request = Command::request(&GetBrokerRuntimeInfo {});
+    (OPTIONS.get()?.hook.as_ref()?.0)(&mut request, ([127, 0, 0, 1], 0).into());
+    request.fields.get(skua_acl::ACCESS_KEY).map(str::to_owned)
+}
+
 /// A cluster as a client sees it: a list of name servers, and connections that are opened on
 /// demand.
 pub struct Cluster {
@@ -56,6 +67,19 @@ pub struct Cluster {
     name_servers: Vec<String>,
     timeout: Duration,
     rehearsal: Option<Rehearsal>,
+    /// The version in the last answer of each name server.
+    versions: RefCell<BTreeMap<String, i32>>,
+}
+
+/// The values of `MQVersion` from 4.0.0 to the last one of RocketMQ 4.
+pub const VERSIONS_4: std::ops::Range<i32> = 212..412;
+
+/// A name server of RocketMQ 4 gives no answer at all to these requests. The client refuses them for it,
+/// so that callers need not wait, and do not take the server for dead.
+fn is_new_to_name_servers(code: RequestCode) -> bool {
+    const LAST_OF_VERSION_4: i32 = RequestCode::AddWritePermOfBroker as i32;
+    code.server() == Server::NameServer
+        && (code == RequestCode::RegisterTopicInNamesrv || code as i32 > LAST_OF_VERSION_4)
 }
 
 /// An answer and the address of the server that sent it.
@@ -163,7 +187,13 @@ impl Cluster {
     pub fn with(mut options: ClientOptions, name_servers: Vec<String>, timeout: Duration) -> Self {
         // A whole table of topics or groups can be longer than the frames that servers accept.
         options.limits.frame_len_max = json::TEXT_LEN_MAX;
-        Self { client: Client::new(options), name_servers, timeout, rehearsal: None }
+        Self {
+            client: Client::new(options),
+            name_servers,
+            timeout,
+            rehearsal: None,
+            versions: RefCell::default(),
+        }
     }
 
     /// Starts a dry run: requests that would change something are recorded and not sent.
@@ -203,7 +233,35 @@ impl Cluster {
             let command = Command::success();
             return Ok(Answer { addr: addr.to_owned(), request: code, command });
         }
+        let command = if is_new_to_name_servers(code) && self.is_version_4(addr, timeout).await? {
+            let remark = Server::NameServer.refusal_of(request.code);
+            Command::error(ResponseCode::RequestCodeNotSupported, remark)
+        } else {
+            self.send(addr, request, timeout).await?
+        };
+        Ok(Answer { addr: addr.to_owned(), request: code, command })
+    }
+
+    async fn is_version_4(&self, addr: &str, timeout: Duration) -> Result<bool, Failure> {
+        let known = self.versions.borrow().get(addr).copied();
+        let version = match known {
+            Some(version) => version,
+            None => {
+                let any = GetKvConfig { namespace: "-".into(), key: "-".into() };
+                self.send(addr, Command::request(&any), timeout).await?.version
+            }
+        };
+        Ok(VERSIONS_4.contains(&version))
+    }
+
+    async fn send(
+        &self,
+        addr: &str,
+        request: Command,
+        timeout: Duration,
+    ) -> Result<Command, Failure> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        let server = RequestCode::from_i32(request.code).map(RequestCode::server);
         let command = self.client.call(addr, request, timeout_ms).await.map_err(|cause| {
             let cause = if skua_config::addresses::is_valid(addr) {
                 cause.to_string()
@@ -212,7 +270,10 @@ impl Cluster {
             };
             Failure::Call { addr: addr.to_owned(), cause }
         })?;
-        Ok(Answer { addr: addr.to_owned(), request: code, command })
+        if server == Some(Server::NameServer) {
+            self.versions.borrow_mut().insert(addr.to_owned(), command.version);
+        }
+        Ok(command)
     }
 
     /// Sends a request to a broker; a refusal is an error.

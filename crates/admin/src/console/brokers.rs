@@ -52,7 +52,12 @@ pub async fn switch(cluster: &Cluster, switch: Switch) -> Result<Value, Failure>
         return Err(changed_meanwhile(&switch.name));
     };
     let slave_address = switch.to.into();
-    let header = HandOver { broker_id, slave_address, timeout_millis: Some(CATCH_UP_MS) };
+    let header = HandOver {
+        broker_id,
+        slave_address,
+        timeout_millis: Some(CATCH_UP_MS),
+        ..HandOver::default()
+    };
     let answer = cluster.call_within(master, Command::request(&header), MOVE).await?;
     let done: HandOverResponse = answer.accepted(Role::Broker)?.header()?;
     Ok(json!({ "waitedMillis": done.waited_millis }))

@@ -2,10 +2,8 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use skua_protocol::ResponseCode;
 use skua_protocol::body::{TopicConfig, TopicStats};
 use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT};
-use skua_protocol::request::GetTopicConfig;
 
 use super::lists::{group_row, topic_row};
 use super::metrics::Topic;
@@ -27,16 +25,6 @@ pub struct Part {
     pub stats: TopicStats,
 }
 
-async fn config(cluster: &Cluster, addr: &str, name: &str) -> Result<TopicConfig, Failure> {
-    match cluster.broker(addr, &GetTopicConfig { topic: name.into() }).await {
-        // Brokers of RocketMQ 4 tell only the whole table.
-        Err(old) if old.is_code(ResponseCode::RequestCodeNotSupported) => {
-            cluster.topics(addr).await?.topic_config_table.remove(name).ok_or(old)
-        }
-        answer => answer?.json(),
-    }
-}
-
 /// The topic at all its brokers, except those of `without`.
 pub async fn parts(
     cluster: &Cluster,
@@ -50,7 +38,7 @@ pub async fn parts(
         let addr = route::any_addr(broker)?;
         Some(async move {
             let stats = cluster.topic_stats(addr, name).await?;
-            let config = config(cluster, addr, name).await?;
+            let config = cluster.topic(addr, name).await?;
             Ok::<_, Failure>(Part {
                 broker: broker.broker_name.clone(),
                 addr: addr.to_owned(),

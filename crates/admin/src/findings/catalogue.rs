@@ -322,6 +322,20 @@ catalogue! {
         help: "docs/help/sends-fail.md",
         hidden_by: &[Peer(&PERMISSION)],
     }
+    DRAIN = "drain", Broker, [Note] {
+        label: ["broker is drained", "Broker 正在排空"],
+        risk: ["Clients leave {of} because of a drain", "客户端因排空而离开 {of}"],
+        why: [
+            "Somebody has run `skua cluster drain` for it.",
+            "有人对它运行了 `skua cluster drain`。",
+        ],
+        advice: [
+            "Run that command until it says that the broker can be switched off. Its option --undo opens the broker again.",
+            "请运行该命令，直到它提示可以关闭该 Broker。选项 --undo 可重新开放该 Broker。",
+        ],
+        look: "skua cluster drain {name} --dry-run {n}",
+        help: "docs/run/drain.md",
+    }
     SENDS_FAIL = "sends-fail", Broker, [Warning, Note] {
         label: ["sends fail", "发送失败"],
         risk: ["Sends to {of} do not get SEND_OK", "发往 {of} 的消息没有得到 SEND_OK"],

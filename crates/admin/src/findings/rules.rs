@@ -152,8 +152,9 @@ impl<'a> Rules<'a> {
                     .with("addresses", Value::names(&addrs).filter(|_| addrs.len() > 1));
             }
         }
+        let snapshot = self.snapshot;
         let closed: BTreeSet<_> = registries.iter().flat_map(|(_, it)| &it.closed).collect();
-        for name in closed {
+        for name in closed.into_iter().filter(|name| !snapshot.is_drained(name)) {
             let servers = registries.iter().filter(|(_, it)| it.closed.contains(name));
             let is_last = self.are_all_masters_closed();
             let finding = self.add(&WRITES_WIPED, name).level_if(is_last, Critical);
@@ -247,6 +248,9 @@ impl<'a> Rules<'a> {
         let members: Vec<&Broker> = self.snapshot.members(name).collect();
         let answers: Vec<&Answer> = members.iter().flat_map(|it| &it.answer).collect();
         let has_master = members.iter().any(|member| member.is_master());
+        if self.snapshot.is_drained(name) {
+            self.add(&DRAIN, name);
+        }
         if answers.iter().any(|answer| answer.elects()) {
             self.raft(name, &answers, has_master);
         } else if !has_master && !members.is_empty() {
@@ -385,7 +389,7 @@ impl<'a> Rules<'a> {
                 .detail(Some(answer.not_ready.join("; ")));
         }
         let [reads, writes] = [PERM_READ, PERM_WRITE].map(|bit| answer.permission() & bit != 0);
-        if !reads || !writes {
+        if (!reads || !writes) && !self.snapshot.is_drained(&broker.key.name) {
             let stops_all = !reads || self.are_all_masters_closed();
             self.add_for(&PERMISSION, broker)
                 .level_if(broker.is_master() && stops_all, Critical)
@@ -792,7 +796,10 @@ impl<'a> Rules<'a> {
     }
 
     fn topic(&mut self, name: &str, topic: &Topic) {
-        let parts = topic.parts.iter();
+        // A drain keeps the successor of an ordered topic unreadable, and the cure would break the order.
+        let is_handed_over =
+            || topic.parts.iter().any(|it| self.snapshot.is_drained(&it.source.key.name));
+        let parts = topic.parts.iter().filter(|it| it.sums.perm != PERM_WRITE || !is_handed_over());
         let all: Vec<_> =
             parts.filter_map(|it| Some((&it.source.key.name, it.sums.stranded?))).collect();
         let Some(needed) = all.iter().map(|(_, it)| it.read_queues_needed).max() else { return };

@@ -256,6 +256,16 @@ fn a_closed_broker_is_critical_if_no_other_one_does_its_work() {
 }
 
 #[test]
+fn a_drained_broker_is_a_note() {
+    let mut snapshot = healthy();
+    let marker = format!("{}1", names::DRAIN_GROUP_PREFIX);
+    snapshot.groups.insert(marker, Parts { is_system: true, ..parts(GroupSums::default()) });
+    set(at(&mut snapshot, 0), "brokerPermission", "0");
+    snapshot.name_servers[0].registry.as_mut().expect("healthy").closed.push("a".into());
+    assert_eq!(told(&snapshot), [(Level::Note, "drain")]);
+}
+
+#[test]
 fn failed_sends_and_late_work_are_told() {
     let with = |key, value| told_of(|answer| run(answer, key, value));
     let failed = |value| with(names::FAILED_SENDS, value);

@@ -19,7 +19,7 @@ use skua_protocol::names::{self, SystemTopics};
 use crate::client::{self, Cluster};
 use crate::failure::Failure;
 use crate::time;
-pub use servers::{http_addr, http_get};
+pub use servers::{http_addr, http_get, wall_clock};
 pub use snapshot::*;
 use visit::{Memory, Visit};
 
@@ -158,6 +158,10 @@ impl Survey {
                 replaced.and_then(|addr| self.seen.remove(&addr));
             }
             self.seen.insert(addr.clone(), (key.clone(), now));
+        }
+        // Nobody misses a broker that clients could neither write nor read, as after a drain.
+        for (broker, _) in snapshot.answers().filter(|(_, answer)| answer.permission() == 0) {
+            self.seen.remove(&broker.addr);
         }
         self.seen.retain(|_, (_, at)| now.since(*at) < LOST_MS);
         let told: Vec<_> = registries(snapshot).filter_map(|it| it.lost.as_ref()).collect();

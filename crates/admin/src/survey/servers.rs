@@ -80,7 +80,7 @@ fn clock(told: i64, before: Millis) -> Clock {
 
 /// A broker's wall clock. RocketMQ's brokers tell only their start and their running time, such as
 /// `[ 0 days, 0 hours, 2 minutes, 54 seconds ]`. It is cut to seconds, so half a second is added.
-fn wall_clock(runtime: &BTreeMap<String, String>) -> Option<i64> {
+pub fn wall_clock(runtime: &BTreeMap<String, String>) -> Option<i64> {
     if let Some(told) = runtime.get(names::CLOCK_MILLIS) {
         return told.parse().ok();
     }

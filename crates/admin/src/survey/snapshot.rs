@@ -57,6 +57,14 @@ impl Snapshot {
         self.brokers.iter().filter(move |broker| broker.key.name == name)
     }
 
+    /// Whether a drain of this broker name has begun, and is not undone.
+    pub fn is_drained(&self, broker: &str) -> bool {
+        let prefix = names::DRAIN_GROUP_PREFIX;
+        let groups = self.groups.range(prefix.to_owned()..);
+        let mut markers = groups.take_while(|(name, _)| name.starts_with(prefix));
+        markers.any(|(_, group)| group.parts.iter().any(|part| part.source.key.name == broker))
+    }
+
     /// Why nothing is known: the cause of the first name server, if none of them answers.
     pub fn failure(&self) -> Option<&str> {
         let causes = self.name_servers.iter().map(|server| server.registry.as_ref().err());

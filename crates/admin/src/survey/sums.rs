@@ -150,7 +150,12 @@ pub async fn topic_of(visit: &Visit<'_>, config: TopicConfig) -> TopicPart {
 }
 
 async fn topic(visit: &Visit<'_>, name: &str) -> Option<TopicPart> {
-    let config = visit.json(name, &GetTopicConfig { topic: name.into() }).await;
+    let config = match visit.json(name, &GetTopicConfig { topic: name.into() }).await {
+        Err(old) if old.is_code(ResponseCode::RequestCodeNotSupported) => {
+            visit.cluster.topic(&visit.source.addr, name).await
+        }
+        config => config,
+    };
     let mut part = topic_of(visit, visit.or_gap(Check::Topics, config)?).await;
     let header = GetTopicSums { after: None, only: Some(name.into()) };
     let rows = visit.json::<Page<TopicSums>>("", &header).await.map(|page| page.rows);

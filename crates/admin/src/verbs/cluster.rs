@@ -84,7 +84,8 @@ pub fn status(Status { common }: &Status) -> ExitCode {
         });
         let titles = ["CLUSTER", "BROKER", ">ID", "ADDRESS", "ROLE", "VERSION", ">DISK", ">BEHIND"];
         let verdict = findings::verdict(&findings);
-        findings.retain(|finding| finding.level != Level::Note);
+        findings
+            .retain(|it| it.level != Level::Note || it.code() == findings::catalogue::DRAIN.code);
         let text = table(titles, rows) + &findings::text(&findings);
         tool.print(&value, &format!("{text}\nskua doctor: {verdict}.\n"));
         Ok(())

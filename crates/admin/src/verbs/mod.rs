@@ -1,13 +1,15 @@
-//! The commands for daily work: `skua topic`, `group`, `message`, `user`, `produce`, `consume`,
-//! `cluster`, `top` and `changes`.
+//! The commands for daily work: `skua topic`, `group`, `message`, `user`, `export`, `apply`,
+//! `produce`, `consume`, `cluster`, `top` and `changes`.
 //!
 //! All of them print tables for people and JSON for scripts. Only the answer goes to standard
 //! output; questions, notes and errors go to the error output.
 
+mod apply;
 mod arguments;
 mod changes;
 pub mod cluster;
 mod consume;
+pub mod drain;
 mod group;
 mod lookup;
 mod message;
@@ -45,6 +47,10 @@ pub enum Verb {
     Message(Family<message::What>),
     /// List, create, alter and delete users, and give them rights
     User(Single<user::Args>),
+    /// Write the topics, groups, users and rules of a cluster as YAML
+    Export(Single<apply::Export>),
+    /// Make topics, groups, users and rules match a YAML file; shows the difference first
+    Apply(Single<apply::Apply>),
     /// Send each line of a file, or of the standard input, as a message
     Produce(Single<produce::Args>),
     /// Print the messages of a topic
@@ -93,6 +99,8 @@ pub fn run(verb: &Verb) -> ExitCode {
             it.common.run("message", async |tool| message::run(tool, &it.what).await)
         }
         Verb::User(it) => it.run("user", user::run),
+        Verb::Export(it) => it.run("export", apply::export),
+        Verb::Apply(it) => it.run("apply", apply::apply),
         Verb::Produce(it) => it.run("produce", produce::run),
         Verb::Consume(it) => it.run("consume", consume::run),
         Verb::Top(it) => it.run("top", top::run),

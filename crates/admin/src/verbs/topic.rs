@@ -2,31 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
 use skua_protocol::body::{
-    BrokerData, GroupList, PERM_READ, PERM_WRITE, TopicConfig, TopicConfigSerializeWrapper,
-    TopicStats,
+    BrokerData, GroupList, TopicConfig, TopicConfigSerializeWrapper, TopicStats,
 };
 use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT};
-use skua_protocol::request::{
-    GetAllTopicConfig, GetTopicConfig, GetTopicStatsInfo, QueryTopicConsumeByWho,
-};
+use skua_protocol::request::{GetAllTopicConfig, GetTopicStatsInfo, QueryTopicConsumeByWho};
 
 use super::arguments::ClusterName;
 use super::lookup::addr;
 use super::{Consent, Needs, Tool, group};
-use crate::client::route::require_masters;
+use crate::client::{self, route::require_masters};
 use crate::failure::Failure;
 use crate::findings::catalogue::About;
 use crate::findings::{self, Bounds};
 use crate::survey::{Filter, Scope, Survey, Topic};
 use crate::table::{age, bytes, counted, facts, joined, number, rate, table};
-use crate::topics;
-
-/// Queues of a new topic on each broker, as with `mqadmin updateTopic`.
-const QUEUES: i32 = 8;
+use crate::topics::{self, Access, QUEUES, access, message_type};
 
 #[derive(Debug, Subcommand)]
 pub enum What {
@@ -90,20 +84,6 @@ pub struct Settings {
     /// Set an attribute, or remove it with NAME=; can be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = attribute)]
     attribute: Vec<(String, String)>,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Access {
-    ReadWrite = (PERM_READ | PERM_WRITE) as isize,
-    Read = PERM_READ as isize,
-    Write = PERM_WRITE as isize,
-    None = 0,
-}
-
-fn access(config: &TopicConfig) -> String {
-    let bits = config.perm & Access::ReadWrite as i32;
-    let found = Access::value_variants().iter().find(|access| **access as i32 == bits);
-    found.and_then(Access::to_possible_value).map(|name| name.get_name().into()).unwrap_or_default()
 }
 
 fn attribute(text: &str) -> Result<(String, String), &'static str> {
@@ -223,10 +203,6 @@ pub(super) fn list(topics: &[Row]) -> String {
     table(titles, rows)
 }
 
-fn message_type(config: &TopicConfig) -> String {
-    config.attributes.get(MESSAGE_TYPE).map_or("normal".to_owned(), |kind| kind.to_lowercase())
-}
-
 /// A topic on one broker.
 struct Part<'a> {
     broker: &'a BrokerData,
@@ -236,7 +212,9 @@ struct Part<'a> {
 
 async fn parts<'a>(tool: &Tool, brokers: &'a [BrokerData], topic: &str) -> Vec<Part<'a>> {
     let mut parts = Vec::new();
-    for (broker, config) in tool.ask_all(brokers, &GetTopicConfig { topic: topic.into() }).await {
+    let configs = client::all(brokers.iter().map(|it| tool.cluster.topic(addr(it), topic))).await;
+    for (broker, config) in brokers.iter().zip(configs) {
+        let Some(config) = tool.or_gap(config) else { continue };
         let header = GetTopicStatsInfo { topic: topic.into() };
         let stats = tool.ask_all(std::slice::from_ref(broker), &header).await.pop();
         parts.extend(stats.map(|(_, stats)| Part { broker, config, stats }));
@@ -255,11 +233,7 @@ const SETTINGS: [&str; 6] = ["queues", "write queues", "type", "access", "attrib
 
 /// The values of [`SETTINGS`].
 fn settings_of(config: &TopicConfig) -> [String; 6] {
-    let others = config
-        .attributes
-        .iter()
-        .filter(|(name, _)| ![MESSAGE_TYPE, SEND_LIMIT].contains(&name.as_str()));
-    let others = joined(others.map(|(name, value)| format!("{name}={value}")));
+    let others = topics::other_attributes(config);
     let (read, write) = (config.read_queue_nums.to_string(), config.write_queue_nums.to_string());
     [read, write, message_type(config), access(config), others, joined(topics::max_rate(config))]
 }
@@ -335,11 +309,7 @@ type Update<'a> = (&'a BrokerData, &'a BTreeMap<String, String>, TopicConfig);
 
 async fn write(tool: &Tool, updates: &[Update<'_>]) -> Result<(), Failure> {
     for (at, (broker, old, new)) in updates.iter().enumerate() {
-        // Brokers take only the differences, and refuse some attributes even with their old value.
-        let set = new.attributes.iter().filter(|(name, value)| old.get(*name) != Some(value));
-        let set = set.map(|(name, value)| (format!("+{name}"), value.clone()));
-        let gone = old.keys().filter(|name| !new.attributes.contains_key(*name));
-        let attributes = set.chain(gone.map(|name| (format!("-{name}"), String::new()))).collect();
+        let attributes = topics::attribute_changes(old, &new.attributes);
         let config = TopicConfig { attributes, ..new.clone() };
         let done = updates[..at].iter().map(|update| &update.0.broker_name);
         tool.cluster.put_topic(addr(broker), &config).await.map_err(|it| it.after(done))?;
@@ -381,32 +351,6 @@ async fn create(
     Ok(())
 }
 
-/// The harm that new settings can do, as sentences.
-fn warnings(Part { broker, config: old, stats }: &Part<'_>, new: &TopicConfig) -> Vec<String> {
-    let removed = new.read_queue_nums.get()..old.read_queue_nums.get();
-    let messages = counted(topics::messages_in(stats, &removed), "message");
-    let queues = counted(removed.len() as i64, "queue");
-    let is_ordered = old.order || message_type(old) == "fifo";
-    let limit = |config| topics::max_rate(config).unwrap_or(i64::MAX);
-    let all = [
-        (!removed.is_empty(), &*format!("{queues} with {messages} will no longer be read")),
-        (old.is_readable() && !new.is_readable(), "consumers will be refused"),
-        (old.is_writable() && !new.is_writable(), "producers will be refused"),
-        (limit(new) < limit(old), "sends above the limit will be refused"),
-        (
-            is_ordered && old.write_queue_nums != new.write_queue_nums,
-            "keys will move to other queues, so new messages may overtake older ones",
-        ),
-        (message_type(old) != message_type(new), "gRPC producers must send the new type"),
-        (
-            settings_of(old)[4] != settings_of(new)[4],
-            "attributes may change how long messages stay",
-        ),
-    ];
-    let found = all.into_iter().filter(|(is_true, _)| *is_true);
-    found.map(|(_, text)| format!("On {}, {text}.", broker.broker_name)).collect()
-}
-
 async fn alter(
     tool: &Tool,
     topic: &str,
@@ -424,7 +368,8 @@ async fn alter(
         for ((old, new), name) in values.zip(SETTINGS).filter(|((old, new), _)| old != new) {
             rows.push([part.broker.broker_name.clone(), name.to_owned(), old, new]);
         }
-        harm.extend(warnings(part, &new));
+        let warnings = topics::warnings(&part.config, &new, &part.stats);
+        harm.extend(warnings.iter().map(|text| format!("On {}, {text}.", part.broker.broker_name)));
         updates.push((part.broker, &part.config.attributes, new));
     }
     let fields = ["broker", "setting", "old", "new"];

@@ -7,7 +7,7 @@ use skua_protocol::body::{PolicyEntryInfo, UserInfo};
 use super::arguments::{ClusterName, read_password};
 use super::lookup::unknown;
 use super::{Consent, Needs, Tool};
-use crate::access::{Access, Change, Rule};
+use crate::access::{Access, Change, Rule, is_enabled, is_super, subject, user_info};
 use crate::failure::Failure;
 use crate::table::{counted, facts, joined, table};
 
@@ -78,12 +78,8 @@ struct Settings {
 
 impl Settings {
     fn of(&self, name: &str) -> Result<UserInfo, Failure> {
-        Ok(UserInfo {
-            username: Some(name.to_owned()),
-            password: self.password_stdin.then(read_password).transpose()?,
-            user_type: self.is_super.map(|is| if is { "Super" } else { "Normal" }.to_owned()),
-            user_status: self.enabled.map(|is| if is { "enable" } else { "disable" }.to_owned()),
-        })
+        let password = self.password_stdin.then(read_password).transpose()?;
+        Ok(user_info(name, password, self.is_super, self.enabled))
     }
 }
 
@@ -150,20 +146,8 @@ fn name(user: &UserInfo) -> String {
     user.username.clone().unwrap_or_default()
 }
 
-fn is_super(user: &UserInfo) -> bool {
-    user.user_type.as_ref().is_some_and(|kind| kind.eq_ignore_ascii_case("super"))
-}
-
-fn is_enabled(user: &UserInfo) -> bool {
-    user.user_status.as_ref().is_none_or(|status| !status.eq_ignore_ascii_case("disable"))
-}
-
 fn yes(is: bool) -> String {
     if is { "yes" } else { "no" }.to_owned()
-}
-
-fn subject(user: &str) -> String {
-    format!("User:{user}")
 }
 
 fn rule_table<'a>(rules: impl IntoIterator<Item = &'a Rule>) -> String {

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use skua_protocol::Millis;
 use skua_protocol::body::DataVersion;
+use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::UnregisterBroker;
 
 use super::Broker;
 use crate::registration::{Body, BodySource, Registration, ordered_topics};
+use crate::role::Takeover;
 use crate::topic_table::Topic;
 
 impl Broker {
@@ -29,9 +31,14 @@ impl Broker {
     /// Without `topics`, the registration has all topics.
     fn registration_of(
         &self,
-        version: DataVersion,
+        mut version: DataVersion,
         topics: Option<Vec<Arc<Topic>>>,
     ) -> Registration {
+        let leadership = self.leadership();
+        if leadership.takeover.is_some_and(|phase| phase != Takeover::Reverting) {
+            // Name servers ignore a master whose state version is lower.
+            version.state_version = version.state_version.saturating_add(1);
+        }
         let settings = self.settings();
         let source = BodySource {
             version,
@@ -42,7 +49,14 @@ impl Broker {
             Some(topics) => Body::encode(source, &topics, &self.tables.static_topics),
             None => self.whole_registration.get(source, &self.tables),
         };
-        let mut registration = self.identity.registration(self.role().id(), version, body);
+        let mut registration = self.identity.registration(leadership.role.id(), version, body);
+        if leadership.takeover.is_some() {
+            registration.header.broker_id = MASTER_ID;
+            // Other slaves go on copying from the real master.
+            if let Some(ha) = &leadership.master.ha {
+                registration.header.ha_server_addr = ha.as_str().into();
+            }
+        }
         if let Some(timeout_ms) = self.slave_state.acting_timeout_ms {
             registration.header.enable_acting_master = Some(true);
             registration.header.heartbeat_timeout_millis = Some(timeout_ms);

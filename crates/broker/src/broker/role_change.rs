@@ -17,7 +17,7 @@ use super::Broker;
 use super::deletion::StartedDeletions;
 use crate::clock::Clock;
 use crate::error::SettingsError;
-use crate::role::{Changed, LeadError, Leadership, MasterAddresses, Role, Succession};
+use crate::role::{Changed, LeadError, Leadership, MasterAddresses, Role, Succession, Takeover};
 use crate::runtime::TimedWork;
 
 impl Broker {
@@ -40,11 +40,12 @@ impl Broker {
         self.role.changed()
     }
 
-    /// The address of the master, which may be this broker.
+    /// The address of the master, which may be this broker. `None` while requests must wait.
     pub fn master_address(&self) -> Option<String> {
         let leadership = self.leadership();
         match leadership.role {
             Role::Master => Some(self.identity.address.clone()),
+            Role::Slave(_) if leadership.takeover == Some(Takeover::Holding) => None,
             Role::Slave(_) => leadership.master.address.clone(),
             Role::Neither(_) => None,
         }

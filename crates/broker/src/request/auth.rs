@@ -2,7 +2,9 @@
 //! requests.
 
 use serde::de::DeserializeOwned;
-use skua_acl::{ACCESS_KEY, AclTable, AclTableError, PolicyType, Resource, User, UserType};
+use skua_acl::{
+    ACCESS_KEY, AclTable, AclTableError, PASSWORD_PROOF, PolicyType, Resource, User, UserType,
+};
 use skua_protocol::body::{AclInfo, UserInfo};
 use skua_protocol::names::AUTHORIZATION_ENABLED;
 use skua_protocol::request::{
@@ -72,11 +74,15 @@ pub fn delete_user(call: &Call<'_>, request: Command) -> Answer {
     change(call, name, |acl_table| acl_table.delete_user(name, request.fields.get(ACCESS_KEY)))
 }
 
+/// Without access control, everybody counts as a super user.
+fn is_from_super(acl_table: &AclTable, request: &Command) -> bool {
+    let by = request.fields.get(ACCESS_KEY).and_then(|name| acl_table.user(name));
+    by.is_none_or(|user| user.kind == UserType::Super)
+}
+
 /// Returns a user's data. Super users also see the password if `showPasswords` is set.
 fn shown(call: &Call<'_>, acl_table: &AclTable, request: &Command) -> impl Fn(&User) -> UserInfo {
-    let by = request.fields.get(ACCESS_KEY).and_then(|name| acl_table.user(name));
-    let shows = call.broker.settings().auth.show_passwords
-        && by.is_none_or(|user| user.kind == UserType::Super);
+    let shows = call.broker.settings().auth.show_passwords && is_from_super(acl_table, request);
     move |user| if shows { user.info_with_password() } else { user.info() }
 }
 
@@ -88,7 +94,15 @@ pub fn get_user(call: &Call<'_>, request: Command) -> Answer {
     let acl_table = users.acl_table().load();
     Ok(match acl_table.user(name.ok_or(RequestError::BlankUser)?) {
         Some(user) => {
-            Command::success().with_body(json::to_vec(&shown(call, &acl_table, &request)(user)))
+            let info = shown(call, &acl_table, &request)(user);
+            let mut answer = Command::success().with_body(json::to_vec(&info));
+            // Other users could try passwords in this way without being slowed down.
+            let proof = request.fields.get(PASSWORD_PROOF);
+            if let Some(proof) = proof.filter(|_| is_from_super(&acl_table, &request)) {
+                let is_right = user.key().verify_password_proof(&user.name, proof);
+                answer.fields.push(PASSWORD_PROOF, is_right.to_string());
+            }
+            answer
         }
         None => Command::success(),
     })

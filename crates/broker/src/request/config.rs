@@ -2,7 +2,7 @@
 
 use skua_config::{Editor, Properties};
 use skua_protocol::request::GetBrokerConfigResponse;
-use skua_protocol::{Command, json};
+use skua_protocol::{Command, json, names};
 
 use super::call::{Answer, Call};
 
@@ -13,7 +13,16 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
     let settings = broker.settings();
     let by =
         if broker.authorizer.is_super(&request) { Editor::SuperUser } else { Editor::Operator };
-    broker.settings.update(&changes, by, &broker.store, &*broker.runtime, now)?;
+    // A drain must also close a broker whose file is read-only, as it is in a container.
+    let may_stay_unsaved = request.fields.get(names::MAY_STAY_UNSAVED) == Some("true");
+    let save = |settings: &_| match broker.runtime.save_settings(settings) {
+        Err(error) if may_stay_unsaved => {
+            tracing::warn!(%error, "changed keys are not saved, and last until the next start");
+            Ok(())
+        }
+        saved => saved,
+    };
+    broker.settings.update(&changes, by, &broker.store, save, now)?;
     for warning in changes.iter().filter_map(|entry| settings.warning_of_update(&entry.key)) {
         tracing::warn!("{warning}");
     }

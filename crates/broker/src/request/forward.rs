@@ -5,15 +5,17 @@
 //! if the receiver says that it has not served it.
 
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 
-use futures_util::future::select;
+use futures_util::future::{Either, select};
 use skua_acl::forwarded;
+use skua_protocol::command::FLAG_ONE_WAY;
 use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, RequestCode};
 
 use super::call::Call;
-use super::offset;
+use super::{lock, offset};
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::runtime::CallFailed;
@@ -50,18 +52,32 @@ pub(super) fn check_remark(broker: &Broker, peer: &dyn Peer, request: &mut Comma
 
 /// Forwards a request to the master.
 pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
-    if forwarded::is_forwarded(&request) {
+    // A RocketMQ master forwards nothing, so a takeover makes no circle.
+    let takes_over = call.broker.role.takes_over();
+    if forwarded::is_forwarded(&request) && !takes_over {
         let mut answer = RequestError::NoMaster.answer();
         answer.fields.push(NOT_TAKEN, "true");
         return Outcome::Reply(answer);
     }
     call.broker.note_forwarded(call.now);
-    let request = forwarded::mark(request, call.peer.remote_addr());
+    // A request without a client's address would get this broker's signature.
+    let mut request = match forwarded::client(&request) {
+        Some(_) => request,
+        None => forwarded::mark(request, call.peer.remote_addr()),
+    };
+    // Only an answer shows that the master has served the request, and ends the call.
+    let is_one_way = request.is_one_way();
+    request.flag &= !FLAG_ONE_WAY;
     let (broker, code, now) = (call.broker.clone(), call.code, call.now);
+    let is_lock = matches!(code, RequestCode::LockBatchMq | RequestCode::UnlockBatchMq);
+    let lock = (takes_over && is_lock).then(|| (call.peer.holder(), request.clone()));
     Outcome::Later(Box::pin(async move {
         let own = (code == RequestCode::QueryConsumerOffset).then(|| request.clone());
-        match (call_master(&broker, request, now).await, own) {
+        match (call_master(&broker, request, is_one_way, now).await, own) {
             (Some(mut answer), _) => {
+                if let Some((holder, request)) = &lock {
+                    lock::copy_from_master(&broker, holder, request, &answer);
+                }
                 if let Some(at) = answer.fields.remove(SET_BACK_AT) {
                     broker.agreement().follow_up_to(at.parse().unwrap_or(0));
                 }
@@ -84,16 +100,37 @@ pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
 }
 
 /// Returns `None` if there is no master.
-async fn call_master(broker: &Arc<Broker>, request: Command, now: Millis) -> Option<Command> {
+async fn call_master(
+    broker: &Arc<Broker>,
+    request: Command,
+    is_one_way: bool,
+    now: Millis,
+) -> Option<Command> {
     let polls: i64 = request.fields.get("pollTime").and_then(|ms| ms.parse().ok()).unwrap_or(0);
     let timeout_ms = ANSWER_MS.saturating_add(polls.clamp(0, 60_000));
-    let give_up = broker.clock.monotonic(now).plus(LOOK_MS);
+    // A takeover ends with a master, so a client with a long time limit gains by waiting.
+    let look_ms = if broker.role.takes_over() { ANSWER_MS } else { LOOK_MS };
+    let give_up = broker.clock.monotonic(now).plus(look_ms);
     loop {
         let changed = broker.role_changed();
+        // A takeover waits for forwarded requests, but not for long polls. RocketMQ leaves some
+        // one-way requests without an answer in any case.
+        let takes_over = broker.role.takes_over();
+        let in_flight =
+            (takes_over && polls == 0 && !is_one_way).then(|| broker.role.count_request());
         let pause_ms = match broker.master_address() {
             Some(master) => {
                 let call = broker.runtime.call(&master, request.clone(), timeout_ms as u64);
-                match call.await {
+                let answer = if takes_over && polls > 0 {
+                    // New messages come to this broker from then on, so the poll begins again here.
+                    match select(call, pin!(until_master(broker))).await {
+                        Either::Left((answer, _)) => answer,
+                        Either::Right(_) => continue,
+                    }
+                } else {
+                    call.await
+                };
+                match answer {
                     Ok(answer) if answer.fields.get(NOT_TAKEN).is_none() => {
                         return Some(answer);
                     }
@@ -105,11 +142,22 @@ async fn call_master(broker: &Arc<Broker>, request: Command, now: Millis) -> Opt
             }
             None => LOOK_MS,
         };
+        drop(in_flight);
         let left_ms = give_up.since(broker.clock.monotonic(broker.clock.now()));
         if left_ms <= 0 {
             return None;
         }
         let sleep = broker.clock.sleep(pause_ms.min(left_ms));
         select(changed, sleep).await;
+    }
+}
+
+async fn until_master(broker: &Broker) {
+    loop {
+        let changed = broker.role_changed();
+        if broker.is_master() {
+            return;
+        }
+        changed.await;
     }
 }

@@ -1,9 +1,11 @@
 //! Locks on ordered queues (41 and 42).
 
 use skua_protocol::body::{LockBatch, LockBatchResponse};
-use skua_protocol::{Command, json};
+use skua_protocol::share::Holder;
+use skua_protocol::{Command, RequestCode, json};
 
 use super::call::{Answer, Call};
+use crate::broker::Broker;
 use crate::error::RequestError;
 
 /// The body of a lock request, if it can be read.
@@ -26,6 +28,26 @@ pub fn take(call: &Call<'_>, request: Command) -> Answer {
     broker.scheduler().wake_to_log_tables(now);
     let locked = locked.into_iter().collect();
     Ok(Command::success().with_body(json::to_vec(&LockBatchResponse { locked })))
+}
+
+/// Notes the locks that a RocketMQ master has granted or freed for a forwarded request. So the slave
+/// that takes over knows the holders, because they renew their locks meanwhile.
+pub(super) fn copy_from_master(
+    broker: &Broker,
+    holder: &Holder,
+    request: &Command,
+    answer: &Command,
+) {
+    let Some(LockBatch { client_id, consumer_group: group, mq_set, .. }) = asks(request) else {
+        return;
+    };
+    let locks = &broker.tables.locks;
+    if request.code == RequestCode::UnlockBatchMq as i32 {
+        locks.give_back(&group, &Vec::from_iter(mq_set), &client_id);
+    } else if let Ok(LockBatchResponse { locked }) = json::from_slice(&answer.body) {
+        let now = broker.runtime.monotonic(broker.clock.now());
+        locks.take(holder, &group, Vec::from_iter(locked), &client_id, now);
+    }
 }
 
 pub fn give_back(call: &Call<'_>, request: Command) -> Answer {

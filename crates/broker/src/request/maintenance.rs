@@ -66,7 +66,8 @@ pub fn set_read_mode(call: &Call<'_>, request: Command) -> Answer {
     };
     let change = format!("dataReadAheadEnable={enabled}");
     let changes = Properties::parse(change.as_bytes(), "the request");
-    broker.settings.update(&changes, Editor::Operator, &broker.store, &*broker.runtime, now)?;
+    let save = |settings: &_| broker.runtime.save_settings(settings);
+    broker.settings.update(&changes, Editor::Operator, &broker.store, save, now)?;
     let mode = mode.unwrap_or_default();
     Ok(Command::success()
         .with_remark(format!("set commitlog readahead mode success, mode: {mode}")))

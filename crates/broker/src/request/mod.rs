@@ -156,7 +156,7 @@ fn has_own_copy(broker: &Broker, code: RequestCode) -> bool {
         true => is_users && broker.slave().follows_java(),
         // Nothing copies the users of a RocketMQ master, so a forwarded change would never come back.
         false if is_users => broker.tables.may_follow_java(),
-        false => broker.slave().follows_java(),
+        false => broker.slave().follows_java() && !broker.role.takes_over(),
     };
     is_java || is_users && !broker.tables.users.are_shared()
 }

@@ -395,7 +395,7 @@ async fn wait(
                 Woken::Arrival
             }
         };
-        if why == Woken::Closed {
+        if why == Woken::Closed || broker.tables.topics.is_unreadable(pop.topic_name()) {
             return last.answer();
         }
         let now = broker.clock.now();

@@ -461,6 +461,9 @@ fn park(
             }
             // The offset may be from before a loss. The consumer's next pull is checked for that.
             _ if is_ahead => nothing(&broker, &pull, broker.clock.now()),
+            _ if broker.tables.topics.is_unreadable(&pull.topic.name) => {
+                RequestError::TopicNotReadable(pull.topic.name.to_string()).answer()
+            }
             // The message that woke the pull is new, so it is still in memory.
             Woken::Arrival | Woken::Timeout | Woken::Shutdown => {
                 match without_held(&broker, &pull, read(&broker, &pull)) {

@@ -16,7 +16,7 @@ use crate::stats::SendFailure;
 
 /// The counters and the state under RocketMQ's names. Names about thread pools have the values of
 /// empty queues, because there are no such pools.
-pub fn info(call: &Call<'_>, _: Command) -> Answer {
+pub fn info(call: &Call<'_>, request: Command) -> Answer {
     let Call { broker, now, .. } = *call;
     let mut table = BTreeMap::new();
     let mut put = |name: &str, value: String| {
@@ -100,6 +100,9 @@ pub fn info(call: &Call<'_>, _: Command) -> Answer {
         put("consumerOffsetTablePercent", percent.to_string());
     }
     let conditions = Conditions(broker);
+    if request.fields.get(names::GRPC_CLIENTS).is_some() {
+        put(names::GRPC_CLIENTS, conditions.grpc_clients().to_string());
+    }
     let positive = |count: usize| (count > 0).then(|| count.to_string());
     let causes = conditions.why_not_ready();
     let failed = counters.failed_sends.recent(broker.clock.monotonic(now));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skua_protocol::Millis;
-use skua_protocol::body::PERM_WRITE;
+use skua_protocol::body::{PERM_READ, PERM_WRITE};
 use skua_protocol::service::{ConnectionId, Peer};
 
 use super::{Broker, Member, MinBrokerIdChange, RouteTable, Rules, estimate};
@@ -23,6 +23,8 @@ pub struct RemovedMember {
     pub addr: String,
     pub timeout_ms: i64,
     pub peer: Arc<dyn Peer>,
+    /// Clients could neither write nor read any topic of the broker name, as after a drain.
+    pub was_closed: bool,
 }
 
 impl RouteTable {
@@ -55,6 +57,11 @@ impl RouteTable {
             if leaving.is_empty() {
                 continue;
             }
+            let is_closed = |topic: &Arc<str>| {
+                let row = self.topics.get(topic).and_then(|it| it.rows.get(it.find(name).ok()?));
+                row.is_none_or(|row| row.perm & (PERM_READ | PERM_WRITE) == 0)
+            };
+            let was_closed = !broker.topics.is_empty() && broker.topics.iter().all(is_closed);
             let min_before = broker.min_id();
             let mut min_addr_before = None;
             for id in leaving {
@@ -70,6 +77,7 @@ impl RouteTable {
                     addr: member.addr,
                     timeout_ms: member.timeout_ms,
                     peer: member.peer,
+                    was_closed,
                 });
             }
             if broker.members.is_empty() {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use skua_broker::{JavaTables, MasterAddresses, MasterCalls};
+use skua_broker::{JavaTables, MasterAddresses, MasterCalls, Takeover};
 use skua_protocol::PhysicalOffset;
 use tokio::sync::watch;
 
@@ -58,8 +58,20 @@ pub(super) async fn keep_in_step(
         tokio::select! {
             biased;
             changed = news.changed() => if changed.is_err() { return },
+            () = until_holding(&shared, true) => until_holding(&shared, false).await,
             () = rounds, if told.follows => {}
         }
+    }
+}
+
+/// A takeover makes the last copy itself, and no later one may replace it.
+async fn until_holding(shared: &Shared, is_wanted: bool) {
+    loop {
+        let changed = shared.broker.role_changed();
+        if (shared.broker.leadership().takeover == Some(Takeover::Holding)) == is_wanted {
+            return;
+        }
+        changed.await;
     }
 }
 

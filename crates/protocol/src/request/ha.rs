@@ -43,7 +43,8 @@ headers! {
     /// The answer's body is [`crate::body::EpochCache`].
     request GetBrokerEpochCache => () {}
 
-    /// Skua only: an operator tells the master to hand its role over.
+    /// Skua only: an operator tells the master to hand its role over. If the master is RocketMQ, the
+    /// slave gets this request instead.
     request HandOver => HandOverResponse {
         /// The id of the slave that becomes master.
         broker_id: i64,
@@ -51,6 +52,8 @@ headers! {
         slave_address: ByteString,
         /// Milliseconds that the slave may take to catch up before requests wait.
         timeout_millis: Option<i64>,
+        /// Milliseconds until all clients have a new route. Only for a master of RocketMQ.
+        client_refresh_millis: Option<i64>,
     }
 
     /// The answer names the new master, the end of the old master's log, and how long requests

@@ -162,7 +162,7 @@ impl Lab {
 
     fn switch(&self, from: &Machine, to: &Machine) {
         let slave_address = to.addr().to_string().into();
-        let asked = HandOver { broker_id: 1, slave_address, timeout_millis: None };
+        let asked = HandOver { broker_id: 1, slave_address, ..HandOver::default() };
         assert_eq!(self.call(from, Command::request(&asked)), 0);
     }
 

@@ -1,6 +1,7 @@
 //! The tests of this crate: histories of whole brokers.
 
 mod directed;
+mod drain;
 mod identity;
 mod known_faults;
 mod planted;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, bail};
 use skua_acl::plain::{Rules, file::FILE_LEN_MAX};
 use skua_acl::{AclTable, Authorizer};
-use skua_broker::{Broker, UsersError, brokers_administer, configured_users};
+use skua_broker::{Broker, brokers_administer, configured_users};
 use skua_config::Settings;
 use tokio::task::JoinHandle;
 
@@ -28,7 +28,9 @@ pub fn check(settings: &Settings) -> anyhow::Result<()> {
             !PlainFiles::of(settings, "migrateAuthFromV1Enabled")?.read()?.0.accounts.is_empty();
     }
     let config = Path::new(&settings.store.store_path_root_dir).join("config");
-    if auth.authentication_enabled && !has_user && !config.join("auth.json").exists() {
+    // The store decides about the users of RocketMQ.
+    has_user |= ["auth.json", "users/CURRENT"].iter().any(|file| config.join(file).exists());
+    if auth.authentication_enabled && !has_user {
         bail!(NO_USER);
     }
     if settings.broker.acl_enable {
@@ -74,16 +76,6 @@ pub fn start_authorizer(
     if auth.authentication_enabled && broker.acl_table().load().is_empty() {
         bail!(NO_USER);
     }
-    let of_java = Path::new(&settings.store.store_path_root_dir).join("config/users/CURRENT");
-    let has_only_configured = || {
-        Ok::<_, UsersError>(count(&configured_users(auth)?) == count(&broker.acl_table().load()))
-    };
-    if auth.authentication_enabled && of_java.exists() && has_only_configured()? {
-        tracing::error!(
-            "the users and rules that RocketMQ stored here are not read, so clients are refused: copy \
-             them from another broker with mqadmin copyUser and copyAcl (docs/start/from-rocketmq.md)"
-        );
-    }
     if !settings.broker.acl_enable {
         return Ok((authorizer, None));
     }
@@ -93,10 +85,6 @@ pub fn start_authorizer(
     authorizer.set_plain(rules);
     let task = tokio::spawn(follow(files, seen, authorizer.clone()));
     Ok((authorizer, Some(task)))
-}
-
-fn count(acl_table: &AclTable) -> usize {
-    acl_table.users(None).count()
 }
 
 fn tell(rules: &Rules) {

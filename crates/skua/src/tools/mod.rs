@@ -3,3 +3,4 @@
 pub mod bundle;
 pub mod completion;
 pub mod generate;
+pub mod prepare;

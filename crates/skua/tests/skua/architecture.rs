@@ -143,11 +143,10 @@ fn code_reads_every_attribute_and_every_key_that_claims_an_effect() {
         );
     }
     let keys = names.len();
-    let text =
-        fs::read_to_string(crates.join("broker/src/topic_table/attributes.rs")).expect("text");
+    let text = fs::read_to_string(crates.join("protocol/src/attributes.rs")).expect("text");
     let rows =
         text.split(" Attribute {").map(str::trim).filter_map(|row| row.strip_prefix("name: "));
-    names.extend(rows.skip(1).filter_map(|row| Some(row.split_once(',')?.0.to_owned())));
+    names.extend(rows.filter_map(|row| Some(row.split_once(',')?.0.to_owned())));
     assert!(keys > 100 && names.len() > keys + 10, "{names:?}");
     names.retain(|name| !(words.contains(&**name) || name.starts_with('"') && code.contains(name)));
     assert_eq!(names, [""; 0], "use these, or warn that they have no effect");

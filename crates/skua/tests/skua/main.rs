@@ -1,5 +1,6 @@
 //! The tests of this crate: the binary as a process, and the documents.
 
+mod apply;
 mod architecture;
 mod command_line;
 mod common;
@@ -9,6 +10,7 @@ mod console;
 mod counting;
 mod differential;
 mod docs;
+mod drain;
 mod hostile;
 mod http;
 mod load;

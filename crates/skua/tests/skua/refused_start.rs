@@ -234,7 +234,8 @@ fn the_store_of_a_dledger_member_stops_every_mode() {
 fn rows_in_a_rocksdb_stop_the_start_until_it_is_moved_away() {
     let machine = Machine::with_store();
     let folders = "config/topics config/subscriptionGroups config/consumerOffsets config/metadata \
-                   config/rdb consumequeue consumequeue_r kvStore rocksdbstore config/users config/acls";
+                   config/rdb consumequeue consumequeue_r consumequeue_rocksdb kvStore \
+                   rocksdbstore config/users config/acls";
     for folder in folders.split(' ') {
         machine.write(&format!("store/{folder}/CURRENT"), b"MANIFEST-000005\n");
         machine.write(&format!("store/{folder}/000004.log"), b"");
@@ -245,7 +246,7 @@ fn rows_in_a_rocksdb_stop_the_start_until_it_is_moved_away() {
         }
     }
     machine.rename("rows", "store/config/users/000009.sst");
-    machine.all_refuse(&["RocksDB", "copyUser"]);
+    machine.all_refuse(&["RocksDB", "skua migrate prepare"]);
     machine.write("store/config/auth.json", br#"{"users":[],"acls":[]}"#);
 
     let halves = "store/consumequeue/RMQ_SYS_ROCKSDB_TRANS_HALF_TOPIC";

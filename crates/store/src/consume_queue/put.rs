@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use skua_protocol::QueueId;
+
 use super::entry::{ENTRY_LEN, Slot};
 use super::extension::ExtensionUnit;
 use super::queue::{Queue, QueueState};
@@ -185,8 +187,18 @@ impl Queues {
     pub(crate) fn empty_before(&self, topic: &str, end: u64) -> DiskResult<()> {
         // After a round of dispatch has failed, some queues may still lack older records.
         self.note_deleted(topic, end);
+        self.empty_chosen(topic, end, |_| true)
+    }
+
+    /// Like [`empty_before`](Self::empty_before), for some queues whose records are all dispatched.
+    pub(crate) fn empty_chosen(
+        &self,
+        topic: &str,
+        end: u64,
+        is_chosen: impl Fn(QueueId) -> bool,
+    ) -> DiskResult<()> {
         let queues = self.of_topic(topic)?;
-        for queue in &queues {
+        for queue in queues.iter().filter(|queue| is_chosen(queue.id)) {
             let mut state = queue.state();
             if queue.max() > 0 && state.physical_end <= end {
                 self.deleted_until.fetch_max(state.physical_end, Ordering::SeqCst);

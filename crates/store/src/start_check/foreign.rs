@@ -1,60 +1,27 @@
 //! State that RocketMQ has left in formats that Skua does not read: DLedger's log, RocksDB and the
 //! tiered store. The files decide, not the keys, because an operator may have removed the keys.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use skua_protocol::names::ROCKSDB_HALF_TOPIC;
 
 use crate::disk::{Disk, DiskResult, Listed};
-use crate::error::Obstacle;
+use crate::error::{Obstacle, OpenError};
 use crate::file_names::base_of;
 use crate::options::StoreOptions;
+use crate::preparation::{PREPARE, Preparation};
+use crate::rocksdb::{ACCESS, FOLDERS, RocksDb, SHARED};
 
-const HELP: &str = "docs/help/rocksdb.md";
-const EXPORT: &str = "Run RocketMQ's `mqadmin rocksDBConfigToJson` against the running Java broker";
-const REBUILT: &str = "Skua builds the queues again from the commit log. Stop the Java broker";
-/// Timers, transactions and the index share this RocksDB. RocketMQ 5.5.0 makes it at every start.
-const SHARED: &str = "rocksdbstore";
-/// Users and rules in Skua's format. They replace those in RocksDB.
+/// Users and rules in Skua's format.
 const USERS_FILE: &str = "config/auth.json";
-const COPY_USERS: &str = "Copy them into config/auth.json with `mqadmin copyUser` and `copyAcl`";
 
-/// The folder of each RocksDB, its content, and what to do before it is moved away.
-const ROCKSDBS: [(&str, &str, &str); 11] = [
-    ("config/topics", "topics (storeType)", EXPORT),
-    ("config/subscriptionGroups", "subscription groups (storeType)", EXPORT),
-    ("config/consumerOffsets", "consumer offsets (storeType)", EXPORT),
-    ("config/metadata", "topics, groups and offsets (useSingleRocksDBForAllConfigs)", EXPORT),
-    (
-        "config/rdb",
-        "topics, groups and offsets (configManagerVersion)",
-        "Let a slave copy them from the running Java broker, and take the slave's JSON files",
-    ),
-    ("consumequeue", "consume queues (storeType, rocksdbCQDoubleWriteEnable)", REBUILT),
-    ("consumequeue_r", "consume queues (storeType, rocksdbCQDoubleWriteEnable)", REBUILT),
-    (
-        "kvStore",
-        "popped messages (popConsumerKVServiceEnable)",
-        "Let the Java broker run until consumers have acknowledged all popped messages",
-    ),
-    (
-        SHARED,
-        "timers, transactions or the index (timerRocksDBEnable, transRocksDBEnable, \
-         indexRocksDBEnable)",
-        "Let the Java broker run until no transaction is open. Delivered timers may come again",
-    ),
-    ("config/users", "users", COPY_USERS),
-    ("config/acls", "access rules", COPY_USERS),
-];
-
-/// RocksDB writes one empty batch into a new write-ahead log: a header of at most 11 bytes, and 12
-/// bytes.
-const EMPTY_WAL_LEN_MAX: u64 = 23;
-
-pub(super) fn find(options: &StoreOptions, disk: &dyn Disk) -> DiskResult<Vec<Obstacle>> {
-    let mut found = dledgers(options, disk)?;
-    found.extend(rocksdbs(&options.root, disk)?);
-    found.extend(tiered_store(&options.root, disk)?);
+pub(super) fn find(options: &StoreOptions, disk: &dyn Disk) -> Result<Vec<Obstacle>, OpenError> {
+    let (root, mut found) = (&options.root, dledgers(options, disk)?);
+    match Preparation::read(disk, root)? {
+        Some(new) if !new.is_taken() => found.extend(new.find_obstacle(disk, root)?),
+        taken => found.extend(rocksdbs(root, disk, taken.as_ref())?),
+    }
+    found.extend(tiered_store(root, disk)?);
     Ok(found)
 }
 
@@ -108,38 +75,32 @@ pub(super) fn has_entries(dir: &Path, disk: &dyn Disk) -> DiskResult<bool> {
     Ok(false)
 }
 
-fn rocksdbs(root: &Path, disk: &dyn Disk) -> DiskResult<Vec<Obstacle>> {
-    let has_users = !matches!(disk.open_read(&root.join(USERS_FILE)), Err(e) if e.is_not_found());
+/// `taken` is the preparation that an earlier start has taken.
+fn rocksdbs(
+    root: &Path,
+    disk: &dyn Disk,
+    taken: Option<&Preparation>,
+) -> DiskResult<Vec<Obstacle>> {
     let halves = root.join("consumequeue").join(ROCKSDB_HALF_TOPIC);
     let mut found = Vec::new();
-    for (folder, content, first) in ROCKSDBS {
-        if first == COPY_USERS && has_users {
-            continue;
-        }
-        let path: PathBuf = root.join(folder);
-        // The folder of the queues may have a million entries.
-        if !disk.exists(&path.join("CURRENT")) {
-            continue;
-        }
-        let files = list_folder(&path, disk)?;
-        if !files.iter().any(|file| file.name == "CURRENT" && !file.is_dir) {
-            continue;
-        }
-        // After a kill, half messages may be in the commit log only. RocketMQ reads them again.
-        if files.iter().any(has_rows) || (folder == SHARED && !disk.list(&halves)?.is_empty()) {
+    for (folder, content) in FOLDERS {
+        let Some(db) = RocksDb::find(disk, root, folder)? else { continue };
+        let is_access = ACCESS.contains(&folder);
+        let is_copied = match taken.filter(|it| is_access && it.knows(folder)) {
+            Some(taken) => taken.has_all_of(folder, &db)?,
+            // After a kill, half messages may be in the commit log only. RocketMQ reads them again.
+            None if !db.has_rows()? => folder != SHARED || disk.list(&halves)?.is_empty(),
+            // Earlier releases asked the operator to copy the users.
+            None => is_access && taken.is_none() && disk.exists(&root.join(USERS_FILE)),
+        };
+        if !is_copied {
             let what = format!(
-                "RocketMQ keeps {content} in this RocksDB, which Skua does not read. {first}. Then \
-                 move this folder out of the store. See {HELP}"
+                "RocketMQ keeps {content} in this RocksDB, which Skua does not read. {PREPARE}"
             );
-            found.push(Obstacle { path, what });
+            found.push(Obstacle { path: db.path, what });
         }
     }
     Ok(found)
-}
-
-/// After a kill, the rows of a RocksDB may be in its write-ahead log only.
-fn has_rows(file: &Listed) -> bool {
-    file.name.ends_with(".sst") || (file.name.ends_with(".log") && file.len > EMPTY_WAL_LEN_MAX)
 }
 
 fn tiered_store(root: &Path, disk: &dyn Disk) -> DiskResult<Option<Obstacle>> {
@@ -147,8 +108,8 @@ fn tiered_store(root: &Path, disk: &dyn Disk) -> DiskResult<Option<Obstacle>> {
     let path = root.join("config/tieredStoreMetadata.json");
     let content = disk.read_whole(&path)?.unwrap_or_default();
     let what = "RocketMQ has messages in its tiered store (messageStorePlugIn), which Skua does not \
-                read. Consume them with RocketMQ. When nobody needs them, move this file out of the \
-                store";
+                read. Consume them with RocketMQ: `skua migrate check` prints the steps. When nobody \
+                needs them, move this file out of the store";
     let has_segments = String::from_utf8_lossy(&content).contains(OF_A_SEGMENT);
     Ok(has_segments.then(|| Obstacle { path, what: what.to_owned() }))
 }

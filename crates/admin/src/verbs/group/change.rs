@@ -129,20 +129,6 @@ pub(super) async fn create(tool: &Tool, args: &Create) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The harm that new settings can do.
-fn warnings(old: &SubscriptionGroupConfig, new: &SubscriptionGroupConfig) -> Vec<&'static str> {
-    let [was_ordered, is_ordered] = [old, new].map(|it| it.consume_message_orderly);
-    let all = [
-        (old.consume_enable && !new.consume_enable, "The consumers will get no more messages."),
-        (was_ordered && !is_ordered, "gRPC consumers will get messages out of order."),
-        (
-            is_ordered && !was_ordered,
-            "gRPC consumers will not get the retries that wait now. Restart them after the change.",
-        ),
-    ];
-    all.into_iter().filter_map(|(is_true, text)| is_true.then_some(text)).collect()
-}
-
 pub(super) async fn alter(tool: &Tool, args: &Alter) -> Result<(), Failure> {
     let (name, brokers) = (&args.group, tool.brokers_of(&args.cluster).await?);
     tool.group_config(&brokers, name).await?;
@@ -154,7 +140,7 @@ pub(super) async fn alter(tool: &Tool, args: &Alter) -> Result<(), Failure> {
         for ((old, new), name) in values.zip(SETTINGS).filter(|((old, new), _)| old != new) {
             rows.push([broker.broker_name.clone(), name.to_owned(), old, new]);
         }
-        harm.extend(warnings(&old, &new));
+        harm.extend(groups::warnings(&old, &new));
         updates.push((broker, new));
     }
     harm.sort_unstable();

@@ -146,7 +146,13 @@ impl World {
         let broker = &broker;
         broker
             .settings
-            .update(&changes, Editor::Operator, &broker.store, &*broker.runtime, self.group.now)
+            .update(
+                &changes,
+                Editor::Operator,
+                &broker.store,
+                |it| broker.runtime.save_settings(it),
+                self.group.now,
+            )
             .expect("a key that may be changed");
     }
 

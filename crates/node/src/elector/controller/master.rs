@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::join_all;
-use skua_broker::{IS_LEARNER, LACKS_SPACE, Succession};
+use skua_broker::{IS_LEARNER, LACKS_SPACE, Succession, Takeover};
 use skua_ha::{EpochStart, Epochs, SyncRules, SyncSet};
 use skua_protocol::body::{EpochCache, ReplicaIdentity};
 use skua_protocol::request::{ExchangeBrokerHaInfo, GetBrokerEpochCache};
@@ -137,7 +137,9 @@ pub(super) async fn begin(shared: &Arc<Shared>, id: i64, view: View) -> anyhow::
     let end = store.appended().0;
     // Without this key, consumers of the last master have seen records that no slave had.
     let may_lag = !broker.current_settings().store.all_ack_in_sync_state_set && epoch > 1;
-    let succession = if role.handed_over_at.swap(u64::MAX, Ordering::SeqCst) == end {
+    // During a takeover, consumers get their messages from this broker.
+    let takes_over = broker.leadership().takeover == Some(Takeover::Holding);
+    let succession = if role.handed_over_at.swap(u64::MAX, Ordering::SeqCst) == end || takes_over {
         Succession::Clean
     } else if view.is_unclean || may_lag {
         Succession::MayLackRecords

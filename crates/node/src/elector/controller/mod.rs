@@ -10,7 +10,7 @@ mod master;
 mod requests;
 mod roles;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use skua_broker::{Broker, SlaveView};
@@ -21,7 +21,7 @@ use tokio::sync::{Mutex, watch};
 
 use crate::replica_set::ReplicaSet;
 use crate::replication::EpochLog;
-use crate::role::RoleChanger;
+use crate::role::{ClosedLog, HandoverError, RoleChanger, STOPPING};
 use crate::runtime::{Client, Runtime, Task};
 use controllers::{Controllers, refusal};
 use identity::Identity;
@@ -85,6 +85,10 @@ impl Member {
         Ok(Self { shared, roles, _tasks: tasks })
     }
 
+    pub fn elections(&self) -> Elections {
+        Elections { shared: Arc::downgrade(&self.shared), roles: Arc::downgrade(&self.roles) }
+    }
+
     /// Hands the role of master to another member of the sync-state set if possible. Then forwards
     /// requests that clients still send here, until they use the new route.
     pub async fn leave(&self) {
@@ -96,6 +100,37 @@ impl Member {
         let broker = &self.shared.parts.broker;
         let follows = || !broker.is_master() && broker.master_address().is_some();
         self.shared.parts.role.forward_late_requests(follows).await;
+    }
+}
+
+/// The elections that an operator asks a broker for (`skua cluster switch`).
+pub struct Elections {
+    shared: Weak<Shared>,
+    roles: Weak<Mutex<Roles>>,
+}
+
+impl Elections {
+    /// Hands the role of this master to the member `id` of the sync-state set.
+    pub async fn hand_over(&self, id: i64) -> Result<ClosedLog, String> {
+        let roles = self.roles.upgrade().ok_or(STOPPING)?;
+        let handed = roles.lock().await.hand_over_to(id).await;
+        handed.map_err(|error| crate::text::with_causes(&error))
+    }
+
+    /// Fails unless the broker `id` is in the sync-state set.
+    pub async fn check_in_sync(&self, id: i64) -> Result<(), String> {
+        let view = self.shared.upgrade().ok_or(STOPPING)?.view().await;
+        let set = view.map_err(|error| crate::text::with_causes(&error))?.set.sync_state_set;
+        set.contains(&id).then_some(()).ok_or(format!("broker {id} is not in the sync-state set"))
+    }
+
+    /// Has the controller elect this slave, whose id is `id`.
+    pub async fn elect(&self, id: i64) -> Result<(), HandoverError> {
+        let stopping = || HandoverError::NothingDone(STOPPING.to_owned());
+        let shared = self.shared.upgrade().ok_or_else(stopping)?;
+        let elected = shared.elect_member(id).await;
+        shared.parts.log.ask_controller.notify_one();
+        elected
     }
 }
 

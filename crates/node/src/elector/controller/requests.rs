@@ -11,6 +11,7 @@ use skua_protocol::{Millis, ReplicaSetId, ResponseCode, json};
 
 use super::Shared;
 use super::controllers::refusal;
+use crate::role::HandoverError;
 
 /// The state of this broker name at the controller.
 pub(super) struct View {
@@ -103,6 +104,18 @@ impl Shared {
                 | C::ControllerElectMasterFailed,
             ) => Ok(false),
             _ => Err(error),
+        }
+    }
+
+    /// Has the controller elect the member `id` of the sync-state set.
+    pub(super) async fn elect_member(&self, id: i64) -> Result<(), HandoverError> {
+        match self.elect(Election::Of(id)).await {
+            Ok(true) => Ok(()),
+            // One cause of a refusal is that another broker is the master already.
+            Ok(false) => {
+                Err(HandoverError::Unknown(format!("the controller does not elect broker {id}")))
+            }
+            Err(error) => Err(HandoverError::Unknown(crate::text::with_causes(&error))),
         }
     }
 

@@ -246,6 +246,27 @@ impl Roles {
         Ok(())
     }
 
+    /// Makes the member `successor` the master, while new requests wait. This broker stays its slave.
+    pub async fn hand_over_to(&mut self, successor: i64) -> anyhow::Result<ClosedLog> {
+        let shared = self.shared.clone();
+        let is_member = shared.parts.log.with_set(|set, _| set.members().contains(&successor));
+        let Some((id, is_member)) = self.id.zip(is_member) else {
+            bail!("this broker is not the master")
+        };
+        ensure!(is_member, "broker {successor} is not in the sync-state set");
+        let mut others = shared.others(self.epoch.0).await?;
+        others.retain(|other| other.broker_id == successor);
+        let elected = self.elect_successor(&others).await;
+        match elected {
+            Ok(_) => self.end_role(id).await,
+            Err(_) if shared.parts.broker.is_master() => {}
+            // The log is closed, and the election may still take effect.
+            Err(_) => self.resign(id).await,
+        }
+        shared.parts.log.ask_controller.notify_one();
+        elected
+    }
+
     /// Ends the role of a master whose disk is full, if another member has space. Returns true then.
     async fn hand_over_if_full(&mut self, id: i64) -> anyhow::Result<bool> {
         if !self.shared.parts.store.lacks_space() {
@@ -258,14 +279,14 @@ impl Roles {
         tracing::warn!("this master hands its role over, because its disk is full");
         let elected = self.elect_successor(&others).await;
         match elected {
-            Ok(()) => self.end_role(id).await,
+            Ok(_) => self.end_role(id).await,
             // The log is closed, and the election may still take effect.
             Err(_) => self.resign(id).await,
         }
-        elected.map(|()| true)
+        elected.map(|_| true)
     }
 
-    async fn elect_successor(&self, others: &[ReplicaIdentity]) -> anyhow::Result<()> {
+    async fn elect_successor(&self, others: &[ReplicaIdentity]) -> anyhow::Result<ClosedLog> {
         let elected = self.shared.parts.role.hand_over(|log| self.appoint(others, log)).await;
         elected.map_err(|error| anyhow!("{error}"))
     }
@@ -275,7 +296,7 @@ impl Roles {
         &self,
         others: &[ReplicaIdentity],
         closed: ClosedLog,
-    ) -> Result<(), HandoverError> {
+    ) -> Result<ClosedLog, HandoverError> {
         let shared = &self.shared;
         let Parts { role, log, .. } = &shared.parts;
         let ready = || {
@@ -295,14 +316,6 @@ impl Roles {
             .client
             .request(&successor.broker_address, &notice, STEP.as_millis() as u64)
             .await;
-        let id = successor.broker_id;
-        match shared.elect(Election::Of(id)).await {
-            Ok(true) => Ok(()),
-            // One cause of a refusal is that another broker is the master already.
-            Ok(false) => {
-                Err(HandoverError::Unknown(format!("the controller does not elect broker {id}")))
-            }
-            Err(error) => Err(HandoverError::Unknown(crate::text::with_causes(&error))),
-        }
+        shared.elect_member(successor.broker_id).await.map(|()| closed)
     }
 }

@@ -36,6 +36,24 @@ fn the_role_of_a_double_writing_master_moves_there_and_back_and_no_send_fails() 
 }
 
 #[test]
+fn the_role_of_an_elected_master_moves_to_the_chosen_member_and_no_send_fails() {
+    scenario(|sim| {
+        let cluster = sim.controlled(3, "");
+        let producer = sim.producer(&cluster.wait_in_sync(3), TOPIC, 30_000);
+        for _ in 0..3 {
+            let from = cluster.wait_in_sync(3);
+            let (id, to) =
+                (1..).zip(&cluster.brokers).filter(|(_, to)| **to != from).last().unwrap();
+            from.must(request(HandOver, &format!("brokerId={id} slaveAddress={}", to.addr())));
+            producer.wait_sent(50);
+            assert_eq!(&cluster.wait_in_sync(3), to);
+        }
+        producer.check(&cluster.wait_in_sync(3));
+        assert_eq!(producer.failures(), [""; 0]);
+    });
+}
+
+#[test]
 fn a_moved_role_stays_over_restarts() {
     scenario(|sim| {
         let [a, b] = sim.pair("SYNC_MASTER", "");

@@ -3,9 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use skua_protocol::body::{
-    CLEANUP_POLICY, CLEANUP_POLICY_COMPACTION, QUEUE_TYPE, QUEUE_TYPE_BATCH,
-};
+use crate::body::{CLEANUP_POLICY, CLEANUP_POLICY_COMPACTION, QUEUE_TYPE, QUEUE_TYPE_BATCH};
 
 pub type Attributes = BTreeMap<String, String>;
 
@@ -44,7 +42,7 @@ enum Values {
 
 /// An attribute that exists.
 pub struct Attribute {
-    name: &'static str,
+    pub name: &'static str,
     changeable: bool,
     values: Values,
 }
@@ -127,7 +125,7 @@ pub const HANDLED_OFFSET: &str = "handled.offset";
 pub const HANDLED_TIME: &str = "handled.time";
 pub const HANDLED_RESENT: &str = "handled.resent";
 
-pub use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT};
+pub use crate::names::{MESSAGE_TYPE, SEND_LIMIT};
 pub const MESSAGE_TYPE_MIXED: &str = "MIXED";
 pub const MESSAGE_TYPE_LITE: &str = "LITE";
 pub const MESSAGE_TYPE_PRIORITY: &str = "PRIORITY";

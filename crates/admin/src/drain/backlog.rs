@@ -1,0 +1,299 @@
+//! Finds all messages that still wait in a broker.
+//!
+//! Messages move inside a broker, for example from a timer to a topic, and from a pop to a retry topic.
+//! Each move first appends to one queue, and then advances the progress of another. So a reading takes
+//! all progress first, makes sure that the log is dispatched, and then takes the ends of all queues. If
+//! no end is after its progress, nothing waited at the moment between these steps.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skua_protocol::Millis;
+use skua_protocol::body::{
+    ConsumeQueueEntries, Page, ParentTopicInfo, TopicConfig, TopicOffset, TopicSums,
+};
+use skua_protocol::names::{
+    self, CHECK_MAX_TIME_TOPIC, DLQ_PREFIX, HALF_TOPIC, LMQ_PREFIX, SCHEDULE_TOPIC,
+    SYSTEM_GROUP_PREFIX, TRANSACTION_GROUP,
+};
+use skua_protocol::record::java_hash;
+use skua_protocol::request::{GetParentTopicInfo, GetTopicSums, PopRollback, QueryConsumeQueue};
+
+use super::readers::{self, Offsets, Progress, Queues, Readers, message_type, messages_from};
+use super::scan::{RocksDbTransactions, TimerState, Timers};
+use super::servers::{Broker, Servers, Values, each, is_master};
+use super::wait::{Kind, Wait};
+use crate::failure::Failure;
+use crate::table::{UNITS, counted};
+
+/// Entries of a revive queue in one request.
+const REVIVE_ENTRIES: i32 = 1000;
+/// The attribute of a dead letter topic with the offset up to which an operator has handled it.
+const HANDLED_OFFSET: &str = "handled.offset";
+
+/// The part of a broker that a reading covers.
+#[derive(Clone, Copy)]
+pub enum Scope<'a> {
+    /// These topics, and the queues of the broker itself. This shows progress, but proves nothing.
+    Topics(&'a BTreeSet<String>),
+    All,
+    /// Like `All`. RocketMQ first moves the pops that it keeps in RocksDB to its timer, because no
+    /// request shows them there. Messages that are in flight then come twice.
+    Proof,
+}
+
+/// The results of earlier readings of one master.
+#[derive(Default)]
+pub struct Backlog {
+    timers: Timers,
+    transactions: RocksDbTransactions,
+}
+
+impl Backlog {
+    /// For a broker that was empty when it was closed. Its old messages are not read again.
+    pub fn of_drained() -> Self {
+        Self { timers: Timers::from_end(), transactions: RocksDbTransactions::from_end() }
+    }
+
+    pub async fn read(
+        &mut self,
+        servers: Servers<'_>,
+        broker: &Broker,
+        readers: &mut Readers,
+        scope: Scope<'_>,
+    ) -> Result<Vec<Wait>, Failure> {
+        let addr = &*broker.addr;
+        let progress = readers.progress(servers, broker).await?;
+        let timer = TimerState::read(servers, broker).await?;
+        let delivered = delay_progress(&servers.runtime(addr).await?);
+        self.transactions.read_ends(servers, broker).await?;
+        if matches!(scope, Scope::Proof) && broker.is_on("popConsumerKVServiceEnable") {
+            servers.ask(addr, &PopRollback {}).await?;
+        }
+
+        let mut waits = Vec::new();
+        let runtime = servers.runtime(addr).await?;
+        if runtime.get("dispatchBehindBytes").is_none_or(|bytes| bytes != "0") {
+            waits.push(Wait::new(Kind::Unknown, "the newest records are not in their queues yet"));
+        }
+
+        let reading = Reading { servers, broker, progress: &progress };
+        waits.extend(reading.topics(scope).await?);
+        waits.extend(reading.delayed(&delivered, &runtime).await?);
+        waits.extend(reading.transactions().await?);
+        waits.extend(reading.pops().await?);
+        if let Some(timer) = timer {
+            waits.extend(self.timers.read(servers, broker, &timer).await?);
+        }
+        waits.extend(self.transactions.read_open(servers, broker).await?);
+
+        if matches!(scope, Scope::Topics(_)) {
+            return Ok(waits);
+        }
+        let (runtime, config) = (servers.runtime(addr).await?, servers.config(addr).await?);
+        if runtime.get("bootTimestamp") != broker.runtime.get("bootTimestamp")
+            || !is_master(&runtime, &config)
+        {
+            return Err(Failure::other(format!("the master of {} has changed", broker.name)));
+        }
+        Ok(waits)
+    }
+}
+
+/// The next offset and the end of each delay level, by queue id.
+fn delay_progress(runtime: &Values) -> BTreeMap<i32, (i64, i64)> {
+    let level = |(key, value): (&String, &String)| {
+        let level: i32 = key.strip_prefix("scheduleMessageOffset_")?.parse().ok()?;
+        let (next, end) = value.split_once(',')?;
+        Some((level.checked_sub(1)?, (next.parse().ok()?, end.parse().ok()?)))
+    };
+    runtime.iter().filter_map(level).collect()
+}
+
+/// Compares the progress with the ends of the queues.
+struct Reading<'a> {
+    servers: Servers<'a>,
+    broker: &'a Broker,
+    progress: &'a Progress,
+}
+
+impl Reading<'_> {
+    async fn topics(&self, scope: Scope<'_>) -> Result<Vec<Wait>, Failure> {
+        let Self { servers, broker, progress } = *self;
+        // A retry can have created its topic since the broker was last asked.
+        let table = servers.topics(&broker.addr).await?;
+        let (names, sums): (BTreeSet<&String>, _) = match scope {
+            Scope::Topics(names) => (names.iter().collect(), BTreeMap::new()),
+            Scope::All | Scope::Proof => {
+                let light = progress.topics_from(LMQ_PREFIX.to_owned());
+                (table.topic_config_table.keys().chain(light).collect(), self.sums().await?)
+            }
+        };
+        let asked = names.into_iter().map(async |name| {
+            if let Some(mapping) = table.topic_queue_mapping_detail_map.get(name) {
+                return Ok(Vec::from_iter(static_parts(name, mapping, &broker.name)));
+            }
+            self.topic(name, table.topic_config_table.get(name), sums.get(name)).await
+        });
+        Ok(each(asked).await?.concat())
+    }
+
+    /// The sums of all topics. Only Skua has them.
+    async fn sums(&self) -> Result<BTreeMap<String, TopicSums>, Failure> {
+        let (mut sums, mut header) = (BTreeMap::new(), GetTopicSums::default());
+        while self.broker.is_skua() {
+            let page: Page<TopicSums> = self.servers.json(&self.broker.addr, &header).await?;
+            sums.extend(page.rows.into_iter().map(|row| (row.topic.clone(), row)));
+            let Some(next) = page.next else { break };
+            header.after = Some(next.into());
+        }
+        Ok(sums)
+    }
+
+    async fn topic(
+        &self,
+        name: &str,
+        config: Option<&TopicConfig>,
+        sums: Option<&TopicSums>,
+    ) -> Result<Vec<Wait>, Failure> {
+        let Self { servers, broker, progress } = *self;
+        let (is_system, has_readers) =
+            (broker.is_system_topic(name), progress.groups.contains_key(name));
+        let is_empty = sums.is_some_and(|sums| sums.kept == 0 && sums.stranded.is_none());
+        if is_empty || is_system && !has_readers && name != CHECK_MAX_TIME_TOPIC {
+            return Ok(Vec::new());
+        }
+        let stranded = sums.and_then(|sums| sums.stranded).map_or(0, |it| it.read_queues_needed);
+        let queues = progress.queues(servers, &broker.addr, name, stranded).await?;
+        let mut waits = progress.lags(name, &queues);
+        waits.iter_mut().for_each(|wait| wait.is_of_system_topic = is_system);
+        let visible = queues.values().map(|it| it.max_offset).fold(0, i64::saturating_add);
+        if !is_system && sums.is_some_and(|sums| sums.end > visible) {
+            let text = format!("consumers cannot get the newest messages of {name} yet");
+            waits.push(Wait::new(Kind::Unknown, text).in_topic(name));
+        }
+        let Some(config) = config else { return Ok(waits) };
+        let handled = config.attributes.get(HANDLED_OFFSET).and_then(|it| it.parse().ok());
+        let handled = handled.filter(|offset| *offset <= visible).map(|offset| (0, offset));
+        let kept = messages_from(&Offsets::from_iter(handled), &queues);
+        let messages = counted(kept, "message");
+        let (kind, text) = if kept == 0 {
+            return Ok(waits);
+        } else if config.is_compacted() {
+            (Kind::Kept, format!("the compacted topic {name} keeps its messages only here"))
+        } else if message_type(config) == "LITE" && !has_readers {
+            waits.extend(self.unread_lite_topics(name).await?);
+            return Ok(waits);
+        } else if has_readers {
+            return Ok(waits);
+        } else if let Some(group) = name.strip_prefix(DLQ_PREFIX) {
+            (Kind::DeadLetters, format!("group {group} has {}", counted(kept, "dead letter")))
+        } else if name == CHECK_MAX_TIME_TOPIC {
+            (Kind::DeadLetters, format!("{name} has {messages} whose transaction was given up"))
+        } else {
+            (Kind::Unread, format!("topic {name} has {messages}, and no group reads it"))
+        };
+        waits.push(Wait::counted(kind, kept, text).in_topic(name));
+        Ok(waits)
+    }
+
+    async fn unread_lite_topics(&self, topic: &str) -> Result<Option<Wait>, Failure> {
+        let header = GetParentTopicInfo { topic: topic.into() };
+        let info: ParentTopicInfo = self.servers.json(&self.broker.addr, &header).await?;
+        let read = self.progress.lite_queues(topic).count() as i64;
+        let unread = i64::from(info.lite_topic_count) - read;
+        let text = format!("{topic} has {} that no group reads", counted(unread, "lite topic"));
+        Ok((unread > 0).then(|| Wait::new(Kind::Unread, text).in_topic(topic)))
+    }
+
+    /// RocketMQ lists a delay level only after its first delivery, so all queues are asked.
+    async fn delayed(
+        &self,
+        delivered: &BTreeMap<i32, (i64, i64)>,
+        runtime: &Values,
+    ) -> Result<Option<Wait>, Failure> {
+        let levels = self.broker.config.get("messageDelayLevel").map_or("", String::as_str);
+        let delay = |level: &str| {
+            let of_unit = |(unit, ms): &(&str, i64)| {
+                Some(i64::from(level.strip_suffix(unit)?.parse::<u32>().ok()?) * ms)
+            };
+            UNITS.iter().find_map(of_unit)
+        };
+        let delays: Vec<_> = levels.split_whitespace().map(delay).collect();
+        let listed = delay_progress(runtime);
+        let ids = (0..delays.len() as i32).chain(listed.keys().copied());
+        let mut queues =
+            readers::queues(self.servers, &self.broker.addr, SCHEDULE_TOPIC, ids).await?;
+        for (id, queue) in &mut queues {
+            queue.max_offset = queue.max_offset.max(listed.get(id).map_or(0, |(_, end)| *end));
+        }
+        let next: Offsets = delivered.iter().map(|(id, (next, _))| (*id, *next)).collect();
+        queues.retain(|id, queue| queue.max_offset > next.get(id).map_or(0, |next| *next));
+        let due = |(id, queue): (&i32, &TopicOffset)| {
+            let stored = Some(queue.last_update_timestamp).filter(|at| *at > 0)?;
+            Some(Millis(stored).plus((*delays.get(*id as usize)?)?).0)
+        };
+        let count = messages_from(&next, &queues);
+        let text = format!("{} in delay levels, retries included", counted(count, "message"));
+        let last_due = queues.iter().filter_map(due).max();
+        Ok((count > 0).then(|| Wait { last_due, ..Wait::counted(Kind::Delayed, count, text) }))
+    }
+
+    /// RocketMQ passes the ended transactions only when it checks the open ones.
+    async fn transactions(&self) -> Result<Option<Wait>, Failure> {
+        let queues = readers::queues(self.servers, &self.broker.addr, HALF_TOPIC, [0]).await?;
+        let count = messages_from(&self.progress.of_system(HALF_TOPIC, TRANSACTION_GROUP), &queues);
+        let text = format!("up to {}", counted(count, "open transaction"));
+        Ok((count > 0).then(|| Wait::counted(Kind::Transactions, count, text)))
+    }
+
+    /// The offset of a revive queue names its last settled check point. Acknowledgements can follow it
+    /// for ever, so only check points count.
+    async fn pops(&self) -> Result<Option<Wait>, Failure> {
+        let Self { servers, broker, progress } = *self;
+        let topic = names::revive_topic(&broker.cluster);
+        let settled = progress.of_system(&topic, &format!("{SYSTEM_GROUP_PREFIX}REVIVE_GROUP"));
+        let queues: Queues = readers::queues(servers, &broker.addr, &topic, []).await?;
+        let (mut count, check_point) = (0, i64::from(java_hash("ck")));
+        for (queue_id, queue) in queues {
+            let next = settled.get(&queue_id).map_or(0, |last| last.saturating_add(1));
+            let mut index = next.max(queue.min_offset);
+            while index < queue.max_offset {
+                let header = QueryConsumeQueue {
+                    topic: Some(topic.as_str().into()),
+                    queue_id,
+                    index,
+                    count: REVIVE_ENTRIES,
+                    consumer_group: None,
+                };
+                let page: ConsumeQueueEntries = servers.json(&broker.addr, &header).await?;
+                let entries = page.queue_data;
+                // RocketMQ can keep the tags in another file. Then each entry may be a check point.
+                let is_open = |code: i64| code == check_point || i32::try_from(code).is_err();
+                let found = entries.iter().filter(|entry| is_open(entry.tags_code)).count() as i64;
+                index += entries.len() as i64;
+                if found > 0 || entries.is_empty() {
+                    count += found + (queue.max_offset - index).max(0);
+                    break;
+                }
+            }
+        }
+        let text = format!("up to {} without acknowledgement", counted(count, "pop"));
+        Ok((count > 0).then(|| Wait::counted(Kind::Pops, count, text)))
+    }
+}
+
+/// For each logical queue of a static topic, the brokers that have its parts. The last one is written.
+pub fn static_queues(mapping: &serde_json::Value) -> impl Iterator<Item = Vec<&str>> {
+    let queues = mapping["hostedQueues"].as_object().into_iter().flat_map(|it| it.values());
+    queues.map(|parts| {
+        parts.as_array().into_iter().flatten().filter_map(|part| part["bname"].as_str()).collect()
+    })
+}
+
+/// The offsets of a static topic are spread over its brokers, so each part counts as unread.
+fn static_parts(topic: &str, mapping: &serde_json::Value, broker: &str) -> Option<Wait> {
+    let count = static_queues(mapping).filter(|parts| parts.contains(&broker)).count();
+    let queues = counted(count as i64, "queue");
+    let text = format!("{queues} of the static topic {topic} have messages here until they expire");
+    (count > 0).then(|| Wait::new(Kind::Kept, text).in_topic(topic))
+}

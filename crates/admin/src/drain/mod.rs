@@ -1,0 +1,562 @@
+//! Empties a broker of Skua or RocketMQ while its clients go on, so that it can be switched off.
+//!
+//! A drain works in rounds. Each round reads the cluster, makes the changes that its [`Stage`] still
+//! lacks, and finds what it waits for. So the same code begins a drain, repeats it, and goes on after a
+//! change of the master. It reaches the servers only through a [`Runtime`], so the simulation runs it, too.
+//!
+//! `plan` copies and closes topics, and `order` hands ordered topics over. `backlog` finds the messages
+//! that wait, and `record` keeps the facts for an undo.
+
+mod backlog;
+mod order;
+mod plan;
+mod readers;
+mod record;
+mod scan;
+mod servers;
+mod users;
+mod wait;
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use skua_protocol::body::{
+    DataVersion, PERM_READ, PERM_WRITE, RouteData, SubscriptionGroupConfig, TopicConfig,
+};
+use skua_protocol::names::{MAY_STAY_UNSAVED, ORDER_TOPIC_CONFIG, SELF_TEST_TOPIC};
+use skua_protocol::request::{DeleteSubscriptionGroup, ForgetBroker, UpdateBrokerConfig};
+use skua_protocol::{Command, Millis, ResponseCode};
+
+use crate::failure::{Failure, Role};
+use backlog::{Backlog, Scope};
+use order::HandOvers;
+use plan::{Plan, listed};
+use readers::Readers;
+use record::Record;
+pub use record::Stage;
+pub use servers::Runtime;
+use servers::{
+    Broker, READ_WRITE, Registry, Servers, each, is_master, permission, queues_in, unless,
+    with_perm,
+};
+pub use wait::{Kind, Leave, Wait};
+
+/// The shortest pause between two rounds. A slow round is followed by a longer pause.
+const PAUSE_MS: i64 = 1000;
+/// All topics and groups are read in one of so many rounds, and whenever the drain may end.
+const ROUNDS_PER_FULL_READING: u64 = 15;
+/// Brokers refuse all sends before the time in this key.
+const FIRST_SEND_KEY: &str = "startAcceptSendRequestTimeStamp";
+/// Its value at a closed broker: the start of the year 9000.
+const NEVER: &str = "221845392000000";
+
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    pub broker: String,
+    /// The broker that gets all topics.
+    pub to: Option<String>,
+    pub is_undo: bool,
+    /// How long a client can keep an old route.
+    pub client_refresh_ms: i64,
+    pub leave: Vec<Leave>,
+    /// Topics that need their order, although the cluster does not show that.
+    pub ordered: Vec<String>,
+    pub accepts_reordering: bool,
+    /// The drain fails if it is not done after this time.
+    pub limit_ms: Option<i64>,
+}
+
+/// The result of a round.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Status {
+    pub stage: Stage,
+    /// The broker can be switched off, or the undo is complete.
+    pub done: bool,
+    pub waits: Vec<Wait>,
+    /// The messages that the operator leaves behind.
+    pub left: Vec<Wait>,
+    /// Sentences for the operator.
+    pub notes: Vec<String>,
+}
+
+/// Why a round has ended early.
+enum Stop {
+    /// The next round tries again.
+    Retry(Failure),
+    Fatal(Failure),
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Self {
+        if failure.is_denied() { Self::Fatal(failure) } else { Self::Retry(failure) }
+    }
+}
+
+/// The things that a drain knows about one process of the master.
+#[derive(Default)]
+struct Master {
+    process: (String, Option<String>),
+    backlog: Backlog,
+    hand_overs: HandOvers,
+    /// The versions of the topics and groups for which a plan has left nothing to do.
+    planned: Option<[DataVersion; 2]>,
+    /// Since when all name servers have the routes of this stage, on the monotonic clock.
+    routes_since: Option<Millis>,
+    rounds: u64,
+    /// The topics in which messages waited at the last reading.
+    watched: BTreeSet<String>,
+    /// The last reading has found nothing that keeps the drain in its stage.
+    was_empty: bool,
+}
+
+pub struct Drain<'a> {
+    servers: Servers<'a>,
+    options: &'a Options,
+    /// The id of the record that this process works on.
+    id: Option<i64>,
+    stage: Stage,
+    readers: Readers,
+    master: Master,
+}
+
+impl<'a> Drain<'a> {
+    pub fn new(runtime: &'a dyn Runtime, options: &'a Options) -> Self {
+        let stage = if options.is_undo { Stage::Undoing } else { Stage::Emptying };
+        let (id, readers, master) = Default::default();
+        Self { servers: Servers(runtime), options, id, stage, readers, master }
+    }
+
+    /// Finds what [`run`](Self::run) would do and wait for. Changes nothing, and fails if the drain
+    /// cannot be done. Call this first.
+    pub async fn preview(&mut self) -> Result<Status, Failure> {
+        let Self { servers, options, .. } = *self;
+        if options.to.as_ref() == Some(&options.broker) {
+            return Err(Failure::other("a broker cannot be its own successor"));
+        }
+        let registry = servers.registry().await?;
+        let broker = servers.broker(&registry, &options.broker).await?;
+        let (record, is_new) = self.find_record(&broker).await?;
+        let mut status = Status { stage: record.stage, ..Status::default() };
+        let name = &broker.name;
+        if record.is_rebuilt {
+            status.notes.push(format!(
+                "The name servers have lost the record of this drain. An undo opens all topics of \
+                 {name}, also those that were read-only."
+            ));
+        }
+        if options.is_undo {
+            let successors =
+                BTreeSet::from_iter(record.hand_overs.values().map(|it| &it.successor));
+            for name in successors {
+                // The undo itself waits for a successor that is down.
+                if let Ok(successor) = servers.broker(&registry, name).await {
+                    order::check_way_back(&broker, &successor)?;
+                }
+            }
+            status.stage = Stage::Undoing;
+            status.done = is_new && !record.is_rebuilt;
+            status.notes.push(if status.done {
+                format!("{name} is not being drained.")
+            } else {
+                format!(
+                    "{name} is opened again. The other brokers keep their new topics and groups."
+                )
+            });
+            return Ok(status);
+        }
+        if record.stage == Stage::Undoing {
+            return Err(Failure::other(format!(
+                "an undo is not finished. Repeat `skua cluster drain {name} --undo` first"
+            )));
+        }
+        if record.permissions.get(&broker.addr).is_some_and(|it| it & PERM_READ == 0) {
+            return Err(Failure::other(format!(
+                "consumers may not read {name}. Set brokerPermission to 6 at {} first",
+                broker.addr
+            )));
+        }
+        status.notes.extend((!is_new).then(|| format!("The drain is at {}.", record.stage.text())));
+        self.follow(&broker, &record);
+        self.readers.refresh(servers, &broker).await?;
+        let plan = Plan::make((servers, options), (&registry, &broker), &mut self.readers, &record);
+        let plan = plan.await?;
+        if is_new && let Some(first) = plan.refusals.first() {
+            let others = plan.refusals[1..].iter().filter_map(|it| it.topic.as_ref());
+            let others = Some(listed(others)).filter(|names| !names.is_empty());
+            let others = others.map(|names| format!(". These topics are refused, too: {names}"));
+            let way_out = first.way_out().map(|it| format!(", or add --leave {it}"));
+            let parts = [Some(first.text.clone()), way_out, others];
+            return Err(Failure::other(String::from_iter(parts.into_iter().flatten())));
+        }
+        status.notes.extend(plan.sentences());
+        let waits =
+            self.master.backlog.read(servers, &broker, &mut self.readers, Scope::All).await?;
+        let waits = [plan.refusals, plan.postponed, waits].concat();
+        (status.left, status.waits) = waits.into_iter().partition(|it| it.is_left(&options.leave));
+        status.waits.sort_by_key(|wait| wait.kind);
+        Ok(status)
+    }
+
+    /// Runs until the broker can be switched off, or until the undo is complete. `report` gets the
+    /// result of each other round.
+    pub async fn run(&mut self, mut report: impl FnMut(&Status)) -> Result<Status, Failure> {
+        let runtime = self.servers.0;
+        let start = runtime.monotonic();
+        loop {
+            let (round_start, stage) = (runtime.monotonic(), self.stage);
+            let mut status = match self.round().await {
+                Ok(status) => status,
+                Err(Stop::Retry(failure)) => {
+                    Status { waits: vec![Wait::unknown(&failure)], ..Status::default() }
+                }
+                Err(Stop::Fatal(failure)) => return Err(self.stopped(&failure.plain())),
+            };
+            status.stage = self.stage;
+            status.waits.sort_by_key(|wait| wait.kind);
+            if status.done {
+                return Ok(status);
+            }
+            if self.stage != stage && status.waits.is_empty() {
+                continue;
+            }
+            report(&status);
+            let now = runtime.monotonic();
+            if self.options.limit_ms.is_some_and(|limit| now.since(start) >= limit) {
+                let first = status.waits.first().map(|it| format!(" ({})", it.text));
+                return Err(self.stopped(&format!("the time is over{}", first.unwrap_or_default())));
+            }
+            runtime.sleep(now.since(round_start).clamp(PAUSE_MS, 10 * PAUSE_MS)).await;
+        }
+    }
+
+    fn stopped(&self, cause: &str) -> Failure {
+        let (name, stage) = (&self.options.broker, self.stage.text());
+        let back = if self.options.is_undo { "" } else { ", or add --undo to go back" };
+        Failure::other(format!(
+            "{cause}. The command has stopped at {stage}, and {name} must stay on. Repeat the command \
+             to go on{back}"
+        ))
+    }
+
+    /// The record of this broker, or a new one. Returns true if the record is new.
+    async fn find_record(&self, broker: &Broker) -> Result<(Record, bool), Failure> {
+        let found = Record::load(self.servers, broker).await?.map(|(record, _)| record);
+        let revision = found.as_ref().map_or(0, |record| record.revision);
+        if let Some(record) = found.filter(|record| record.is_of(broker)) {
+            return Ok((record, false));
+        }
+        let mut record = Record { id: self.servers.0.now().0, revision, ..Record::default() };
+        record.is_rebuilt = broker.markers().next().is_some();
+        if !record.is_rebuilt {
+            let read_only = broker.producer_topics().filter(|topic| !topic.is_writable());
+            record.read_only = read_only.map(|topic| topic.topic_name.clone()).collect();
+            for addr in &broker.members {
+                let former = permission(&self.servers.config(addr).await?);
+                record.permissions.insert(addr.clone(), former);
+            }
+        }
+        Ok((record, true))
+    }
+
+    /// The record that this process works on. Fails if another process has undone the drain.
+    async fn record(&mut self, broker: &Broker) -> Result<Option<Record>, Stop> {
+        let Self { servers, options, .. } = *self;
+        let (mut record, mut is_saved) = match self.id {
+            None => {
+                let (record, is_new) = self.find_record(broker).await?;
+                if options.is_undo && is_new && !record.is_rebuilt {
+                    return Ok(None);
+                }
+                (record, false)
+            }
+            Some(id) => match Record::load(servers, broker).await? {
+                Some((record, is_saved)) if record.id == id => (record, is_saved),
+                _ if options.is_undo => return Ok(None),
+                _ => (Record { stage: Stage::Undoing, ..Record::default() }, true),
+            },
+        };
+        if options.is_undo {
+            is_saved &= record.stage == Stage::Undoing;
+            record.stage = Stage::Undoing;
+        } else if record.stage == Stage::Undoing {
+            return Err(Stop::Fatal(Failure::other("another command has undone the drain")));
+        }
+        if !is_saved {
+            record.save(servers, broker).await?;
+        }
+        self.id = Some(record.id);
+        if !options.is_undo && !record.is_of(broker) {
+            let marker = SubscriptionGroupConfig::new(record.marker());
+            servers.put_groups(broker, &[marker]).await?;
+        }
+        Ok(Some(record))
+    }
+
+    /// Starts again if the master or the stage has changed. A new master may lack changes, and does not
+    /// know its clients yet.
+    fn follow(&mut self, broker: &Broker, record: &Record) {
+        if self.master.process != broker.process() {
+            self.master = Master { process: broker.process(), ..Master::default() };
+            if record.stage == Stage::Drained && !record.has_left {
+                self.master.backlog = Backlog::of_drained();
+            }
+        }
+        if self.stage != record.stage {
+            (self.stage, self.master.routes_since) = (record.stage, None);
+            // A new plan also finds the groups that have begun at other brokers.
+            self.master.planned = None;
+        }
+    }
+
+    async fn round(&mut self) -> Result<Status, Stop> {
+        let Self { servers, options, .. } = *self;
+        let registry = servers.registry().await?;
+        let mut broker = servers.broker(&registry, &options.broker).await?;
+        let Some(mut record) = self.record(&broker).await? else {
+            Record::delete(servers, &broker).await?;
+            return Ok(Status { done: true, ..Status::default() });
+        };
+        self.follow(&broker, &record);
+        if self.master.rounds.is_multiple_of(ROUNDS_PER_FULL_READING) {
+            self.readers.refresh(servers, &broker).await?;
+        }
+        let mut waits = Vec::new();
+        // A silent member or successor must not keep the other steps from going on.
+        let mut note = |result: Result<Vec<Wait>, Failure>| match result.map_err(Stop::from) {
+            Ok(found) => {
+                waits.extend(found);
+                Ok(())
+            }
+            Err(Stop::Retry(failure)) => {
+                waits.push(Wait::unknown(&failure));
+                Ok(())
+            }
+            Err(fatal) => Err(fatal),
+        };
+        note(self.configure_members(&mut broker, &record).await)?;
+        if options.is_undo {
+            note(self.open_topics(&broker, &record).await)?;
+        } else {
+            note(self.move_topics(&registry, &broker, &mut record).await)?;
+        }
+        let (context, cluster) = ((servers, options), (&registry, &broker));
+        let hand_overs = &mut self.master.hand_overs;
+        note(hand_overs.advance(context, cluster, &mut self.readers, &mut record).await)?;
+        if options.is_undo {
+            self.master.rounds += 1;
+            return Ok(self.end_undo(&broker, &record, waits).await?);
+        }
+        Ok(self.next_stage(&broker, &mut record, waits).await?)
+    }
+
+    /// Gives all members the settings of this stage, because no member copies them from its master.
+    async fn configure_members(
+        &self,
+        broker: &mut Broker,
+        record: &Record,
+    ) -> Result<Vec<Wait>, Failure> {
+        let (servers, mut waits) = (self.servers, Vec::new());
+        let slaves = broker.members.iter().filter(|addr| **addr != broker.addr);
+        for addr in Vec::from_iter([&broker.addr].into_iter().chain(slaves).cloned()) {
+            let is_slave = addr != broker.addr;
+            let config =
+                if is_slave { servers.config(&addr).await? } else { broker.config.clone() };
+            if is_slave && is_master(&servers.runtime(&addr).await?, &config) {
+                let text = format!("{addr} also works as master of {}", broker.name);
+                waits.push(Wait::new(Kind::Unknown, text));
+            }
+            let former = record.permissions.get(&addr).copied().unwrap_or(READ_WRITE);
+            let wanted = match record.stage {
+                Stage::Emptying | Stage::Undoing => former,
+                Stage::ReadOnly => former & !PERM_WRITE,
+                Stage::Closed | Stage::Drained => 0,
+            };
+            let refuses = config.get(FIRST_SEND_KEY).is_some_and(|time| time == NEVER);
+            if permission(&config) == wanted && refuses == record.stage.is_closed() {
+                continue;
+            }
+            record.check(servers, broker).await?;
+            let first_send = if record.stage.is_closed() { NEVER } else { "0" };
+            let body = format!("brokerPermission={wanted}\n{FIRST_SEND_KEY}={first_send}\n");
+            let mut request = Command::request(&UpdateBrokerConfig {}).with_body(body);
+            request.fields.push(MAY_STAY_UNSAVED, "true");
+            servers.call(&addr, request).await?.accepted(Role::Broker)?;
+            if !is_slave {
+                broker.config = servers.config(&addr).await?;
+            }
+        }
+        Ok(waits)
+    }
+
+    async fn move_topics(
+        &mut self,
+        registry: &Registry,
+        broker: &Broker,
+        record: &mut Record,
+    ) -> Result<Vec<Wait>, Failure> {
+        let versions = [broker.topics.data_version, broker.groups.data_version];
+        let is_open = |topic: &TopicConfig| {
+            topic.is_writable() && !record.hand_overs.contains_key(&topic.topic_name)
+        };
+        let has_open = broker.producer_topics().any(is_open);
+        if self.master.planned == Some(versions) && !has_open {
+            return Ok(Vec::new());
+        }
+        if has_open {
+            self.readers.refresh(self.servers, broker).await?;
+        }
+        let context = (self.servers, self.options);
+        let plan = Plan::make(context, (registry, broker), &mut self.readers, record).await?;
+        if plan.closes_ordered_topic() {
+            self.master.routes_since = None;
+        }
+        let waits = [plan.apply(record).await?, plan.refusals, plan.postponed].concat();
+        self.master.planned = waits.is_empty().then_some(versions);
+        Ok(waits)
+    }
+
+    /// Whether the routes at all name servers lack the permissions that this stage takes away.
+    async fn routes_are_closed(&self, broker: &Broker) -> Result<bool, Failure> {
+        // A broker registers all topics when its permission changes, so one of them shows that.
+        let (topics, taken) = match self.stage {
+            Stage::Emptying | Stage::Undoing => {
+                let ordered = broker.producer_topics().filter(|topic| topic.order);
+                (ordered.map(|topic| &*topic.topic_name).collect(), PERM_WRITE)
+            }
+            Stage::ReadOnly => (vec![SELF_TEST_TOPIC], PERM_WRITE),
+            Stage::Closed | Stage::Drained => (vec![SELF_TEST_TOPIC], READ_WRITE),
+        };
+        let routes = each(topics.into_iter().map(|topic| self.servers.routes(topic))).await?;
+        let is_closed = |route: &RouteData| {
+            queues_in(route, &broker.name).is_none_or(|it| it.perm & taken == 0)
+        };
+        Ok(routes.iter().flatten().all(is_closed))
+    }
+
+    /// Reads the waiting messages, and goes to the stage that fits them.
+    async fn next_stage(
+        &mut self,
+        broker: &Broker,
+        record: &mut Record,
+        mut waits: Vec<Wait>,
+    ) -> Result<Status, Failure> {
+        let Self { servers, options, stage, .. } = *self;
+        let is_known = waits.iter().all(|wait| wait.kind != Kind::Unknown);
+        if self.master.routes_since.is_none() && is_known {
+            if self.routes_are_closed(broker).await? {
+                self.master.routes_since = Some(servers.0.monotonic());
+            } else if waits.is_empty() {
+                waits.push(Wait::new(Kind::Unknown, "a name server still has the old routes"));
+            }
+        }
+        // The closed broker refuses the sends of clients with old routes.
+        let refresh_ms = if stage.is_closed() { 0 } else { options.client_refresh_ms };
+        let rest_ms =
+            self.master.routes_since.map(|at| refresh_ms - servers.0.monotonic().since(at));
+        if let Some(ms @ 1..) = rest_ms {
+            let text = format!("clients can keep their old routes for {} s", (ms + 999) / 1000);
+            waits.push(Wait::new(Kind::Clients, text));
+        }
+        let master = &mut self.master;
+        let is_ready = waits.is_empty();
+        let is_proof = is_ready && (master.was_empty || stage.is_closed());
+        let scope = if is_proof {
+            self.readers.refresh(servers, broker).await?;
+            if stage == Stage::Emptying { Scope::All } else { Scope::Proof }
+        } else if master.rounds.is_multiple_of(ROUNDS_PER_FULL_READING) {
+            Scope::All
+        } else {
+            Scope::Topics(&master.watched)
+        };
+        let found = master.backlog.read(servers, broker, &mut self.readers, scope).await?;
+        let (left, found): (Vec<_>, Vec<_>) =
+            found.into_iter().partition(|wait| wait.is_left(&options.leave));
+        master.rounds += 1;
+        master.watched = found.iter().filter_map(|wait| wait.topic.clone()).collect();
+        master.was_empty = found.iter().all(|it| it.is_of_system_topic && stage == Stage::Emptying);
+        let needs_retries = found.iter().any(|it| it.has_messages() && !it.is_of_system_topic);
+        let next = match stage {
+            Stage::Emptying if is_proof && master.was_empty => Stage::ReadOnly,
+            Stage::ReadOnly if is_proof && master.was_empty => Stage::Closed,
+            // A read-only broker refuses the messages that consumers send back.
+            Stage::ReadOnly if is_ready && needs_retries => Stage::Emptying,
+            Stage::Closed | Stage::Drained if is_proof && master.was_empty => Stage::Drained,
+            Stage::Closed | Stage::Drained if found.iter().any(Wait::has_messages) => {
+                Stage::ReadOnly
+            }
+            stage => stage,
+        };
+        let done = next == Stage::Drained && is_proof && master.was_empty;
+        if next != stage || done && record.has_left == left.is_empty() {
+            (record.stage, record.has_left) = (next, !left.is_empty());
+            record.save(servers, broker).await?;
+            self.follow(broker, record);
+        }
+        if done {
+            // Nobody waits for the members that were lost earlier.
+            let header = ForgetBroker { broker_name: broker.name.as_str().into(), address: None };
+            for addr in servers.new_name_servers().await? {
+                unless(ResponseCode::RequestCodeNotSupported, servers.ask(addr, &header).await)?;
+            }
+        }
+        waits.extend(found);
+        if waits.is_empty() && next == stage && !done {
+            waits.push(Wait::new(Kind::Unknown, "a reading of all topics comes next"));
+        }
+        Ok(Status { stage: next, done, waits, left, notes: Vec::new() })
+    }
+
+    async fn open_topics(&self, broker: &Broker, record: &Record) -> Result<Vec<Wait>, Failure> {
+        let is_plain = |name: &String| !record.hand_overs.contains_key(name);
+        let closed = broker.producer_topics().filter(|topic| {
+            let name = &topic.topic_name;
+            !topic.is_writable() && !record.read_only.contains(name) && is_plain(name)
+        });
+        let opened = Vec::from_iter(closed.map(|topic| with_perm(topic, topic.perm | PERM_WRITE)));
+        self.servers.put_topics(broker, &opened).await?;
+        for (topic, list) in record.order_lists.iter().filter(|(topic, _)| is_plain(topic)) {
+            self.servers.put_value(ORDER_TOPIC_CONFIG, topic, list).await?;
+        }
+        Ok(Vec::new())
+    }
+
+    async fn end_undo(
+        &self,
+        broker: &Broker,
+        record: &Record,
+        mut waits: Vec<Wait>,
+    ) -> Result<Status, Failure> {
+        let Self { servers, .. } = *self;
+        let wanted = permission(&broker.config) & READ_WRITE;
+        let is_open = |route: &RouteData| {
+            queues_in(route, &broker.name).is_some_and(|it| it.perm & READ_WRITE == wanted)
+        };
+        if !servers.routes(SELF_TEST_TOPIC).await?.iter().all(is_open) {
+            waits.push(Wait::new(Kind::Unknown, "a name server still has the old routes"));
+        }
+        if !waits.is_empty() {
+            return Ok(Status { waits, ..Status::default() });
+        }
+        for marker in broker.markers() {
+            let group_name = marker.as_str().into();
+            let header = DeleteSubscriptionGroup { group_name, clean_offset: Some(true) };
+            servers.ask(&broker.addr, &header).await?;
+        }
+        Record::delete(servers, broker).await?;
+        let absent = record.permissions.iter().filter(|(addr, _)| !broker.members.contains(*addr));
+        let notes = absent.map(|(addr, former)| {
+            format!(
+                "{addr} is not registered. Before its next start, make sure that its file has \
+                 brokerPermission={former} and no {FIRST_SEND_KEY}."
+            )
+        });
+        let closed = record.closed_copies.iter().map(|(other, topics)| {
+            format!(
+                "The drain has not opened these topics at {other}: {}. When {other} runs, open each \
+                 with `skua topic alter TOPIC --access read-write`.",
+                Vec::from_iter(topics.iter().map(String::as_str)).join(", ")
+            )
+        });
+        Ok(Status { done: true, notes: notes.chain(closed).collect(), ..Status::default() })
+    }
+}

@@ -1,0 +1,168 @@
+//! The facts that a drain needs to go on or back. The name servers keep them in their key-value
+//! configuration, so any machine can repeat or undo the command.
+//!
+//! A record counts only while the broker has the record's marker, a consumer group. So a new broker
+//! with the same name does not inherit it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use skua_protocol::names::{DRAIN_GROUP_PREFIX, SKUA_NAMESPACE};
+use skua_protocol::request::{DeleteKvConfig, GetKvConfig, GetKvConfigResponse};
+use skua_protocol::{ResponseCode, json};
+
+use super::servers::{Broker, Servers, unless};
+use crate::failure::Failure;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Stage {
+    /// The topics leave the routes of producers. The broker still serves all requests.
+    #[default]
+    Emptying,
+    /// `brokerPermission` also takes the system's topics out of these routes.
+    ReadOnly,
+    /// The broker refuses all sends, and leaves the routes of consumers.
+    Closed,
+    /// Nothing waited in the closed broker.
+    Drained,
+    Undoing,
+}
+
+impl Stage {
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Emptying => "step 1 of 3 (producers leave, consumers read the rest)",
+            Self::ReadOnly => "step 2 of 3 (the broker is read-only)",
+            Self::Closed | Self::Drained => "step 3 of 3 (the broker is closed)",
+            Self::Undoing => "the undo",
+        }
+    }
+
+    pub(super) fn is_closed(self) -> bool {
+        matches!(self, Self::Closed | Self::Drained)
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Record {
+    /// The time of the start.
+    pub id: i64,
+    /// Counts the changes, because a name server can miss one.
+    pub revision: u64,
+    pub stage: Stage,
+    /// The former `brokerPermission` of each member, by address.
+    pub permissions: BTreeMap<String, i32>,
+    /// The topics that producers could not write before the drain.
+    pub read_only: BTreeSet<String>,
+    /// The ordered topics whose producers are sent to a successor.
+    pub hand_overs: BTreeMap<String, HandOver>,
+    /// The ordered topics that have had to wait. Their consumers may not tell that at a repeat.
+    pub ordered: BTreeSet<String>,
+    /// The topics that wait at another broker until the drain opens them, by broker. A hand-over has
+    /// its topic here only after an undo has given it up.
+    pub closed_copies: BTreeMap<String, BTreeSet<String>>,
+    /// The former entries of `ORDER_TOPIC_CONFIG`, by topic.
+    pub order_lists: BTreeMap<String, String>,
+    /// The drain has left messages behind.
+    pub has_left: bool,
+    /// The name servers had lost the record, so the former permissions are not known.
+    pub is_rebuilt: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HandOver {
+    pub successor: String,
+    /// Producers already sent to the successor before the drain.
+    pub is_merge: bool,
+    /// The successor has opened the topic. The drain never does that again, because the topic may
+    /// have moved on.
+    pub is_done: bool,
+    /// An undo sends the producers back.
+    pub is_back: bool,
+}
+
+fn key(broker: &Broker) -> String {
+    format!("drain/{}/{}", broker.cluster, broker.name)
+}
+
+impl Record {
+    pub fn marker(&self) -> String {
+        format!("{DRAIN_GROUP_PREFIX}{}", self.id)
+    }
+
+    pub fn is_of(&self, broker: &Broker) -> bool {
+        broker.group(&self.marker()).is_some()
+    }
+
+    /// The newest record for this broker name, and whether all name servers have it.
+    pub async fn load(
+        servers: Servers<'_>,
+        broker: &Broker,
+    ) -> Result<Option<(Self, bool)>, Failure> {
+        let header = GetKvConfig { namespace: SKUA_NAMESPACE.into(), key: key(broker).into() };
+        let mut records: Vec<Self> = Vec::new();
+        for addr in servers.name_servers() {
+            let answer = unless(ResponseCode::QueryNotFound, servers.ask(addr, &header).await)?;
+            let Some(answer) = answer else { continue };
+            let value = answer.header::<GetKvConfigResponse>()?.value.unwrap_or_default();
+            records.push(json::from_trusted(value.as_bytes()).map_err(|cause| {
+                Failure::other(format!(
+                    "the record of the drain at {addr} cannot be read: {cause}. Remove it with \
+                     `mqadmin deleteKvConfig -s {SKUA_NAMESPACE} -k {}`",
+                    header.key
+                ))
+            })?);
+        }
+        let newest = records.iter().max_by_key(|record| record.revision);
+        Ok(newest.map(|newest| {
+            let copies = records.iter().filter(|record| *record == newest).count();
+            (newest.clone(), copies == servers.name_servers().len())
+        }))
+    }
+
+    /// Fails if another command has changed or deleted the record. Call this before a change of the
+    /// broker, because a round can take longer than a whole undo.
+    pub async fn check(&self, servers: Servers<'_>, broker: &Broker) -> Result<(), Failure> {
+        let stored = Self::load(servers, broker).await?;
+        // A new record replaces one that has lost its marker.
+        let is_current = stored.map_or(self.revision == 0, |(stored, _)| {
+            stored.revision == self.revision && (stored.id == self.id || !self.is_of(broker))
+        });
+        let text = || format!("the record of the drain of {} has just changed", broker.name);
+        if is_current { Ok(()) } else { Err(Failure::other(text())) }
+    }
+
+    /// Saves a change. The record stays as it was if that fails.
+    pub async fn update(
+        &mut self,
+        servers: Servers<'_>,
+        broker: &Broker,
+        change: impl FnOnce(&mut Self),
+    ) -> Result<(), Failure> {
+        let mut changed = self.clone();
+        change(&mut changed);
+        if changed != *self {
+            changed.save(servers, broker).await?;
+            *self = changed;
+        }
+        Ok(())
+    }
+
+    /// Call this before the change that the record describes.
+    pub async fn save(&mut self, servers: Servers<'_>, broker: &Broker) -> Result<(), Failure> {
+        self.check(servers, broker).await?;
+        self.revision += 1;
+        servers.put_value(SKUA_NAMESPACE, &key(broker), &json::to_string(self)).await
+    }
+
+    pub async fn delete(servers: Servers<'_>, broker: &Broker) -> Result<(), Failure> {
+        let header = DeleteKvConfig { namespace: SKUA_NAMESPACE.into(), key: key(broker).into() };
+        for addr in servers.name_servers() {
+            servers.ask(addr, &header).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,365 @@
+//! The calls of a drain to name servers and brokers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::de::DeserializeOwned;
+use skua_protocol::body::{
+    ClusterInfo, KvTable, PERM_READ, PERM_WRITE, QueueData, RouteData, SubscriptionGroupConfig,
+    SubscriptionGroupConfigList, SubscriptionGroupTable, TopicConfig, TopicConfigList,
+    TopicConfigSerializeWrapper, TopicList,
+};
+use skua_protocol::names::{self, MASTER_ID, SystemTopics};
+use skua_protocol::request::{
+    GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetBrokerClusterInfo, GetBrokerConfig,
+    GetBrokerRuntimeInfo, GetRouteInfoByTopic, GetSystemTopicListFromBroker, PutKvConfig,
+    RegisterTopicInNamesrv, Request, UpdateAndCreateSubscriptionGroup,
+    UpdateAndCreateSubscriptionGroupList, UpdateAndCreateTopicList,
+};
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
+
+use crate::client::{AT_ONCE, Answer, topic_request};
+use crate::failure::{Failure, Role};
+
+pub const READ_WRITE: i32 = PERM_READ | PERM_WRITE;
+/// Most topics or groups in one request. A broker registers once for each request.
+pub const BATCH: usize = 200;
+
+/// The network and the clocks of a drain. The command has real ones, and the simulation its own.
+pub trait Runtime {
+    fn name_servers(&self) -> &[String];
+    /// Sends a request. The answer may be a refusal.
+    fn call<'a>(
+        &'a self,
+        addr: &'a str,
+        request: Command,
+    ) -> LocalBoxFuture<'a, Result<Command, Failure>>;
+    fn sleep(&self, ms: i64) -> LocalBoxFuture<'_, ()>;
+    fn now(&self) -> Millis;
+    /// A clock that never jumps.
+    fn monotonic(&self) -> Millis;
+}
+
+/// Keys with their values: a broker's configuration or its runtime information.
+pub type Values = BTreeMap<String, String>;
+
+#[derive(Clone, Copy)]
+pub struct Servers<'a>(pub &'a dyn Runtime);
+
+/// The broker names that any name server lists.
+pub type Registry = BTreeMap<String, Registered>;
+
+#[derive(Default)]
+pub struct Registered {
+    pub cluster: String,
+    pub members: BTreeSet<String>,
+    /// The address of the master, by name server.
+    masters: BTreeMap<String, String>,
+}
+
+impl Registered {
+    pub fn has_master(&self) -> bool {
+        !self.masters.is_empty()
+    }
+}
+
+/// A broker name with the tables of its master.
+pub struct Broker {
+    pub name: String,
+    pub cluster: String,
+    /// The address of the master.
+    pub addr: String,
+    /// The addresses of all registered brokers of this name.
+    pub members: BTreeSet<String>,
+    pub config: Values,
+    pub runtime: Values,
+    pub topics: TopicConfigSerializeWrapper,
+    pub groups: SubscriptionGroupTable,
+    system_topics: SystemTopics,
+    /// The system topics that the broker itself lists, for example its topic for traces.
+    listed_system_topics: Vec<String>,
+}
+
+impl Broker {
+    pub fn topic(&self, name: &str) -> Option<&TopicConfig> {
+        self.topics.topic_config_table.get(name)
+    }
+
+    pub fn is_system_topic(&self, name: &str) -> bool {
+        self.system_topics.contains(name) || self.listed_system_topics.iter().any(|it| it == name)
+    }
+
+    /// The topics that an operator can change, and that are not static.
+    pub fn own_topics(&self) -> impl Iterator<Item = &TopicConfig> {
+        self.topics.topic_config_table.values().filter(|topic| {
+            !self.is_system_topic(&topic.topic_name)
+                && !self.topics.topic_queue_mapping_detail_map.contains_key(&topic.topic_name)
+        })
+    }
+
+    /// The topics that a drain closes. Retries and dead letters must still be stored.
+    pub fn producer_topics(&self) -> impl Iterator<Item = &TopicConfig> {
+        self.own_topics().filter(|topic| !names::is_of_group(&topic.topic_name))
+    }
+
+    pub fn group(&self, name: &str) -> Option<&SubscriptionGroupConfig> {
+        self.groups.subscription_group_table.get(name)
+    }
+
+    pub fn own_groups(&self) -> impl Iterator<Item = &SubscriptionGroupConfig> {
+        let groups = self.groups.subscription_group_table.values();
+        groups.filter(|group| !names::is_system_group(&group.group_name))
+    }
+
+    /// The groups by which drains have marked this broker.
+    pub fn markers(&self) -> impl Iterator<Item = &String> {
+        let groups = self.groups.subscription_group_table.keys();
+        groups.filter(|name| name.starts_with(names::DRAIN_GROUP_PREFIX))
+    }
+
+    pub fn is_on(&self, key: &str) -> bool {
+        self.config.get(key).is_some_and(|value| value == "true")
+    }
+
+    pub fn is_skua(&self) -> bool {
+        self.runtime.contains_key(names::SKUA_VERSION)
+    }
+
+    /// Such a broker may leave a request of RocketMQ 5 without an answer.
+    pub fn is_version_4(&self) -> bool {
+        self.runtime.get("brokerVersionDesc").is_some_and(|version| version.starts_with("V4"))
+    }
+
+    /// The address and the start time of the master's process.
+    pub fn process(&self) -> (String, Option<String>) {
+        (self.addr.clone(), self.runtime.get("bootTimestamp").cloned())
+    }
+}
+
+/// The value of `brokerPermission`.
+pub fn permission(config: &Values) -> i32 {
+    config.get("brokerPermission").and_then(|it| it.parse().ok()).unwrap_or(READ_WRITE)
+}
+
+/// Whether a broker says that it is a master. RocketMQ 4 tells that only in its configuration.
+pub fn is_master(runtime: &Values, config: &Values) -> bool {
+    match runtime.get("brokerActive") {
+        Some(active) => active == "true",
+        None => config.get("brokerRole").is_some_and(|role| role != "SLAVE"),
+    }
+}
+
+/// A change of a topic's permission. Its attributes stay, because a request lists only their changes.
+pub fn with_perm(topic: &TopicConfig, perm: i32) -> TopicConfig {
+    TopicConfig { perm, attributes: BTreeMap::new(), ..topic.clone() }
+}
+
+/// A broker's queues in a route.
+pub fn queues_in<'a>(route: &'a RouteData, broker: &str) -> Option<&'a QueueData> {
+    route.queue_datas.iter().find(|queues| queues.broker_name == broker)
+}
+
+/// Runs [`AT_ONCE`] calls at a time, and stops at the first failure.
+pub async fn each<T, F>(work: impl IntoIterator<Item = F>) -> Result<Vec<T>, Failure>
+where
+    F: Future<Output = Result<T, Failure>>,
+{
+    stream::iter(work).buffered(AT_ONCE).try_collect().await
+}
+
+/// Turns a refusal with this code into `None`.
+pub fn unless<T>(code: ResponseCode, result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match result {
+        Err(failure) if failure.is_code(code) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+impl<'a> Servers<'a> {
+    pub fn name_servers(self) -> &'a [String] {
+        self.0.name_servers()
+    }
+
+    /// Sends a request. The answer may be a refusal.
+    pub async fn call(self, addr: &str, request: Command) -> Result<Answer, Failure> {
+        let code = RequestCode::from_i32(request.code).unwrap_or(RequestCode::GetBrokerClusterInfo);
+        let command = self.0.call(addr, request).await?;
+        Ok(Answer { addr: addr.to_owned(), request: code, command })
+    }
+
+    /// Sends a request with a body. A refusal is an error.
+    pub async fn send(
+        self,
+        addr: &str,
+        header: &impl Request,
+        body: impl Into<Bytes>,
+    ) -> Result<Answer, Failure> {
+        let is_name_server = self.name_servers().iter().any(|it| it == addr);
+        let role = if is_name_server { Role::NameServer } else { Role::Broker };
+        self.call(addr, Command::request(header).with_body(body)).await?.accepted(role)
+    }
+
+    pub async fn ask(self, addr: &str, header: &impl Request) -> Result<Answer, Failure> {
+        self.send(addr, header, Bytes::new()).await
+    }
+
+    pub async fn json<T: DeserializeOwned>(
+        self,
+        addr: &str,
+        header: &impl Request,
+    ) -> Result<T, Failure> {
+        self.ask(addr, header).await?.json()
+    }
+
+    /// Fails if a name server does not answer, because its clients may have any route.
+    pub async fn registry(self) -> Result<Registry, Failure> {
+        let mut registry = Registry::new();
+        for server in self.name_servers() {
+            let info: ClusterInfo = self.json(server, &GetBrokerClusterInfo {}).await?;
+            for (name, data) in info.broker_addr_table {
+                let broker = registry.entry(name).or_default();
+                let master = data.broker_addrs.get(&MASTER_ID);
+                broker.masters.extend(master.map(|addr| (server.clone(), addr.clone())));
+                broker.members.extend(data.broker_addrs.into_values());
+                broker.cluster = data.cluster;
+            }
+        }
+        Ok(registry)
+    }
+
+    /// Fails unless all name servers name the same master.
+    pub async fn broker(self, registry: &Registry, name: &str) -> Result<Broker, Failure> {
+        let Some(Registered { cluster, members, masters }) = registry.get(name) else {
+            let known = Vec::from_iter(registry.keys().map(String::as_str)).join(", ");
+            return Err(Failure::other(format!(
+                "broker {name} is not registered (known: {known})"
+            )));
+        };
+        let lacking = self.name_servers().iter().find(|server| !masters.contains_key(*server));
+        if let Some(server) = lacking {
+            return Err(Failure::other(format!("name server {server} knows no master of {name}")));
+        }
+        let addrs = BTreeSet::from_iter(masters.values());
+        let (Some(&addr), 1) = (addrs.first(), addrs.len()) else {
+            return Err(Failure::other(format!("the name servers know several masters of {name}")));
+        };
+        let (runtime, config) = (self.runtime(addr).await?, self.config(addr).await?);
+        if !is_master(&runtime, &config) {
+            return Err(Failure::other(format!("{addr} does not work as master of {name}")));
+        }
+        let listed: TopicList = self.json(addr, &GetSystemTopicListFromBroker {}).await?;
+        Ok(Broker {
+            name: name.to_owned(),
+            cluster: cluster.clone(),
+            addr: addr.clone(),
+            members: members.clone(),
+            config,
+            runtime,
+            topics: self.topics(addr).await?,
+            groups: self.json(addr, &GetAllSubscriptionGroupConfig::default()).await?,
+            system_topics: SystemTopics::new(cluster, name, None),
+            listed_system_topics: listed.topic_list,
+        })
+    }
+
+    pub async fn topics(self, addr: &str) -> Result<TopicConfigSerializeWrapper, Failure> {
+        self.json(addr, &GetAllTopicConfig::default()).await
+    }
+
+    pub async fn runtime(self, addr: &str) -> Result<Values, Failure> {
+        Ok(self.json::<KvTable>(addr, &GetBrokerRuntimeInfo {}).await?.table)
+    }
+
+    pub async fn config(self, addr: &str) -> Result<Values, Failure> {
+        Ok(self.ask(addr, &GetBrokerConfig {}).await?.properties())
+    }
+
+    /// The route of a topic at each name server. It is empty where the topic is unknown.
+    pub async fn routes(self, topic: &str) -> Result<Vec<RouteData>, Failure> {
+        let header =
+            GetRouteInfoByTopic { topic: topic.into(), accept_standard_json_only: Some(true) };
+        let mut routes = Vec::new();
+        for server in self.name_servers() {
+            let route = unless(ResponseCode::TopicNotExist, self.json(server, &header).await)?;
+            routes.push(route.unwrap_or_default());
+        }
+        Ok(routes)
+    }
+
+    /// The name servers that run Skua, or RocketMQ from 5.1.4 on. Only they can
+    /// [set a route](Self::set_route). RocketMQ 4 does not even answer a request that it lacks.
+    pub async fn new_name_servers(self) -> Result<Vec<&'a str>, Failure> {
+        const V5_1_4: i32 = 441;
+        let mut new = Vec::new();
+        for server in self.name_servers() {
+            let version = self.ask(server, &GetBrokerClusterInfo {}).await?.command.version;
+            new.extend((version >= V5_1_4).then_some(&**server));
+        }
+        Ok(new)
+    }
+
+    /// Replaces the queues of several brokers in a route, in one step at each of these name servers.
+    pub async fn set_route(
+        self,
+        name_servers: &[&str],
+        topic: &str,
+        queues: Vec<QueueData>,
+    ) -> Result<(), Failure> {
+        let header = RegisterTopicInNamesrv { topic: topic.into() };
+        let body = Bytes::from(json::to_vec(&RouteData { queue_datas: queues, ..<_>::default() }));
+        each(name_servers.iter().map(|addr| self.send(addr, &header, body.clone()))).await.map(drop)
+    }
+
+    pub async fn put_value(self, namespace: &str, key: &str, value: &str) -> Result<(), Failure> {
+        let header =
+            PutKvConfig { namespace: namespace.into(), key: key.into(), value: value.into() };
+        each(self.name_servers().iter().map(|server| self.ask(server, &header))).await.map(drop)
+    }
+
+    /// Sends a request that not all versions have. Returns `None` if the broker lacks it.
+    pub async fn send_if_known(
+        self,
+        broker: &Broker,
+        header: &impl Request,
+        body: Vec<u8>,
+    ) -> Result<Option<Answer>, Failure> {
+        if broker.is_version_4() {
+            return Ok(None);
+        }
+        unless(ResponseCode::RequestCodeNotSupported, self.send(&broker.addr, header, body).await)
+    }
+
+    /// Creates or changes topics. Their attributes are changes, such as `+name`.
+    pub async fn put_topics(self, broker: &Broker, topics: &[TopicConfig]) -> Result<(), Failure> {
+        for batch in topics.chunks(BATCH) {
+            let body = json::to_vec(&TopicConfigList { topic_config_list: batch.to_vec() });
+            if self.send_if_known(broker, &UpdateAndCreateTopicList {}, body).await?.is_none() {
+                for topic in batch {
+                    self.ask(&broker.addr, &topic_request(topic)).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates or changes groups. Their attributes are changes, such as `+name`.
+    pub async fn put_groups(
+        self,
+        broker: &Broker,
+        groups: &[SubscriptionGroupConfig],
+    ) -> Result<(), Failure> {
+        for batch in groups.chunks(BATCH) {
+            let list = SubscriptionGroupConfigList { group_config_list: batch.to_vec() };
+            let header = UpdateAndCreateSubscriptionGroupList {};
+            if self.send_if_known(broker, &header, json::to_vec(&list)).await?.is_none() {
+                for group in batch {
+                    let header = UpdateAndCreateSubscriptionGroup {};
+                    self.send(&broker.addr, &header, json::to_vec(group)).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

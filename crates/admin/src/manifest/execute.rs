@@ -1,0 +1,250 @@
+//! Sends the requests of a plan. It stops at the first failure, and says what is done by then.
+
+use skua_protocol::ResponseCode;
+use skua_protocol::body::{
+    GroupsToDelete, RouteData, SubscriptionGroupConfigList, TopicConfigList, TopicList,
+};
+use skua_protocol::json::to_vec;
+use skua_protocol::names::{MESSAGE_TYPE, ORDER_TOPIC_CONFIG};
+use skua_protocol::request::{
+    DeleteSubscriptionGroup, DeleteSubscriptionGroupList, DeleteTopicInBroker,
+    DeleteTopicInBrokerList, Request, SetMessageRequestMode, UpdateAndCreateSubscriptionGroup,
+    UpdateAndCreateSubscriptionGroupList, UpdateAndCreateTopicList,
+};
+
+use super::plan::{Plan, RouteDeletion};
+use super::state::State;
+use crate::client::{self, AT_ONCE, Cluster};
+use crate::commands::kv;
+use crate::failure::Failure;
+use crate::table::number;
+use crate::topics;
+
+/// The names in one request. A broker must be able to answer within the time limit of a call.
+const BATCH: usize = 500;
+/// Each deletion waits for the broker's disk.
+const DELETION_BATCH: usize = 50;
+
+const DELETED_TOPICS: &str = "deleted topics";
+const NAME_SERVERS: &str = "the name servers";
+
+/// Makes the changes of a plan.
+pub struct Executor<'a> {
+    cluster: &'a Cluster,
+    /// The steps so far: the kind of work, its server, and the number of items that are done.
+    steps: Vec<(&'static str, String, usize)>,
+}
+
+impl<'a> Executor<'a> {
+    pub fn new(cluster: &'a Cluster) -> Self {
+        Self { cluster, steps: Vec::new() }
+    }
+
+    /// The steps that have changed something.
+    pub fn completed(&self) -> Vec<String> {
+        let done = self.steps.iter().filter(|(.., count)| *count > 0);
+        done.map(|(work, server, count)| format!("{work} on {server}: {}", number(*count as i64)))
+            .collect()
+    }
+
+    /// Groups come before topics, so that consumers are not refused when they find a new broker.
+    /// Deletions come last, because they cannot be undone.
+    pub async fn run(&mut self, plan: Plan<'_>, state: &State) -> Result<(), Failure> {
+        self.send_all(plan, state).await.map_err(|failure| {
+            let step = self.steps.last().map(|(work, server, _)| format!("{work} on {server}"));
+            let completed = self.completed();
+            let done = if completed.is_empty() { "nothing".to_owned() } else { completed.join("; ") };
+            // The next run finds only the topics that brokers still have.
+            let has_deleted = self.steps.iter().any(|(work, _, count)| *work == DELETED_TOPICS && *count > 0);
+            let routes = ". `mqadmin deleteTopic` removes the routes of topics that no broker has any more";
+            let routes = if has_deleted { routes } else { "" };
+            Failure::other(format!(
+                "stopped at the step \"{}\": {}. Done before: {done}. Run the command again to go on; \
+                 it changes only what still differs{routes}",
+                step.unwrap_or_default(),
+                failure.plain()
+            ))
+        })
+    }
+
+    async fn send_all(&mut self, plan: Plan<'_>, state: &State) -> Result<(), Failure> {
+        let cluster = self.cluster;
+        let brokers =
+            state.brokers.iter().filter_map(|it| Some((it, plan.requests.get(it.name())?)));
+        let brokers =
+            Vec::from_iter(brokers.map(|(it, requests)| (it.name(), it.addr.as_str(), requests)));
+        // A broker would set the flag of an ordered topic again while its list exists.
+        let (removed, written): (Vec<_>, Vec<_>) =
+            plan.order_lists.iter().partition(|it| it.1.is_empty());
+        self.begin("removed order lists", NAME_SERVERS);
+        self.each(removed, async |(topic, _)| kv::remove(cluster, ORDER_TOPIC_CONFIG, topic).await)
+            .await?;
+        for &(name, addr, requests) in &brokers {
+            self.begin("saved groups", name);
+            let body = |all: &[_]| {
+                to_vec(&SubscriptionGroupConfigList { group_config_list: all.to_vec() })
+            };
+            let rest = self
+                .batches(
+                    addr,
+                    &UpdateAndCreateSubscriptionGroupList {},
+                    requests.groups.chunks(BATCH),
+                    body,
+                )
+                .await?;
+            let header = UpdateAndCreateSubscriptionGroup {};
+            self.each(rest, async |it| cluster.broker_with(addr, &header, to_vec(it)).await)
+                .await?;
+            self.begin("saved forbidden topics", name);
+            self.each(&requests.forbidden, async |it| cluster.broker(addr, it).await).await?;
+        }
+        for &(name, addr, requests) in &brokers {
+            self.begin("saved topics", name);
+            let body = |all: &[_]| to_vec(&TopicConfigList { topic_config_list: all.to_vec() });
+            let rest = self
+                .batches(addr, &UpdateAndCreateTopicList {}, requests.topics.chunks(BATCH), body)
+                .await?;
+            self.each(rest, async |it| cluster.put_topic(addr, it).await).await?;
+            self.begin("saved pop modes", name);
+            let header = SetMessageRequestMode {};
+            self.each(&requests.modes, async |it| {
+                cluster.broker_with(addr, &header, to_vec(it)).await
+            })
+            .await?;
+        }
+        self.begin("saved order lists", NAME_SERVERS);
+        self.each(written, async |(topic, list)| {
+            kv::put(cluster, ORDER_TOPIC_CONFIG, topic, list).await
+        })
+        .await?;
+        for (member, changes) in plan.users {
+            self.begin("changed users and rules", &member.label);
+            self.each(changes, async |it| {
+                it.apply_at(cluster, &member.addr, member.is_slave).await
+            })
+            .await?;
+        }
+        for &(name, addr, requests) in &brokers {
+            self.begin(DELETED_TOPICS, name);
+            let body =
+                |all: &[_]| to_vec(&TopicList { broker_addr: None, topic_list: all.to_vec() });
+            let rest = self
+                .batches(
+                    addr,
+                    &DeleteTopicInBrokerList {},
+                    requests.deleted_topics.chunks(DELETION_BATCH),
+                    body,
+                )
+                .await?;
+            self.each(rest, async |it| {
+                cluster.broker(addr, &DeleteTopicInBroker { topic: it.as_str().into() }).await
+            })
+            .await?;
+            self.begin("deleted groups", name);
+            let body = |all: &[_]| {
+                to_vec(&GroupsToDelete { group_name_list: all.to_vec(), clean_offset: true })
+            };
+            let rest = self
+                .batches(
+                    addr,
+                    &DeleteSubscriptionGroupList {},
+                    requests.deleted_groups.chunks(DELETION_BATCH),
+                    body,
+                )
+                .await?;
+            let header = |name: &str| DeleteSubscriptionGroup {
+                group_name: name.into(),
+                clean_offset: Some(true),
+            };
+            self.each(rest, async |it| cluster.broker(addr, &header(it)).await).await?;
+        }
+        self.begin("deleted routes", NAME_SERVERS);
+        self.delete_routes(&Vec::from_iter(&plan.routes)).await?;
+        // The next command of a script needs the routes.
+        for &(name, _, requests) in &brokers {
+            let Some(topic) = requests.topics.last() else { continue };
+            let has_broker =
+                |route: &RouteData| route.broker_datas.iter().any(|it| it.broker_name == name);
+            topics::wait_until_route(cluster, &topic.topic_name, has_broker).await;
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, work: &'static str, server: &str) {
+        self.steps.push((work, server.to_owned(), 0));
+    }
+
+    fn count(&mut self, items: usize) {
+        if let Some((.., done)) = self.steps.last_mut() {
+            *done += items;
+        }
+    }
+
+    async fn each<T, R>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        send: impl AsyncFn(T) -> Result<R, Failure>,
+    ) -> Result<(), Failure> {
+        for item in items {
+            send(item).await?;
+            self.count(1);
+        }
+        Ok(())
+    }
+
+    /// Sends lists of items. Returns the items that must be sent one by one, because the broker does not
+    /// know the request for lists.
+    async fn batches<'t, T>(
+        &mut self,
+        addr: &str,
+        header: &impl Request,
+        mut batches: std::slice::Chunks<'t, T>,
+        body: impl Fn(&[T]) -> Vec<u8>,
+    ) -> Result<Vec<&'t T>, Failure> {
+        while let Some(batch) = batches.next() {
+            match self.cluster.broker_with(addr, header, body(batch)).await {
+                Err(failure) if failure.is_code(ResponseCode::RequestCodeNotSupported) => {
+                    return Ok(batch.iter().chain(batches.flatten()).collect());
+                }
+                answer => answer.map(|_| self.count(batch.len()))?,
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    async fn delete_routes(&mut self, routes: &[(&String, &RouteDeletion)]) -> Result<(), Failure> {
+        let cluster = self.cluster;
+        // Returns false if the broker does not have the topic.
+        let register = async |addr: &str, topic: &str| -> Result<bool, Failure> {
+            let mut config = match cluster.topic(addr, topic).await {
+                Err(none) if none.is_code(ResponseCode::TopicNotExist) => return Ok(false),
+                config => config?,
+            };
+            // A broker registers a topic after a change. Setting the present type counts as one.
+            let kind = topics::message_type(&config).to_uppercase();
+            config.attributes = [(format!("+{MESSAGE_TYPE}"), kind)].into();
+            cluster.put_topic(addr, &config).await.map(|_| true)
+        };
+        let delete = async |topic: &str, RouteDeletion { clusters, kept }: &RouteDeletion| {
+            // Every broker is tried after a failure too, because its route may be gone by then.
+            let clusters = clusters.iter().map(String::as_str);
+            let (mut result, mut count) =
+                (topics::remove_routes(cluster, topic, clusters).await, 0);
+            for addr in kept {
+                result =
+                    result.and(register(addr, topic).await.map(|has| count += usize::from(has)));
+            }
+            if count > 0 {
+                topics::wait_for_route(cluster, topic, count).await;
+            }
+            result
+        };
+        for routes in routes.chunks(AT_ONCE) {
+            let answers =
+                client::all(routes.iter().map(|(topic, route)| delete(topic, route))).await;
+            self.count(answers.iter().flatten().count());
+            answers.into_iter().collect::<Result<(), _>>()?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,402 @@
+//! Asks a cluster for all that its move depends on. No request here changes or creates anything.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{SocketAddr, ToSocketAddrs};
+
+use skua_config::Role as Program;
+use skua_protocol::body::{PERM_WRITE, ProducerTable, ReplicasInfo, TopicConfig};
+use skua_protocol::names::{self, MASTER_ID, SystemTopics};
+use skua_protocol::request::{
+    ControllerGetMetadataInfo, ControllerGetMetadataInfoResponse, GetAllProducerInfo,
+    GetControllerConfig, GetNamesrvConfig, RaftControl,
+};
+use skua_protocol::{Command, ResponseCode};
+
+use super::keys::{self, Judgement};
+use super::state::Config;
+use crate::client::{self, Cluster};
+use crate::failure::{ACCOUNT_ADVICE, Failure, Role};
+use crate::survey::{self, Check, Scope, Snapshot, Survey};
+
+/// RocketMQ's proxies are consumers in this group.
+const PROXY_GROUP: &str = "CID_DefaultHeartBeatSyncerTopic";
+
+/// Major, minor and patch version.
+pub type Version = (u32, u32, u32);
+
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// All name servers, as option `-n` takes them.
+    pub namesrv: String,
+    pub name_servers: Vec<Server>,
+    pub controllers: Vec<ControllerGroup>,
+    /// Sorted by name.
+    pub sets: Vec<ReplicaSet>,
+    /// The ids of the connected clients, by language and version.
+    pub clients: BTreeMap<(String, i32), BTreeSet<String>>,
+    pub proxies: BTreeSet<String>,
+    /// Each fact that is missing, with the server and the cause.
+    pub unknown: BTreeSet<(String, String)>,
+}
+
+/// A name server or a controller that has answered.
+#[derive(Clone, Debug, Default)]
+pub struct Server {
+    pub addr: String,
+    pub is_skua: bool,
+    pub config: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ControllerGroup {
+    pub members: Vec<Server>,
+    /// All members have answered, and one of them leads.
+    pub is_known: bool,
+    /// By broker name. A name is missing if the controllers do not know it.
+    pub sets: BTreeMap<String, ReplicasInfo>,
+    pub broker_names: BTreeSet<String>,
+}
+
+/// The brokers of one name.
+#[derive(Clone, Debug, Default)]
+pub struct ReplicaSet {
+    pub cluster: String,
+    pub name: String,
+    /// Sorted by id, so the master is the first.
+    pub members: Vec<Member>,
+    /// All members have answered, and one of them is the master.
+    pub is_known: bool,
+    /// The master's topics, without those that brokers create for themselves.
+    pub topics: BTreeMap<String, TopicConfig>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Member {
+    pub id: i64,
+    pub addr: String,
+    pub config: BTreeMap<String, String>,
+    /// `None` for Skua, and if the broker does not name its version.
+    pub version: Option<Version>,
+    pub log_bytes: u64,
+    /// Users and rules, each as a text.
+    pub access: BTreeSet<String>,
+    /// See [`Config::out_of_reach`].
+    pub out_of_reach: Vec<&'static str>,
+}
+
+impl Server {
+    pub fn config(&self) -> Config<'_> {
+        Config(&self.config)
+    }
+
+    pub fn has_java_controller(&self) -> bool {
+        !self.is_skua && self.config().is_on("enableControllerInNamesrv")
+    }
+
+    pub fn judge(&self, program: Program) -> Judgement {
+        keys::judge(program, self.config(), |_| false)
+    }
+}
+
+impl Member {
+    pub fn config(&self) -> Config<'_> {
+        Config(&self.config)
+    }
+
+    pub fn is_skua(&self) -> bool {
+        self.config().is_of_skua()
+    }
+
+    pub fn is_before(&self, version: Version) -> bool {
+        self.version.is_some_and(|own| own < version)
+    }
+
+    pub fn is_supported(&self) -> bool {
+        self.is_skua() || self.version.is_some_and(|it| ((4, 9, 0)..(5, 6, 0)).contains(&it))
+    }
+
+    /// Whether it obeys `plain_acl.yml`. RocketMQ has ignored the key since 5.3.3.
+    pub fn has_plain_acl(&self) -> bool {
+        self.config().is_on("aclEnable") && self.is_before((5, 3, 3))
+    }
+
+    pub fn ignores_plain_acl(&self) -> bool {
+        self.config().is_on("aclEnable") && !self.has_plain_acl()
+    }
+
+    pub fn is_in_container(&self) -> bool {
+        self.config().is_on("isInBrokerContainer")
+    }
+
+    pub fn judge(&self) -> Judgement {
+        let is_tiered = self.config().has_tiered_store();
+        keys::judge(Program::Broker, self.config(), |key| {
+            (key == "aclEnable" && self.ignores_plain_acl())
+                || (is_tiered && (key == "messageStorePlugIn" || key.starts_with("tiered")))
+        })
+    }
+}
+
+impl ReplicaSet {
+    pub fn java_members(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| !member.is_skua())
+    }
+
+    /// The state that only a drain can move.
+    pub fn out_of_reach(&self) -> BTreeSet<&'static str> {
+        self.java_members().flat_map(|member| member.out_of_reach.clone()).collect()
+    }
+
+    pub fn writable_topics(&self) -> impl Iterator<Item = &String> {
+        let is_open = self.members.first().is_some_and(|master| {
+            master
+                .config()
+                .number("brokerPermission")
+                .is_none_or(|it| it & i64::from(PERM_WRITE) != 0)
+        });
+        let topics = self.topics.iter().filter(move |(_, it)| is_open && it.perm & PERM_WRITE != 0);
+        topics.map(|(name, _)| name)
+    }
+}
+
+impl Facts {
+    /// Fails only if no name server answers.
+    pub async fn gather(mut cluster: Cluster) -> Result<Self, Failure> {
+        let mut snapshot = Survey::default().take(&cluster, Scope::Servers).await?;
+        if let Some(cause) = snapshot.failure() {
+            return Err(Failure::other(cause));
+        }
+        let all = all_name_servers(cluster.name_servers()?, &snapshot);
+        if all.len() > snapshot.name_servers.len() {
+            cluster = Cluster::new(all, cluster.timeout());
+            snapshot = Survey::default().take(&cluster, Scope::Servers).await?;
+        }
+        let mut facts = Self { namesrv: snapshot.namesrv.clone(), ..Self::default() };
+        for server in &snapshot.name_servers {
+            let answer = name_server(&cluster, server).await;
+            let known = facts.or_unknown(&format!("name server {}", server.addr), answer);
+            facts.name_servers.extend(known);
+        }
+        for group in &snapshot.controllers {
+            facts.add_controllers(&cluster, group).await;
+        }
+        for name in BTreeSet::from_iter(snapshot.brokers.iter().map(|broker| &broker.key.name)) {
+            facts.add_set(&cluster, &snapshot, name).await;
+        }
+        for lost in &snapshot.lost {
+            let (name, addr) = (&lost.broker_name, &lost.address);
+            let cause = format!(
+                "it is not registered any more. Start it, or run `skua cluster forget {name}` if \
+                 it will not return"
+            );
+            facts.unknown.insert((format!("{name} at {addr}"), cause));
+        }
+        if snapshot.brokers.is_empty() {
+            facts.unknown.insert(("brokers".into(), Failure::no_broker().plain()));
+        }
+        Ok(facts)
+    }
+
+    fn or_unknown<T>(&mut self, subject: &str, answer: Result<T, Failure>) -> Option<T> {
+        let note = |failure: Failure| {
+            let advice = failure.is_denied().then(|| format!("; {ACCOUNT_ADVICE}"));
+            self.unknown.insert((subject.into(), failure.plain() + &advice.unwrap_or_default()))
+        };
+        answer.map_err(note).ok()
+    }
+
+    async fn add_controllers(&mut self, cluster: &Cluster, group: &survey::Controllers) {
+        let mut addrs = client::split_addresses(&group.listed);
+        // One name in DNS may stand for several controllers.
+        if let Some(leader) = group.leader.as_ref().filter(|_| addrs.len() < group.members) {
+            let peers = metadata(cluster, leader).await.ok().and_then(|it| it.peers);
+            addrs = peers.map_or(addrs, |peers| client::split_addresses(&peers));
+        }
+        let mut members = Vec::new();
+        for addr in &addrs {
+            let answer = controller(cluster, addr).await;
+            members.extend(self.or_unknown(&format!("controller {addr}"), answer));
+        }
+        if group.sets.is_none() {
+            let cause = "no leader answers with the sync-state sets".to_owned();
+            self.unknown.insert((format!("controllers {}", group.listed), cause));
+        }
+        let is_known = members.len() == addrs.len() && group.sets.is_some();
+        let (sets, broker_names) =
+            (group.sets.clone().unwrap_or_default(), group.broker_names.clone());
+        // Brokers may list the same controllers in another order.
+        let has_member = |known: &&mut ControllerGroup| {
+            known.members.iter().any(|member| addrs.contains(&member.addr))
+        };
+        match self.controllers.iter_mut().find(has_member) {
+            Some(known) => {
+                known.is_known &= is_known;
+                known.sets.extend(sets);
+                known.broker_names.extend(broker_names);
+            }
+            None => {
+                self.controllers.push(ControllerGroup { members, is_known, sets, broker_names })
+            }
+        }
+    }
+
+    async fn add_set(&mut self, cluster: &Cluster, snapshot: &Snapshot, name: &str) {
+        let unknown_before = self.unknown.len();
+        let mut set = ReplicaSet { name: name.to_owned(), ..ReplicaSet::default() };
+        for broker in snapshot.members(name) {
+            set.cluster.clone_from(&broker.key.cluster);
+            let answer = member(cluster, snapshot, broker).await;
+            set.members.extend(self.or_unknown(&format!("{name} at {}", broker.addr), answer));
+        }
+        let count = snapshot.members(name).count();
+        let ids = BTreeSet::from_iter(snapshot.members(name).map(|it| it.key.id));
+        let addrs = BTreeSet::from_iter(snapshot.members(name).map(|it| &it.addr));
+        let is_displaced = snapshot.displaced.iter().any(|it| it.key.name == name);
+        let replicas = self.controllers.iter().filter_map(|group| group.sets.get(name));
+        let replicas =
+            replicas.flat_map(|it| it.in_sync_replicas.iter().chain(&it.not_in_sync_replicas));
+        let absent = replicas.map(|it| &it.broker_address).find(|addr| !addrs.contains(addr));
+        let doubt = if !ids.contains(&MASTER_ID) {
+            Some("it has no master".to_owned())
+        } else if ids.len() < count || addrs.len() < count || is_displaced {
+            Some(
+                "the name servers have several addresses for one id. Check again in a minute"
+                    .into(),
+            )
+        } else {
+            absent.map(|addr| {
+                format!(
+                    "the controllers know the broker {addr}, which is not registered. Start it, or \
+                     remove it with `skua mqadmin cleanBrokerMetadata`"
+                )
+            })
+        };
+        self.unknown.extend(doubt.map(|doubt| (name.to_owned(), doubt)));
+        if let Some(master) = set.members.first().filter(|it| it.id == MASTER_ID) {
+            let subject = format!("{name} at {}", master.addr);
+            let topics = self.or_unknown(&subject, cluster.topics(&master.addr).await);
+            let system = SystemTopics::new(&set.cluster, name, None);
+            set.topics = topics.map(|table| table.topic_config_table).unwrap_or_default();
+            set.topics.retain(|topic, _| !system.contains(topic) && !names::is_of_group(topic));
+            let asked = self.add_clients(cluster, &master.addr).await;
+            self.or_unknown(&format!("clients of {subject}"), asked);
+        }
+        set.is_known = self.unknown.len() == unknown_before
+            && snapshot.lost.iter().all(|lost| lost.broker_name != name);
+        self.sets.push(set);
+    }
+
+    async fn add_clients(&mut self, cluster: &Cluster, addr: &str) -> Result<(), Failure> {
+        let producers = match cluster.broker(addr, &GetAllProducerInfo {}).await {
+            // RocketMQ has this request since 4.9.4.
+            Err(old) if old.is_code(ResponseCode::RequestCodeNotSupported) => Default::default(),
+            answer => answer?.json::<ProducerTable>()?.data,
+        };
+        for producer in producers.into_values().flatten() {
+            let kind = (producer.language, producer.version);
+            self.clients.entry(kind).or_default().insert(producer.client_id);
+        }
+        let groups =
+            Vec::from_iter(cluster.groups(addr).await?.subscription_group_table.into_keys());
+        // A silent broker must not cost one time limit for each group.
+        for groups in groups.chunks(client::AT_ONCE) {
+            let answers = client::all(groups.iter().map(|it| cluster.consumers(addr, it))).await;
+            for (group, answer) in groups.iter().zip(answers) {
+                for consumer in answer?.connection_set {
+                    if group == PROXY_GROUP {
+                        self.proxies.insert(consumer.client_id);
+                    } else {
+                        let kind = (consumer.language, consumer.version);
+                        self.clients.entry(kind).or_default().insert(consumer.client_id);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The given name servers, and those that only the brokers name.
+fn all_name_servers(given: &[String], snapshot: &Snapshot) -> Vec<String> {
+    let sockets = |addr: &str| Vec::from_iter(addr.to_socket_addrs().into_iter().flatten());
+    let is_local = |addr: &str| sockets(addr).iter().any(|it: &SocketAddr| it.ip().is_loopback());
+    let (mut all, mut seen) = (given.to_vec(), BTreeSet::from_iter(given.iter().cloned()));
+    let mut known = BTreeSet::from_iter(given.iter().flat_map(|addr| sockets(addr)));
+    for (broker, answer) in snapshot.answers() {
+        for addr in client::split_addresses(answer.setting("namesrvAddr").unwrap_or_default()) {
+            // The loopback address of another machine means nothing here.
+            if seen.insert(addr.clone()) && (!is_local(&addr) || is_local(&broker.addr)) {
+                let found = sockets(&addr);
+                all.extend(found.iter().all(|it| !known.contains(it)).then_some(addr));
+                known.extend(found);
+            }
+        }
+    }
+    all
+}
+
+async fn name_server(cluster: &Cluster, server: &survey::NameServer) -> Result<Server, Failure> {
+    let is_skua = server.registry.as_ref().map_err(Failure::other)?.lost.is_some();
+    let mut known = Server { addr: server.addr.clone(), is_skua, ..Server::default() };
+    if !is_skua {
+        let answer = cluster.namesrv_at(&server.addr, &GetNamesrvConfig {}, Vec::new()).await?;
+        known.config = answer.properties();
+    }
+    Ok(known)
+}
+
+pub async fn metadata(
+    cluster: &Cluster,
+    addr: &str,
+) -> Result<ControllerGetMetadataInfoResponse, Failure> {
+    let answer = cluster.call(addr, Command::request(&ControllerGetMetadataInfo {})).await?;
+    answer.accepted(Role::Controller)?.header()
+}
+
+async fn controller(cluster: &Cluster, addr: &str) -> Result<Server, Failure> {
+    let status = RaftControl { action: "status".into(), id: None, address: None };
+    let code = cluster.call(addr, Command::request(&status)).await?.command.code;
+    let is_skua = code != ResponseCode::RequestCodeNotSupported as i32;
+    let mut known = Server { addr: addr.to_owned(), is_skua, ..Server::default() };
+    if !is_skua {
+        let answer = cluster.call(addr, Command::request(&GetControllerConfig {})).await?;
+        known.config = answer.accepted(Role::Controller)?.properties();
+    }
+    Ok(known)
+}
+
+async fn member(
+    cluster: &Cluster,
+    snapshot: &Snapshot,
+    broker: &survey::Broker,
+) -> Result<Member, Failure> {
+    let answer = broker.answer.as_ref().map_err(|silent| {
+        let advice = silent.is_denied.then(|| format!("; {ACCOUNT_ADVICE}"));
+        Failure::other(silent.cause.clone() + &advice.unwrap_or_default())
+    })?;
+    let mut gaps = snapshot.gaps.iter().filter(|gap| gap.source.addr == broker.addr);
+    if let Some(gap) = gaps.find(|gap| matches!(gap.check, Check::Settings | Check::Users)) {
+        let advice = if gap.is_silent { String::new() } else { format!("; {ACCOUNT_ADVICE}") };
+        return Err(Failure::other(gap.cause.clone() + &advice));
+    }
+    let offset = |key| answer.number(key).unwrap_or(0.0).max(0.0) as u64;
+    let mut member = Member {
+        id: broker.key.id,
+        addr: broker.addr.clone(),
+        config: answer.config.clone(),
+        log_bytes: offset("commitLogMaxOffset").saturating_sub(offset("commitLogMinOffset")),
+        access: answer.access.clone().unwrap_or_default(),
+        ..Member::default()
+    };
+    if !member.is_skua() {
+        member.version = answer.runtime.get("brokerVersionDesc").and_then(|name| version(name));
+        member.out_of_reach = Config(&answer.config).out_of_reach(cluster, &broker.addr).await?;
+    }
+    Ok(member)
+}
+
+/// Reads a name such as `V4_9_8`.
+pub fn version(name: &str) -> Option<Version> {
+    let mut parts = name.strip_prefix('V')?.split('_').map(|part| part.parse().ok());
+    Some((parts.next()??, parts.next()??, parts.next()??))
+}

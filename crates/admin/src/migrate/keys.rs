@@ -1,0 +1,136 @@
+//! Judges the running configuration of a RocketMQ server with the code of Skua's own start.
+
+use std::collections::BTreeMap;
+
+use skua_config::table::classes;
+use skua_config::{
+    ByRequest, ConfigError, Effect, Environment, Key, NoEffect, Properties, Role, Settings,
+    Warning, is_secret,
+};
+
+use super::state::Config;
+
+/// The values that a broker of RocketMQ has by itself, where Skua's table has another default or no
+/// row. The first one is computed at each start. The others are those of 4.9.8.
+const JAVAS_OWN: [(&str, &str); 12] = [
+    ("bitMapLengthConsumeQueueExt", "112"),
+    ("autoDeleteUnusedStats", "false"),
+    ("commercialBigCount", "1"),
+    ("commercialEnable", "true"),
+    ("commercialTimerCount", "1"),
+    ("commercialTransCount", "1"),
+    ("filterServerNums", "0"),
+    ("haSlaveFallbehindMax", "268435456"),
+    ("isEnableBatchPush", "false"),
+    ("maxDelayTime", "40"),
+    ("registerBrokerTimeoutMills", "6000"),
+    ("transactionCheckInterval", "60000"),
+];
+/// These keys describe one member or its files, so a new broker does not inherit them.
+const OF_ONE_MEMBER: [&str; 6] = [
+    "brokerPermission",
+    "preferredLeaderId",
+    "asyncLearner",
+    "haMasterAddress",
+    "brokerRole",
+    "startAcceptSendRequestTimeStamp",
+];
+const SOURCE: &str = "the configuration";
+
+#[derive(Clone, Debug, Default)]
+pub struct Judgement {
+    /// The reasons why Skua would not start.
+    pub refusals: Vec<String>,
+    /// Keys that change what RocketMQ does, and have no effect in Skua.
+    pub without_effect: Vec<String>,
+    /// Keys that Skua does not know.
+    pub unknown: Vec<String>,
+    /// Values that Skua reads in another way.
+    pub overruled: Vec<String>,
+    /// Keys that choose RocksDB.
+    pub rocksdb: Vec<String>,
+    /// The settings that a new broker needs to behave in the same way.
+    pub inherited: BTreeMap<String, String>,
+}
+
+fn rows(key: &str) -> impl Iterator<Item = &'static Key> {
+    classes().into_iter().flat_map(|(_, keys)| keys).filter(move |row| row.name == key)
+}
+
+/// `ignored` are keys that a step removes, or that another finding names.
+pub fn judge(role: Role, config: Config<'_>, ignored: impl Fn(&str) -> bool) -> Judgement {
+    let env = Environment::default();
+    let is_default = |key: &str, value: &str| {
+        JAVAS_OWN.contains(&(key, value))
+            || rows(key).any(|row| row.default(&env).unwrap_or_default() == value)
+            // Java prints the address of an object.
+            || rows(key).any(|row| row.effect == Effect::Unset)
+    };
+    let mut keys = config.0.clone();
+    keys.retain(|key, value| !is_default(key, value.trim()) && !ignored(key));
+    // The ports have other defaults in each role. Java sets the other keys while it runs.
+    keys.extend(config.get("listenPort").map(|port| ("listenPort".into(), port.into())));
+    keys.remove("configStorePath");
+    if config.is_on("enableControllerMode") || config.is_on("enableDLegerCommitLog") {
+        keys.retain(|key, _| !["brokerId", "brokerRole"].contains(&key.as_str()));
+    }
+    let mut judged = Judgement::default();
+    let warnings = loop {
+        let mut file = Properties::parse(b"", SOURCE);
+        keys.iter().for_each(|(key, value)| file.push(key, value.trim()));
+        let error = match Settings::load(role, &file, &[], &env) {
+            Ok((_, warnings)) => break warnings,
+            Err(error) => error,
+        };
+        let key = refused_key(&error).filter(|key| keys.contains_key(*key));
+        judged.refusals.push(match key.filter(|key| is_secret(key)) {
+            // The text may quote a part of the value.
+            Some(key) => format!("the value of {key} is not accepted. `-p` with its file says why"),
+            None => without_position(&error.to_string()),
+        });
+        // A start names only the first mistake.
+        if key.and_then(|key| keys.remove(key)).is_none() {
+            break Vec::new();
+        }
+    };
+    for warning in warnings {
+        match warning {
+            Warning::NoEffect { key, reason: NoEffect::NotBuilt, .. } => {
+                judged.without_effect.push(key);
+            }
+            Warning::NoEffect { key, reason: NoEffect::RocksDb, .. } => judged.rocksdb.push(key),
+            Warning::Unknown { key, .. } => judged.unknown.push(key),
+            Warning::Misspelt { key, right, .. } => {
+                judged.overruled.push(format!("{key} is read as {right}"));
+            }
+            Warning::Overruled { .. } => judged.overruled.push(warning.to_string()),
+            _ => {}
+        }
+    }
+    let is_shared = |row: &Key| {
+        row.by_request == ByRequest::Open && matches!(row.effect, Effect::Live | Effect::Restart)
+    };
+    keys.retain(|key, _| {
+        rows(key).next().is_some_and(is_shared)
+            && !is_secret(key)
+            && !OF_ONE_MEMBER.contains(&key.as_str())
+    });
+    judged.inherited = keys;
+    judged
+}
+
+fn refused_key(error: &ConfigError) -> Option<&str> {
+    match error {
+        ConfigError::BadValue { key, .. }
+        | ConfigError::MisspeltRole { key, .. }
+        | ConfigError::TieredStore { key, .. }
+        | ConfigError::Variable { key, .. }
+        | ConfigError::Unprotected { key, .. } => Some(key),
+        _ => None,
+    }
+}
+
+fn without_position(text: &str) -> String {
+    let rest = text.strip_prefix(SOURCE).and_then(|rest| rest.split_once(": "));
+    rest.map_or(text, |(_, rest)| rest).to_owned()
+}

@@ -1,0 +1,232 @@
+//! `skua migrate wait`: blocks until a server that was replaced does its work.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use skua_protocol::body::{BrokerReplicasInfo, ClusterInfo, ReplicasInfo, TopicList};
+use skua_protocol::names::{self, AUTO_CREATE_TOPIC, MASTER_ID};
+use skua_protocol::request::{
+    ControllerGetSyncStateData, GetAllTopicListFromNameServer, GetBrokerClusterInfo,
+    GetRouteInfoByTopic,
+};
+use skua_protocol::{Command, ResponseCode, json};
+
+use super::facts::metadata;
+use super::state::Config;
+use crate::client::route::master_addr;
+use crate::client::{CALL_TIMEOUT, Cluster, NameServers, split_addresses};
+use crate::failure::{ACCOUNT_ADVICE, Failure, Role};
+
+const AGAIN: Duration = Duration::from_millis(200);
+/// A slave has caught up if it gets its master's newest record within this time.
+const LAG_MAX: Duration = Duration::from_secs(1);
+/// The shortest time between two notes about the wait.
+const NOTE: Duration = Duration::from_secs(10);
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The address of a broker, a name server or a controller, or a broker name
+    #[arg(value_name = "ADDRESS|NAME")]
+    target: String,
+    #[command(flatten)]
+    namesrv: NameServers,
+    /// The brokers that a name server or a controller must know, separated by `;` [default: those
+    /// that any name server knows]
+    #[arg(long, value_name = "ADDRS")]
+    brokers: Option<String>,
+    /// Then wait this long, so that all clients get the new routes
+    #[arg(long, value_name = "SECONDS")]
+    client_refresh: Option<u16>,
+    /// Fail if the server is not ready after this time
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    limit: u32,
+}
+
+pub fn run(args: &Args) -> ExitCode {
+    match crate::block_on(wait(args)) {
+        Ok(()) => {
+            crate::say(&format!("{} is ready.\n", args.target));
+            ExitCode::SUCCESS
+        }
+        Err(failure) => crate::fail("migrate wait", &failure.plain(), failure.exit_status()),
+    }
+}
+
+async fn wait(args: &Args) -> Result<(), Failure> {
+    let (cluster, target) = (Cluster::new(args.namesrv.list(), CALL_TIMEOUT), &args.target);
+    let (started, mut noted) = (Instant::now(), Instant::now());
+    while let Err(failure) = check(&cluster, args).await {
+        let mut cause = failure.plain();
+        if failure.is_denied() {
+            cause += &format!("; {ACCOUNT_ADVICE}");
+        }
+        if started.elapsed().as_secs() >= args.limit.into() {
+            let limit = args.limit;
+            return Err(Failure::other(format!(
+                "{target} is not ready after {limit} s: {cause}. Do not go on with the next step. \
+                 Read the server's log, and wait again or go back"
+            )));
+        }
+        if noted.elapsed() >= NOTE {
+            eprintln!("waiting: {}", crate::table::one_line(&cause));
+            noted = Instant::now();
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+    tokio::time::sleep(Duration::from_secs(args.client_refresh.unwrap_or(0).into())).await;
+    Ok(())
+}
+
+fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), Failure> {
+    if holds { Ok(()) } else { Err(Failure::other(otherwise())) }
+}
+
+/// Fails with the reason why the server is not ready.
+async fn check(cluster: &Cluster, args: &Args) -> Result<(), Failure> {
+    let target = &args.target;
+    if !target.contains(':') {
+        for answer in cluster.every_namesrv(&GetBrokerClusterInfo {}).await? {
+            let info: ClusterInfo = answer.json()?;
+            let master = info.broker_addr_table.get(target).and_then(master_addr);
+            require(master.is_some(), || format!("{} knows no master of {target}", answer.addr))?;
+        }
+        return Ok(());
+    }
+    if !cluster.name_servers()?.contains(target) {
+        match cluster.broker_config(target).await {
+            Err(other) if other.is_code(ResponseCode::RequestCodeNotSupported) => {}
+            config => return broker(cluster, target, Config(&config?)).await,
+        }
+        match metadata(cluster, target).await {
+            Err(other) if other.is_code(ResponseCode::RequestCodeNotSupported) => {}
+            _ => return controller(cluster, args).await,
+        }
+    }
+    name_server(cluster, args).await
+}
+
+async fn info_at(cluster: &Cluster, addr: &str) -> Result<ClusterInfo, Failure> {
+    cluster.namesrv_at(addr, &GetBrokerClusterInfo {}, Vec::new()).await?.json()
+}
+
+fn addrs_in(info: &ClusterInfo) -> impl Iterator<Item = &String> {
+    info.broker_addr_table.values().flat_map(|broker| broker.broker_addrs.values())
+}
+
+/// The tables of the name servers that answer.
+async fn all_infos(cluster: &Cluster) -> Result<Vec<ClusterInfo>, Failure> {
+    let asked = cluster.name_servers()?.iter().map(|addr| info_at(cluster, addr));
+    Ok(crate::client::all(asked).await.into_iter().flatten().collect())
+}
+
+async fn name_server(cluster: &Cluster, args: &Args) -> Result<(), Failure> {
+    let (addr, info) = (&args.target, info_at(cluster, &args.target).await?);
+    let wanted = match &args.brokers {
+        Some(brokers) => split_addresses(brokers),
+        None => all_infos(cluster).await?.iter().flat_map(addrs_in).cloned().collect(),
+    };
+    let known = BTreeSet::from_iter(addrs_in(&info));
+    require(!known.is_empty(), || "no broker has registered".to_owned())?;
+    for broker in &wanted {
+        require(known.contains(broker), || format!("the broker {broker} has not registered"))?;
+    }
+    // With needWaitForService, it refuses routes for some time.
+    let route =
+        GetRouteInfoByTopic { topic: AUTO_CREATE_TOPIC.into(), accept_standard_json_only: None };
+    match cluster.namesrv_at(addr, &route, Vec::new()).await {
+        Err(refusal) if !refusal.is_code(ResponseCode::TopicNotExist) => return Err(refusal),
+        _ => {}
+    }
+    let listed = match cluster.namesrv_at(addr, &GetAllTopicListFromNameServer {}, Vec::new()).await
+    {
+        // With enableAllTopicList=false, the registrations must be enough.
+        Err(Failure::Refused { .. }) => return Ok(()),
+        answer => BTreeSet::from_iter(answer?.json::<TopicList>()?.topic_list),
+    };
+    for master in info.broker_addr_table.values().filter_map(master_addr) {
+        for topic in cluster.topics(master).await?.topic_config_table.keys() {
+            require(listed.contains(topic), || format!("{master} has not registered {topic}"))?;
+        }
+    }
+    Ok(())
+}
+
+async fn sync_state(
+    cluster: &Cluster,
+    controller: &str,
+    names: &BTreeSet<&String>,
+) -> Result<Vec<ReplicasInfo>, Failure> {
+    let leader = metadata(cluster, controller).await?.controller_leader_address;
+    let leader = leader.ok_or_else(|| Failure::other("the controllers have no leader"))?;
+    let request = Command::request(&ControllerGetSyncStateData {}).with_body(json::to_vec(names));
+    let answer = cluster.call(&leader, request).await?.accepted(Role::Controller)?;
+    Ok(answer.json::<BrokerReplicasInfo>()?.replicas_info_table.into_values().collect())
+}
+
+async fn controller(cluster: &Cluster, args: &Args) -> Result<(), Failure> {
+    let infos = all_infos(cluster).await?;
+    let names = infos.iter().flat_map(|info| info.broker_addr_table.keys()).collect();
+    let sets = sync_state(cluster, &args.target, &names).await?;
+    let replicas =
+        sets.iter().flat_map(|it| it.in_sync_replicas.iter().chain(&it.not_in_sync_replicas));
+    let alive = replicas.filter(|replica| replica.alive != Some(false));
+    let known = BTreeSet::from_iter(alive.map(|replica| &replica.broker_address));
+    require(!known.is_empty(), || "no broker has registered".to_owned())?;
+    let wanted = match &args.brokers {
+        Some(brokers) => split_addresses(brokers),
+        None => infos.iter().flat_map(addrs_in).cloned().collect(),
+    };
+    wanted.iter().try_for_each(|broker| {
+        require(known.contains(broker), || format!("the broker {broker} has not registered"))
+    })
+}
+
+async fn broker(cluster: &Cluster, addr: &str, config: Config<'_>) -> Result<(), Failure> {
+    let name = config.get("brokerName").unwrap_or_default().to_owned();
+    let mut masters = BTreeSet::new();
+    for answer in cluster.every_namesrv(&GetBrokerClusterInfo {}).await? {
+        let data = answer.json::<ClusterInfo>()?.broker_addr_table.remove(&name);
+        let mut addrs = data.unwrap_or_default().broker_addrs;
+        let is_listed = addrs.values().any(|known| known == addr);
+        require(is_listed, || format!("the name server {} does not list it", answer.addr))?;
+        masters.insert(addrs.remove(&MASTER_ID));
+    }
+    require(masters.len() == 1, || "the name servers name different masters".to_owned())?;
+    let master = masters.pop_first().flatten();
+    let master = master.ok_or_else(|| Failure::other(format!("{name} has no master")))?;
+    if master == addr {
+        return Ok(());
+    }
+    let (end, started) = (log_end(cluster, &master).await?, Instant::now());
+    loop {
+        let lag = end.saturating_sub(log_end(cluster, addr).await?);
+        if lag <= 0 {
+            break;
+        }
+        require(started.elapsed() < LAG_MAX, || format!("it is {lag} bytes behind {master}"))?;
+        tokio::time::sleep(AGAIN).await;
+    }
+    if !config.is_on("enableControllerMode") || config.is_on("asyncLearner") {
+        return Ok(());
+    }
+    let mut answer = Err(Failure::other("it has no controllerAddr"));
+    for controller in split_addresses(config.get("controllerAddr").unwrap_or_default()) {
+        if answer.is_err() {
+            answer = sync_state(cluster, &controller, &[&name].into()).await;
+        }
+    }
+    let is_in_set =
+        answer?.iter().flat_map(|it| &it.in_sync_replicas).any(|it| it.broker_address == addr);
+    require(is_in_set, || "it is not in the sync-state set".to_owned())
+}
+
+/// Fails for a slave that does not follow its master.
+async fn log_end(cluster: &Cluster, addr: &str) -> Result<i64, Failure> {
+    let runtime = cluster.runtime(addr).await?;
+    if let Some(cause) = runtime.get(names::NOT_FOLLOWING) {
+        return Err(Failure::other(format!("{addr} does not follow its master: {cause}")));
+    }
+    let end = Config(&runtime).number("commitLogMaxOffset");
+    end.ok_or_else(|| Failure::other(format!("{addr} does not say where its log ends")))
+}

@@ -1,0 +1,207 @@
+//! `skua cluster drain`: the options and the output of a [`Drain`].
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use futures_util::future::LocalBoxFuture;
+use serde_json::json;
+use skua_protocol::{Command, Millis};
+
+use super::arguments::duration;
+use super::{Consent, Needs, Single, Tool};
+use crate::client::{ClientRefresh, Cluster};
+use crate::drain::{Drain, Kind, Leave, Options, Runtime, Status, Wait};
+use crate::failure::Failure;
+use crate::table::{counted, one_line, span};
+use crate::time;
+
+/// Most waits of one kind in one report, as text and as JSON.
+const LINES_MAX: usize = 5;
+const ITEMS_MAX: usize = 100;
+/// The time between two reports, if the numbers change and if they do not.
+const REPORT_EVERY: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The name of the broker
+    broker: String,
+    /// The broker that gets all topics; without it, the other masters of the cluster
+    #[arg(long, value_name = "BROKER", conflicts_with = "undo")]
+    to: Option<String>,
+    /// Open the broker again
+    #[arg(long)]
+    undo: bool,
+    /// Do not wait for these: group:NAME, topic:NAME, dead-letters, unread, delayed, timers,
+    /// transactions, pops, users or grpc-clients
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    leave: Vec<Leave>,
+    /// Keep the order of these topics, too
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',', conflicts_with = "undo")]
+    ordered: Vec<String>,
+    /// Go on if the order of a topic cannot be kept
+    #[arg(long)]
+    accept_reordering: bool,
+    /// Stop with exit status 1 after this time, for example 30m
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    max_wait: Option<Duration>,
+    #[command(flatten)]
+    client_refresh: ClientRefresh,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+struct RealRuntime<'a> {
+    cluster: &'a Cluster,
+    name_servers: &'a [String],
+    start: Instant,
+}
+
+fn millis(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}
+
+impl Runtime for RealRuntime<'_> {
+    fn name_servers(&self) -> &[String] {
+        self.name_servers
+    }
+
+    fn call<'a>(
+        &'a self,
+        addr: &'a str,
+        request: Command,
+    ) -> LocalBoxFuture<'a, Result<Command, Failure>> {
+        Box::pin(async move { Ok(self.cluster.call(addr, request).await?.command) })
+    }
+
+    fn sleep(&self, ms: i64) -> LocalBoxFuture<'_, ()> {
+        Box::pin(tokio::time::sleep(Duration::from_millis(ms.unsigned_abs())))
+    }
+
+    fn now(&self) -> Millis {
+        time::now()
+    }
+
+    fn monotonic(&self) -> Millis {
+        Millis(millis(self.start.elapsed()))
+    }
+}
+
+pub fn run(given: &Single<Args>) -> ExitCode {
+    given.run("cluster drain", drain)
+}
+
+async fn drain(tool: &Tool, args: &Args) -> Result<(), Failure> {
+    let (cluster, name) = (&tool.cluster, &*args.broker);
+    let runtime =
+        RealRuntime { cluster, name_servers: cluster.name_servers()?, start: Instant::now() };
+    let options = Options {
+        broker: args.broker.clone(),
+        to: args.to.clone(),
+        is_undo: args.undo,
+        client_refresh_ms: millis(args.client_refresh.duration()),
+        leave: args.leave.clone(),
+        ordered: args.ordered.clone(),
+        accepts_reordering: args.accept_reordering,
+        limit_ms: args.max_wait.map(millis),
+    };
+    let mut drain = Drain::new(&runtime, &options);
+    let unchanged = |it: Failure| Failure::other(format!("nothing was changed: {}", it.plain()));
+    let preview = drain.preview().await.map_err(unchanged)?;
+    let effect = notes(&preview)
+        + &list("The drain waits for:", &preview.waits)
+        + &list("It leaves behind:", &preview.left);
+    let goes =
+        args.consent.ask(tool, &effect, if preview.done { Needs::Nothing } else { Needs::Yes })?;
+    let goes_on = if goes {
+        "You can interrupt this command. Repeat it to go on.\n"
+    } else {
+        "Nothing was changed.\n"
+    };
+    tool.print(&value(name, &preview), if preview.done { "" } else { goes_on });
+    if !goes || preview.done {
+        return Ok(());
+    }
+
+    let mut last: Option<(Instant, Status)> = None;
+    let status = drain.run(|status| {
+        let is_due = last.as_ref().is_none_or(|(at, shown)| {
+            shown.stage != status.stage
+                || at.elapsed() >= REPORT_EVERY[usize::from(shown == status)]
+        });
+        if is_due {
+            let title = format!(
+                "{} {name}, {}, waits for:",
+                time::to_second(time::now()),
+                status.stage.text()
+            );
+            tool.print(&value(name, status), &list(&title, &status.waits));
+            last = Some((Instant::now(), status.clone()));
+        }
+    });
+    let status = status.await?;
+    let end = if args.undo {
+        format!("The drain is undone. {name} takes messages again.\n")
+    } else {
+        format!("{name} is drained and can be switched off.\n")
+    };
+    let text = notes(&status) + &list("These stay behind:", &status.left) + &end;
+    tool.print(&value(name, &status), &text);
+    Ok(())
+}
+
+fn notes(status: &Status) -> String {
+    status.notes.iter().map(|note| one_line(note) + "\n").collect()
+}
+
+/// The waits of each kind.
+fn by_kind(waits: &[Wait]) -> impl Iterator<Item = Vec<&Wait>> {
+    let mut kinds = std::collections::BTreeMap::<Kind, Vec<&Wait>>::new();
+    waits.iter().for_each(|wait| kinds.entry(wait.kind).or_default().push(wait));
+    kinds.into_values().map(|mut waits| {
+        waits.sort_by_key(|wait| (!wait.needs_action, std::cmp::Reverse(wait.count)));
+        waits
+    })
+}
+
+fn list(title: &str, waits: &[Wait]) -> String {
+    let mut text = if waits.is_empty() { String::new() } else { format!("{title}\n") };
+    for waits in by_kind(waits) {
+        for wait in waits.iter().take(LINES_MAX) {
+            let rest_ms = wait.last_due.map(|due| Millis(due).since(time::now()));
+            let due = wait.last_due.zip(rest_ms.filter(|ms| *ms > 0)).map(|(due, ms)| {
+                format!("; the last is due at {} (in {})", time::to_second(Millis(due)), span(ms))
+            });
+            let is_long = wait.needs_action || rest_ms.is_some_and(|ms| ms > 600_000);
+            let way_out = wait.way_out().filter(|_| is_long).map(|it| format!(" (--leave {it})"));
+            let line =
+                String::from_iter([Some(wait.text.clone()), due, way_out].into_iter().flatten());
+            text += &format!("  {}\n", one_line(&line));
+        }
+        if let Some(rest @ 1..) = waits.len().checked_sub(LINES_MAX) {
+            text += &format!("  {} of that kind\n", counted(rest as i64, "more item"));
+        }
+    }
+    text
+}
+
+fn value(broker: &str, status: &Status) -> serde_json::Value {
+    let items = |waits: &[Wait]| {
+        let first = by_kind(waits).flat_map(|waits| waits.into_iter().take(ITEMS_MAX));
+        let item = |wait: &Wait| {
+            let mut item = json!(wait);
+            item["leave"] = json!(wait.way_out().map(|it| it.to_string()));
+            item
+        };
+        Vec::from_iter(first.map(item))
+    };
+    json!({
+        "broker": broker,
+        "stage": status.stage,
+        "done": status.done,
+        "waits": items(&status.waits),
+        "waitCount": status.waits.len(),
+        "left": items(&status.left),
+        "leftCount": status.left.len(),
+        "notes": status.notes,
+    })
+}

@@ -1,0 +1,272 @@
+//! Drains `broker-a` while faults happen, with the code of `skua cluster drain`.
+//!
+//! The operator interrupts, repeats and undoes the command. When it says that the broker can be switched
+//! off, every acknowledged message must be consumed, and no further send may be acknowledged.
+
+use std::cell::Cell;
+use std::pin::Pin;
+use std::rc::Rc;
+
+use skua_admin::drain::{Drain, Leave, Options, Runtime, Status};
+use skua_admin::failure::Failure;
+use skua_protocol::body::{KvTable, PERM_WRITE, Page, RouteData, TopicSums};
+use skua_protocol::names::{CHECK_MAX_TIME_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC};
+use skua_protocol::request::GetRouteInfoByTopic;
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
+
+use crate::checker::{Checker, Violation};
+use crate::client::{Client, TIMEOUT_MS, producer, witness};
+use crate::cluster::Cluster;
+use crate::history::{History, Kind, What};
+use crate::machine::Site;
+use crate::network::Network;
+use crate::operator::Operator;
+use crate::plan::{Brokers, ConsumeMode, DELAY_LEVELS, Fault, Plan};
+use crate::planted::Planted;
+use crate::run::Outcome;
+use crate::wire::Ports;
+use crate::world::{OPERATOR, START, World};
+
+/// Milliseconds after the last fault within which the drain must end.
+const DONE_WITHIN_MS: i64 = 600_000;
+/// Milliseconds for which clients go on after the end of the drain.
+const AFTER_MS: i64 = 10_000;
+
+/// Like [`Plan::of_brokers`], with all kinds of messages that wait, and with consumers that fail.
+pub fn plan_of(brokers: Brokers, seed: u64) -> Plan {
+    let mut plan = Plan::of_brokers(brokers, seed);
+    plan.kinds = vec![Kind::Plain, Kind::Delayed(10_000), Kind::Timer(15_000), Kind::Transaction];
+    (plan.has_nasty_client, plan.has_short_lived_topic) = (false, false);
+    plan.tables.clear();
+    // Enough checks for a producer that is cut off for long, so that none of its commits is given up.
+    plan.conf = "transactionCheckInterval=10000\ntransactionCheckMax=40\n".to_owned();
+    for group in &mut plan.groups {
+        // The model of such a consumer does not tell its offsets.
+        if group.mode == ConsumeMode::OwnOffsets {
+            group.mode = ConsumeMode::Pop;
+        }
+        group.fails_one_in = 3;
+    }
+    plan.faulty_ms *= 2;
+    plan
+}
+
+/// The machine of the operator. It loses an answer now and then.
+struct Tool {
+    client: Rc<Client>,
+    name_servers: Vec<String>,
+    loses_answers: Rc<Cell<bool>>,
+}
+
+impl Runtime for Tool {
+    fn name_servers(&self) -> &[String] {
+        &self.name_servers
+    }
+
+    fn call<'a>(
+        &'a self,
+        addr: &'a str,
+        request: Command,
+    ) -> Pin<Box<dyn Future<Output = Result<Command, Failure>> + 'a>> {
+        Box::pin(async move {
+            let Client { link, world, .. } = &*self.client;
+            let failed =
+                |cause| Failure::Call { addr: addr.into(), cause: format!("{addr}: {cause}") };
+            let to = addr.parse().expect("servers register their addresses");
+            let answer = link.call_at(to, request.clone(), 5000).await;
+            let mut answer = answer.map_err(|why| failed(why.to_string()))?;
+            if self.loses_answers.get() && world.one_in(300) {
+                return Err(failed("the answer is lost".to_owned()));
+            }
+            if let Some(Planted::DrainOverlooks(topic)) = link.route.site.planted {
+                hide(topic, &request, &mut answer);
+            }
+            Ok(answer)
+        })
+    }
+
+    fn sleep(&self, ms: i64) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        // Longer pauses make a history cheaper.
+        let world = &self.client.world;
+        Box::pin(world.sleep(ms * world.pick(&[1, 3, 8])))
+    }
+
+    fn now(&self) -> Millis {
+        self.client.world.now()
+    }
+
+    fn monotonic(&self) -> Millis {
+        self.client.world.now()
+    }
+}
+
+/// Changes an answer so that the topic seems to be empty.
+fn hide(topic: &str, request: &Command, answer: &mut Command) {
+    let is_asked = request.fields.get("topic") == Some(topic);
+    match RequestCode::from_i32(request.code) {
+        Some(RequestCode::GetTopicStatsInfo) if is_asked => {
+            *answer = Command::response(ResponseCode::TopicNotExist);
+        }
+        Some(RequestCode::GetMaxOffset) if is_asked => answer.fields.set("offset", "0"),
+        Some(RequestCode::GetTopicSums) => {
+            answer.body = json::to_vec(&Page::<TopicSums> { next: None, rows: Vec::new() }).into();
+        }
+        Some(RequestCode::GetBrokerRuntimeInfo) => {
+            let Ok(mut info) = json::from_slice::<KvTable>(&answer.body) else { return };
+            if topic == SCHEDULE_TOPIC {
+                info.table.retain(|key, _| !key.starts_with("scheduleMessageOffset"));
+            } else if topic == TIMER_TOPIC {
+                info.table.insert("timerCongestNum".to_owned(), "0".to_owned());
+            }
+            answer.body = json::to_vec(&info).into();
+        }
+        _ => {}
+    }
+}
+
+/// Runs the command once. Returns `None` if it has failed.
+async fn command(tool: &Tool, options: &Options) -> Option<Status> {
+    let history = &tool.client.history;
+    let mut drain = Drain::new(tool, options);
+    let mut last = String::new();
+    let report = |status: &Status| {
+        let waits = Vec::from_iter(status.waits.iter().map(|wait| &*wait.text)).join("; ");
+        let text = format!("the drain is at {:?}: {waits}", status.stage);
+        if text != last {
+            history.note(What::Note(text.clone()));
+            last = text;
+        }
+    };
+    let status = match drain.preview().await {
+        Ok(status) if status.done => Ok(status),
+        Ok(_) => drain.run(report).await,
+        Err(failure) => Err(failure),
+    };
+    status.inspect_err(|why| history.note(What::Note(format!("the drain fails: {why}")))).ok()
+}
+
+/// Repeats the command until it is done. While faults happen, the operator interrupts and undoes it.
+async fn operate(cluster: &Cluster, has_faults: Rc<Cell<bool>>) {
+    let (world, plan) = (cluster.world(), &cluster.plan);
+    let name_servers = cluster.servers.name_servers.iter().map(|it| it.addr().to_string());
+    let tool = Tool {
+        client: Client::new(&cluster.route),
+        name_servers: name_servers.collect(),
+        loses_answers: has_faults.clone(),
+    };
+    let options = Options {
+        broker: "broker-a".to_owned(),
+        // The time is too short for most clients, so that waiting alone hides no mistake.
+        client_refresh_ms: 1000,
+        // A producer that got no acknowledgement never decides its transaction.
+        leave: [witness::PROBE_TOPIC, CHECK_MAX_TIME_TOPIC]
+            .map(|it| Leave::Topic(it.to_owned()))
+            .into(),
+        ordered: Vec::from_iter(world.one_in(3).then(|| plan.topics[0].0.clone())),
+        ..Options::default()
+    };
+    world.sleep(world.between(0, plan.faulty_ms / 4)).await;
+    loop {
+        let ms = if has_faults.get() { world.between(1, plan.faulty_ms) } else { DONE_WITHIN_MS };
+        if world.within(ms, command(&tool, &options)).await.flatten().is_some() {
+            return;
+        }
+        cluster.note(What::Note("the drain has stopped".to_owned()));
+        world.sleep(world.between(0, 1000)).await;
+        if has_faults.get() && world.one_in(6) {
+            let undo = Options { is_undo: true, ..options.clone() };
+            while command(&tool, &undo).await.is_none() {
+                world.sleep(1000).await;
+            }
+            cluster.note(What::Note("the drain is undone".to_owned()));
+        }
+    }
+}
+
+/// Stops the producers when a route tells them to leave.
+async fn follow_routes(cluster: Rc<Cluster>) {
+    let (world, client) = (cluster.world(), Client::new(&cluster.route));
+    let header =
+        GetRouteInfoByTopic { topic: cluster.plan.topics[0].0.as_str().into(), ..<_>::default() };
+    loop {
+        world.sleep(world.between(100, 3000)).await;
+        let name_server = world.pick(&cluster.servers.name_servers).addr();
+        let answer = client.link.call_at(name_server, Command::request(&header), TIMEOUT_MS).await;
+        let route = answer.ok().and_then(|it| json::from_slice::<RouteData>(&it.body).ok());
+        let mut queues = route.into_iter().flat_map(|route| route.queue_datas);
+        if queues.any(|it| it.broker_name == "broker-a" && it.perm & PERM_WRITE == 0) {
+            return cluster.sending_ends.set(true);
+        }
+    }
+}
+
+/// Runs a plan until the drain has ended.
+pub fn run(plan: &Plan) -> Outcome {
+    let world = World::new(plan.seed, plan.pace);
+    let history = History::new(&world);
+    let ports = Ports::new(Network::new(&world));
+    let site =
+        Site { world: world.clone(), history: history.clone(), ports, planted: plan.planted };
+    let cluster = Cluster::new(&site, plan);
+    let (operator, successor) = (Operator::new(&cluster), cluster.servers.successor());
+    successor.start();
+    world.spawn(OPERATOR, cluster.clone().begin());
+    world.spawn(OPERATOR, operator.clone().look_after_brokers());
+    world.run_until(START.plus(20_000), || cluster.is_ready.get());
+    world.spawn(OPERATOR, follow_routes(cluster.clone()));
+
+    // This producer ignores routes, as one with a fixed queue does.
+    let habits = producer::Habits {
+        topics: plan.topics.clone(),
+        kinds: plan.kinds.clone(),
+        pause_ms: 90_000,
+        delay_levels: DELAY_LEVELS.to_vec(),
+    };
+    let (client, never) = (Client::new(&cluster.route), Rc::default());
+    producer::start(&client, &habits, &cluster.numbers, &never);
+
+    let (has_faults, is_done) = (Rc::new(Cell::new(true)), Rc::new(Cell::new(false)));
+    let (own, own_has_faults, own_is_done) = (cluster.clone(), has_faults.clone(), is_done.clone());
+    world.spawn(OPERATOR, async move {
+        operate(&own, own_has_faults).await;
+        own.note(What::Note("broker-a can be switched off".to_owned()));
+        own_is_done.set(true);
+    });
+    let faults = world.new_owner();
+    if !plan.faults.is_empty() {
+        world.spawn(faults, operator.clone().fail());
+    }
+    world.run_until(world.now().plus(plan.faulty_ms), || is_done.get());
+    let limit = world.now().plus(DONE_WITHIN_MS);
+    world.run_until(limit, || is_done.get() || !operator.is_in_long_fault.get());
+    world.kill(faults);
+    has_faults.set(false);
+    let limit = world.now().plus(DONE_WITHIN_MS);
+    while !is_done.get() && world.now() < limit {
+        cluster.heal();
+        world.run_until(world.now().plus(5000), || is_done.get());
+    }
+
+    // Consumers get nothing more, so a message that waits now or comes later stays missing.
+    cluster.members.borrow().iter().for_each(|member| member.stop(false));
+    let late = producer::Habits { pause_ms: 1000, ..habits };
+    if is_done.get() {
+        producer::start(&Client::new(&cluster.route), &late, &cluster.numbers, &never);
+        world.run_until(world.now().plus(AFTER_MS), || false);
+    }
+    let mut checker = Checker::default();
+    checker.read(&history.events());
+    let mut violations = Vec::new();
+    // A message that was stored while the clock was ahead can wait for an hour.
+    let may_hang = [Fault::ClockJumps, Fault::BitFlips].iter().any(|it| plan.faults.contains(it));
+    if is_done.get() {
+        violations = checker.missing(&plan.promises());
+    } else if !may_hang {
+        violations.push(Violation::CommandHangs);
+    }
+    let steps = world.polls();
+    successor.remove();
+    cluster.servers.end();
+    world.end();
+    Outcome { history, violations, steps }
+}

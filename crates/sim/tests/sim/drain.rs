@@ -1,0 +1,65 @@
+//! `skua cluster drain` under faults. `SEED=n` prints one history, and `SEEDS=n` runs more.
+
+use skua_protocol::names::{HALF_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC};
+use skua_sim::checker::Violation;
+use skua_sim::drain::{plan_of, run};
+use skua_sim::history::Kind;
+use skua_sim::plan::{Brokers, ConsumeMode, Plan};
+use skua_sim::planted::Planted;
+
+const MODES: [Brokers; 6] = [
+    Brokers::Single,
+    Brokers::Pair,
+    Brokers::AsyncPair,
+    Brokers::ActingPair,
+    Brokers::Group,
+    Brokers::Controlled,
+];
+/// The number of lines that are printed of a failed history.
+const LINES: usize = 40;
+
+#[test]
+fn a_drain_ends_and_never_while_a_message_waits() {
+    skua_seeds::each(MODES.len() as u64, |seed| {
+        let plan = plan_of(MODES[seed as usize % MODES.len()], seed);
+        let outcome = run(&plan);
+        let text = outcome.history.text();
+        if skua_seeds::number("SEED").is_some() {
+            println!("{plan:#?}\n{text}");
+        }
+        let lines = Vec::from_iter(text.lines().filter(|line| line.contains("drain")));
+        assert!(
+            outcome.violations.is_empty(),
+            "seed {seed}, {:?}, {:?}\n{}\n{:?}",
+            plan.brokers,
+            plan.faults,
+            lines[lines.len().saturating_sub(LINES)..].join("\n"),
+            outcome.violations
+        );
+    });
+}
+
+#[test]
+fn a_drain_that_overlooks_one_kind_of_message_is_found() {
+    for (topic, kind, mode) in [
+        ("T1", Kind::Plain, ConsumeMode::Push),
+        (SCHEDULE_TOPIC, Kind::Delayed(30_000), ConsumeMode::Push),
+        (TIMER_TOPIC, Kind::Timer(30_000), ConsumeMode::Push),
+        (HALF_TOPIC, Kind::Transaction, ConsumeMode::Push),
+        ("rmq_sys_REVIVE_LOG_DefaultCluster", Kind::Plain, ConsumeMode::Pop),
+    ] {
+        let shows = |seed| {
+            let mut plan = Plan::plain(seed, skua_sim::plan::Flush::Async);
+            (plan.kinds, plan.groups[0].mode) = (vec![kind], mode);
+            plan.groups[0].fails_one_in = if mode == ConsumeMode::Pop { 2 } else { 0 };
+            plan.groups[0].waits_ms = if topic == "T1" { 20_000 } else { 0 };
+            plan.faulty_ms = 8000;
+            plan.planted = Some(Planted::DrainOverlooks(topic));
+            run(&plan).violations.iter().any(|it| matches!(it, Violation::Missing { .. }))
+        };
+        let seed = (0..20).find(|seed| shows(*seed));
+        let seed =
+            seed.unwrap_or_else(|| panic!("no history shows a drain that overlooks {topic}"));
+        println!("a drain that overlooks {topic} is found after {} histories", seed + 1);
+    }
+}
