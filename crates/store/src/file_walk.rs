@@ -1,12 +1,15 @@
-//! Reads one file of the commit log without an open store, and finds its records and its damage.
+//! Reads the commit log without an open store, and finds its records and its damage.
 
 use std::ops::{ControlFlow, Range};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, Peek, Record, RecordError, next};
 
-use crate::commit_log::dirty_bytes;
-use crate::disk::{DiskFile, DiskResult};
+use crate::commit_log::{Folders, dirty_bytes};
+use crate::disk::{Disk, DiskFile, DiskResult};
+use crate::file_names::base_of;
+use crate::options::StoreOptions;
 use crate::record_check::RECORD_LEN_MAX;
 
 /// Bytes read at a time.
@@ -178,4 +181,57 @@ fn next_whole(pieces: &mut Pieces, base: u64, at: u64) -> DiskResult<Option<u64>
         }
     }
     Ok(None)
+}
+
+/// One file of the commit log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogFile {
+    pub path: PathBuf,
+    /// The offset in its name; `None` if the name is not an offset.
+    pub base: Option<u64>,
+    pub len: u64,
+}
+
+/// Lists the files of the log, sorted by their first offset.
+pub(crate) fn log_files(disk: &dyn Disk, options: &StoreOptions) -> DiskResult<Vec<LogFile>> {
+    let listed = Folders::new(options).list(disk, base_of)?;
+    let mut files: Vec<_> = listed
+        .into_iter()
+        .map(|(path, entry)| LogFile { path, base: base_of(&entry.name), len: entry.len })
+        .collect();
+    files.sort_by_key(|file| file.base);
+    Ok(files)
+}
+
+/// Passes everything in `files` from the offset `from` on to `visit`. A record must begin at `from`.
+pub(crate) fn walk_log(
+    disk: &dyn Disk,
+    files: &[LogFile],
+    from: u64,
+    visit: &mut dyn FnMut(u64, Piece<'_>) -> ControlFlow<()>,
+) -> DiskResult<()> {
+    let files: Vec<_> = files.iter().filter_map(|file| Some((file.base?, file))).collect();
+    for (nth, (base, file)) in files.iter().enumerate() {
+        if base + file.len <= from {
+            continue;
+        }
+        let mut pieces = Pieces::new(disk.open_read(&file.path)?);
+        // The file of a running broker may be longer than listed, but not shorter.
+        let start = from.saturating_sub(*base);
+        let more = || has_records(disk, files.get(nth + 1..).unwrap_or_default());
+        if walk_file(&mut pieces, *base, start, &more, visit)?.is_break() {
+            return Ok(());
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if one of the files contains a byte that is not zero.
+fn has_records(disk: &dyn Disk, files: &[(u64, &LogFile)]) -> DiskResult<bool> {
+    for (_, file) in files {
+        if dirty_bytes(&*disk.open_read(&file.path)?, 0)? > 0 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

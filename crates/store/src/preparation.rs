@@ -13,7 +13,6 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use skua_protocol::body::{
@@ -27,7 +26,7 @@ use skua_protocol::{Millis, QueueId, json};
 
 use crate::disk::{Disk, DiskResult};
 use crate::error::{Obstacle, OpenError};
-use crate::inspect::{Directory, Piece};
+use crate::file_walk::{Piece, log_files, walk_log};
 use crate::options::StoreOptions;
 use crate::rocksdb::{
     ACCESS, DEFAULT_FAMILY, FOLDERS, GROUPS, OFFSETS, POPS, QUEUES, RocksDb, SHARED, SINGLE,
@@ -129,9 +128,14 @@ impl OpenPop {
     }
 
     /// Returns the pops that have no checkpoint in the log from the offset `from` on.
-    pub fn missing_in(log: &Directory, from: u64, pops: Vec<Self>) -> DiskResult<Vec<Self>> {
+    pub fn missing_in(
+        disk: &dyn Disk,
+        options: &StoreOptions,
+        from: u64,
+        pops: Vec<Self>,
+    ) -> DiskResult<Vec<Self>> {
         let mut missing = BTreeMap::from_iter(pops.into_iter().map(|pop| (pop.id(), pop)));
-        log.walk_log(from, &mut |_, piece| {
+        walk_log(disk, &log_files(disk, options)?, from, &mut |_, piece| {
             if let Piece::Message(record) = piece
                 && let Some(id) = record.properties().get(UNIQ_KEY)
                 && let Some((id, _broker)) =
@@ -312,7 +316,7 @@ impl Preparation {
     /// With `v2`, RocketMQ does not save a topic that a send creates. So only the log names it.
     fn unsaved_topics(
         &self,
-        disk: &Arc<dyn Disk>,
+        disk: &dyn Disk,
         options: &StoreOptions,
     ) -> DiskResult<Vec<TopicConfig>> {
         let is_v2 = self.versions.is_some_and(|it| it.layout == TableLayout::V2);
@@ -327,7 +331,7 @@ impl Preparation {
                 *count = queue_id.saturating_add(1).max(*count);
             }
         };
-        Directory::open(options.clone(), Arc::clone(disk))?.walk_log(from, &mut |_, piece| {
+        walk_log(disk, &log_files(disk, options)?, from, &mut |_, piece| {
             if let Piece::Message(record) = piece {
                 note(record.topic(), record.queue_id());
                 // A retry waits in another topic first.
@@ -382,11 +386,8 @@ impl Preparation {
     }
 
     /// Does steps 1 and 2 if the store has a new preparation. The store must be locked.
-    pub(crate) fn take(
-        shared: &Arc<dyn Disk>,
-        options: &StoreOptions,
-    ) -> Result<Option<Self>, OpenError> {
-        let (disk, root) = (&**shared, options.root.as_path());
+    pub(crate) fn take(disk: &dyn Disk, options: &StoreOptions) -> Result<Option<Self>, OpenError> {
+        let root = options.root.as_path();
         let Some(mut prepared) = Self::read(disk, root)?.filter(|it| !it.is_taken) else {
             return Ok(None);
         };
@@ -395,7 +396,7 @@ impl Preparation {
             return Err(OpenError::Refused(vec![obstacle]));
         }
         // The saved topics come last, so that they replace those from the log.
-        let mut new = prepared.unsaved_topics(shared, options)?;
+        let mut new = prepared.unsaved_topics(disk, options)?;
         new.extend(prepared.new_group_topics(disk, root)?);
         if let Some(mut topics) = prepared.topics().filter(|_| !new.is_empty()) {
             topics.topic_config_table.extend(new.into_iter().map(|it| (it.topic_name.clone(), it)));

@@ -176,7 +176,7 @@ impl Store {
         check_start(&options, &*disk)?;
         let lock_path = options.root.join("lock");
         let lock_file = disk.lock(&lock_path)?.ok_or(OpenError::Locked(lock_path))?;
-        let prepared = Preparation::take(&disk, &options)?;
+        let prepared = Preparation::take(&*disk, &options)?;
 
         let abort = AbortFile::new(Arc::clone(&disk), &options.root);
         let has_failed = disk.read_whole(&disk_failed_path(&options))?.is_some();

@@ -192,6 +192,7 @@ fn java_broker(
 }
 
 #[test]
+#[ignore = "takes over a minute, and `moves::` has such a cluster, too; `./test slow` runs it"]
 fn javas_brokers_and_mqadmin_work_with_skuas_controllers() {
     let scene = Scene::new();
     let namesrv = Namesrv::start(&scene, Kind::Skua);

@@ -165,6 +165,7 @@ fn a_java_dledger_broker_becomes_a_store_of_skua() {
 /// The procedure from `docs/run/change-members.md`: one member starts with a copy of the Java broker's
 /// directory and two start empty. At the end, all three must have everything.
 #[test]
+#[ignore = "takes over a minute, and `rocketmq4::` imports a group, too; `./test slow` runs it"]
 fn a_group_of_three_begins_with_what_a_java_dledger_broker_had() {
     let scene = Scene::new();
     let namesrv = Namesrv::start(&scene, Kind::Skua);

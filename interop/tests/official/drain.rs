@@ -69,6 +69,7 @@ fn drain(java: Kind, settings: &[&'static str], kinds: &[Traffic]) -> Vec<String
 }
 
 #[test]
+#[ignore = "takes over a minute, and `moves::` drains a Java broker, too; `./test slow` runs it"]
 fn a_broker_of_rocketmq_5_is_drained_without_a_failed_send_or_a_lost_message() {
     let kinds = drain(Kind::Java, &[], &Traffic::ALL[..5]);
     for kind in ["topic", "delayed", "timers", "transactions"] {

@@ -140,6 +140,7 @@ fn java_5_clients_with_a_name_space_of_the_second_form_are_served_alike() {
 /// Covers pops, acknowledgements, changed invisible times, and the retry topic of a group and a
 /// topic. The prefix is inside the names.
 #[test]
+#[ignore = "takes over a minute; `./test slow` runs it"]
 fn java_5_consumers_in_pop_mode_keep_to_their_name_space() {
     let scene = Scene::new();
     let cluster = Cluster::start(&scene);

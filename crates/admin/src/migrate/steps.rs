@@ -15,8 +15,8 @@ use super::state::{KEEP_OFFSETS, POP_KEY};
 use crate::client::{ClientRefresh, split_addresses};
 use crate::table::one_line;
 
-/// A broker of RocketMQ 5 can need this long to stop, and Skua needs about a second to start.
-const RESTART_SECONDS: u64 = 16;
+/// A busy broker of RocketMQ 5 can need this long to stop. Skua needs about a second to start.
+const RESTART_SECONDS: u64 = 35;
 /// An estimate of how fast a start builds queues from the commit log.
 const REBUILT_BYTES_PER_SECOND: u64 = 100 << 20;
 /// Requests wait this long while a role moves.

@@ -152,11 +152,13 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
 /// Whether this slave makes a change itself, because it will not get it from its master's log.
 fn has_own_copy(broker: &Broker, code: RequestCode) -> bool {
     let is_users = matches!(code.right(), Right::Users(_));
-    let is_java = match broker.replica_set.has_elections {
-        true => is_users && broker.slave().follows_java(),
+    let is_java = if broker.replica_set.has_elections {
+        is_users && broker.slave().follows_java()
+    } else if is_users {
         // Nothing copies the users of a RocketMQ master, so a forwarded change would never come back.
-        false if is_users => broker.tables.may_follow_java(),
-        false => broker.slave().follows_java() && !broker.role.takes_over(),
+        broker.tables.may_follow_java()
+    } else {
+        broker.slave().follows_java() && !broker.role.takes_over()
     };
     is_java || is_users && !broker.tables.users.are_shared()
 }

@@ -6,7 +6,6 @@ use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -27,7 +26,6 @@ use skua_protocol::request::{
 };
 use skua_protocol::{ResponseCode, json};
 use skua_remoting::ClientOptions;
-use skua_store::inspect::Directory;
 use skua_store::{
     Disk, InRocksDb, OpenPop, PREPARED_FILE, Preparation, RealDisk, StoreOptions, TableLayout,
     TableVersions, check_start, is_lmq,
@@ -230,8 +228,7 @@ impl Source {
         while !pops.is_empty() && started.elapsed() < SETTLE {
             // With transientStorePoolEnable, records reach the files later.
             tokio::time::sleep(AGAIN).await;
-            let log = Directory::open(options.clone(), Arc::new(RealDisk))?;
-            pops = OpenPop::missing_in(&log, from, pops)?;
+            pops = OpenPop::missing_in(&RealDisk, options, from, pops)?;
         }
         let mut first = BTreeMap::new();
         for pop in &pops {

@@ -1,36 +1,13 @@
 //! Reads the commit log: its files and everything in them.
 
 use std::ops::ControlFlow;
-use std::path::PathBuf;
 
 use skua_protocol::Millis;
 use skua_protocol::record::Record;
 
 use super::Directory;
-use crate::commit_log::{Folders, dirty_bytes};
-use crate::disk::{Disk, DiskResult};
-use crate::file_names::base_of;
-use crate::file_walk::{Piece, Pieces, record_in, walk_file};
-use crate::options::StoreOptions;
-
-/// One file of the commit log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogFile {
-    pub path: PathBuf,
-    /// The offset in its name; `None` if the name is not an offset.
-    pub base: Option<u64>,
-    pub len: u64,
-}
-
-pub(super) fn files(disk: &dyn Disk, options: &StoreOptions) -> DiskResult<Vec<LogFile>> {
-    let listed = Folders::new(options).list(disk, base_of)?;
-    let mut files: Vec<_> = listed
-        .into_iter()
-        .map(|(path, entry)| LogFile { path, base: base_of(&entry.name), len: entry.len })
-        .collect();
-    files.sort_by_key(|file| file.base);
-    Ok(files)
-}
+use crate::disk::DiskResult;
+use crate::file_walk::{LogFile, Piece, Pieces, record_in, walk_log};
 
 impl Directory {
     /// Returns the files of the log, sorted by their first offset.
@@ -56,30 +33,7 @@ impl Directory {
         from: u64,
         visit: &mut dyn FnMut(u64, Piece<'_>) -> ControlFlow<()>,
     ) -> DiskResult<()> {
-        let files: Vec<_> = self.log.iter().filter_map(|file| Some((file.base?, file))).collect();
-        for (nth, (base, file)) in files.iter().enumerate() {
-            if base + file.len <= from {
-                continue;
-            }
-            let mut pieces = Pieces::new(self.disk.open_read(&file.path)?);
-            // The file of a running broker may be longer than listed, but not shorter.
-            let start = from.saturating_sub(*base);
-            let more = || self.has_records(files.get(nth + 1..).unwrap_or_default());
-            if walk_file(&mut pieces, *base, start, &more, visit)?.is_break() {
-                return Ok(());
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns true if one of the files contains a byte that is not zero.
-    fn has_records(&self, files: &[(u64, &LogFile)]) -> DiskResult<bool> {
-        for (_, file) in files {
-            if dirty_bytes(&*self.disk.open_read(&file.path)?, 0)? > 0 {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        walk_log(&*self.disk, &self.log, from, visit)
     }
 
     /// Returns an offset from which a walk sees every record that was stored at `time` or later:

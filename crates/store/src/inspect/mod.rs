@@ -15,16 +15,16 @@ mod verify;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub use crate::file_walk::Piece;
+pub use crate::file_walk::{LogFile, Piece};
 pub use dledger::{DLedger, DLedgerEnd, DLedgerEntry, DLedgerError, Positions};
 pub use index::{IndexFile, IndexHeader};
-pub use log::{LogFile, LogReader};
+pub use log::LogReader;
 pub use queue::{QueueEntry, QueueFiles};
 pub use verify::{Finding, Severity, Verified};
 
 use crate::checkpoint::{Checkpoint, CheckpointFile};
 use crate::disk::{Disk, DiskResult};
-use crate::file_walk::Pieces;
+use crate::file_walk::{Pieces, log_files};
 use crate::options::StoreOptions;
 use read_only::ReadOnly;
 
@@ -59,7 +59,7 @@ impl Directory {
     /// Opens the directory and lists the files of the log. Only reads from `disk`.
     pub fn open(options: StoreOptions, disk: Arc<dyn Disk>) -> DiskResult<Self> {
         let disk: Arc<dyn Disk> = Arc::new(ReadOnly(disk));
-        let log = log::files(&*disk, &options)?;
+        let log = log_files(&*disk, &options)?;
         Ok(Self { disk, options, log })
     }
 

@@ -6,6 +6,7 @@
 //!   `T`, and an orderly stop.
 
 use std::process::Command;
+use std::sync::Arc;
 
 use skua_protocol::record::NewRecord;
 
@@ -310,8 +311,7 @@ fn rocketmq_after_a_failed_start_is_not_prepared_again() {
     let disk = fixtures.with_log(1);
     let unfinished = || Preparation::find_unfinished(&disk, root()).expect("read");
     assert!(unfinished().is_none());
-    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    Preparation::take(&shared, &options()).expect("renamed");
+    Preparation::take(&disk, &options()).expect("renamed");
     assert!(unfinished().is_some());
     check_start(&options(), &disk).expect("Skua can start again");
     // RocketMQ creates the folder again.
@@ -345,7 +345,6 @@ fn open_pops_are_read_and_searched_in_the_log() {
     let disk = SimDisk::new(1);
     let id = |pop: &OpenPop| format!("UNIQ_KEY\u{1}{}@broker-a@ck\u{2}", pop.id());
     let ends = write_log(&disk, &[("A", 0, &id(&lost)), ("A", 0, &id(&moved))]);
-    let log = Directory::open(options(), Arc::new(disk)).expect("opened");
-    let missing = OpenPop::missing_in(&log, ends[0], vec![moved, lost]).expect("read");
+    let missing = OpenPop::missing_in(&disk, &options(), ends[0], vec![moved, lost]).expect("read");
     assert_eq!(Vec::from_iter(missing.iter().map(|it| it.offset)), [77]);
 }
