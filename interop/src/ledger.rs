@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::{Client, Driver, Encoding, Event, Scene, check, wait_until};
 
@@ -53,6 +53,8 @@ pub struct Clients {
 pub struct Ledger {
     driver: Driver,
     kinds: Vec<Traffic>,
+    /// Failed sends and pauses count from this time on. Lost messages always count.
+    since: Instant,
 }
 
 impl Ledger {
@@ -67,6 +69,7 @@ impl Ledger {
         if let Some((user, secret)) = clients.account {
             options += &format!(" ak={user} sk={secret}");
         }
+        let since = Instant::now();
         let mut driver =
             Driver::start_configured(scene, clients.client, Encoding::Json, namesrv, &properties);
         for kind in kinds {
@@ -87,9 +90,22 @@ impl Ledger {
                 "flood {name} topic={name} prefix={name} threads=1 pause=50 {sends}"
             ));
         }
-        let ledger = Self { driver, kinds: kinds.to_vec() };
+        let ledger = Self { driver, kinds: kinds.to_vec(), since };
         ledger.wait_for_new_messages();
         ledger
+    }
+
+    /// Starts the count again until messages of all kinds arrive without a failed send. A JVM that
+    /// has just started can be too slow for a default client.
+    pub fn warm_up(&mut self) {
+        wait_until("a cluster that fails no send", LIMIT, || {
+            if self.failed_sends().is_empty() {
+                return Some(());
+            }
+            self.since = Instant::now();
+            self.wait_for_new_messages();
+            None
+        });
     }
 
     /// Waits until a message of each kind has arrived that was sent after this call.
@@ -106,7 +122,11 @@ impl Ledger {
 
     /// The sends that have failed so far.
     pub fn failed_sends(&self) -> Vec<Event> {
-        self.driver.events("lost")
+        self.counted("lost")
+    }
+
+    fn counted(&self, word: &str) -> Vec<Event> {
+        self.driver.events(word).into_iter().filter(|event| event.at >= self.since).collect()
     }
 
     /// Ends the sends, and waits for all acknowledged messages.
@@ -123,7 +143,7 @@ impl Ledger {
             let got = BTreeSet::from_iter(self.driver.events("got").iter().map(body));
             Vec::from_iter(sent.iter().map(body).filter(|body| !got.contains(body)))
         };
-        let began = std::time::Instant::now();
+        let began = Instant::now();
         let lost = wait_until("the end of the wait", LIMIT * 2, || {
             Some(missing()).filter(|missing| missing.is_empty() || began.elapsed() > LIMIT)
         });
@@ -141,8 +161,8 @@ impl Ledger {
             sent: sent.len(),
             failed_sends: self.failed_sends(),
             duplicates: got.len() - check::first_deliveries(&got).len(),
-            send_pause: longest_pause(&sent),
-            receive_pause: longest_pause(&got),
+            send_pause: longest_pause(&self.counted("sent")),
+            receive_pause: longest_pause(&self.counted("got")),
         }
     }
 }

@@ -172,7 +172,10 @@ impl Site {
 
     /// Does all steps under load, and checks that only Skua is left.
     fn move_in(mut self, title: &str) -> Account {
-        let (ledger, began) = (self.start_clients(), Instant::now());
+        let mut ledger = self.start_clients();
+        // Only RocketMQ runs so far.
+        ledger.warm_up();
+        let began = Instant::now();
         for step in self.steps() {
             let failed = ledger.failed_sends().len();
             eprintln!("{:5.1?} ({failed} failed) {}", began.elapsed(), step["text"]);

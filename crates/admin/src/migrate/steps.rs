@@ -571,7 +571,8 @@ impl Steps<'_> {
         }
         let mut text = format!(
             "Copy topics, groups and users to {new}, move the clients there, and wait until no \
-             message waits at {old}. Consumed messages stay behind."
+             message waits at {old}. Consumers of ordered topics pause for one to two minutes. \
+             Consumed messages stay behind."
         );
         if is_raft {
             text += " To keep them, stop the group and use `skua store import-dledger` instead \
