@@ -232,7 +232,7 @@ fn a_single_master_leaves_the_routes_only_if_others_have_all_its_topics() {
     assert_steps(&facts, &["replace a:0", "edit a:0 -storeType", clients]);
     let stop = &report(&facts).steps[1];
     assert!(stop.text.contains("Sends to T fail") && stop.text.contains("cluster drain a"));
-    assert_eq!(stop.pause_seconds, 26);
+    assert_eq!(stop.pause_seconds, 45);
 }
 
 #[test]
