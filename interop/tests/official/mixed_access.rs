@@ -43,6 +43,10 @@ users:
     let run = |line: &str, password: &str, expected: &str| {
         let mut command = skua();
         command.args(line.split(' ')).args(["-n", namesrv]).current_dir(scene.path());
+        if !line.starts_with("mqadmin") {
+            // A JVM that shares the machine with other tests can need more than the usual 5 s.
+            command.args(["--timeout", "30"]);
+        }
         command.envs([
             ("SKUA_ACCESS_KEY", ADMIN.0),
             ("SKUA_SECRET_KEY", ADMIN.1),
