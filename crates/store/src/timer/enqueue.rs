@@ -23,7 +23,7 @@ const NEVER_WAITED: i64 = i64::MAX;
 pub(super) struct Late {
     stored: Stored,
     /// The timer's next queue offset once these messages are confirmed.
-    next: u64,
+    pub next: u64,
 }
 
 /// Result for one queue entry.
@@ -121,10 +121,10 @@ impl Timer {
         let offset = entry.physical_offset.0;
         let record = Record::parse(&work.record).ok().filter(|_| is_found);
         *relocated = record.as_ref().and_then(relocated_until).unwrap_or(0).max(*relocated);
-        while work.recovered.front().is_some_and(|known| *known < offset) {
+        while work.recovered.front().is_some_and(|(known, _)| *known < offset) {
             work.recovered.pop_front();
         }
-        if work.recovered.front() == Some(&offset) {
+        if work.recovered.front().is_some_and(|(known, _)| *known == offset) {
             work.recovered.pop_front();
             return Ok(Taken::Done);
         }

@@ -169,8 +169,9 @@ struct Work {
     relocated_bytes: u64,
     /// No unit before this position of the timer log waits.
     waiting_from: u64,
-    /// Physical offsets of messages after the checkpoint that already have units, ascending.
-    recovered: VecDeque<u64>,
+    /// The messages after the checkpoint that already have units in slots that are not delivered:
+    /// their physical offsets, ascending, and their slots.
+    recovered: VecDeque<(u64, i64)>,
     /// On a slave, a state of the master that applies when the wheel is turned back.
     rewind_to: Option<MasterState>,
     flush_at: Option<Millis>,
@@ -433,22 +434,29 @@ impl Timer {
         lock(&self.shared).delivers
     }
 
-    /// Takes over the master's state.
+    /// Takes over the master's state. That state says nothing about the messages from its queue
+    /// offset on, even if they are due before its time, because the master's clock may have been ahead.
     pub(crate) fn follow(&self, master: TimerCheckpoint, now: Millis) -> DiskResult<()> {
         let mut work = lock(&self.work);
         {
             let mut shared = lock(&self.shared);
             let read = self.options.tick(master.last_read_time);
-            while let Some(tick) = shared.wheel.next_unread(shared.read)
-                && tick < read
-            {
-                shared.wheel.mark_delivered(tick)?;
-            }
             let queue_offset = u64::try_from(master.master_queue_offset).unwrap_or(0);
-            shared.master = Some(MasterState { read, queue_offset });
-            let is_earlier = (1..shared.read).contains(&read);
-            work.rewind_to = is_earlier.then_some(MasterState { read, queue_offset });
-            if !is_earlier {
+            let master = MasterState { read, queue_offset };
+            shared.master = Some(master);
+            work.rewind_to = None;
+            if queue_offset < work.late.as_ref().map_or(shared.queue_offset, |late| late.next) {
+                // The wheel has later messages, so it waits for a state that includes them.
+                shared.master_queue_offset = queue_offset;
+            } else if (1..shared.read).contains(&read) {
+                work.rewind_to = Some(master);
+            } else {
+                while let Some(tick) = shared.wheel.next_unread(shared.read)
+                    && tick < read
+                {
+                    shared.wheel.mark_delivered(tick)?;
+                }
+                work.recovered.retain(|(_, tick)| *tick >= read);
                 (shared.read, shared.master_queue_offset) = (shared.read.max(read), queue_offset);
             }
         }

@@ -77,9 +77,10 @@ impl Timer {
             let is_right = is_message(messages, unit, &mut record)?;
             is_cut = is_ahead && !is_right && unit.physical_offset >= messages.dispatched();
             if is_right {
-                recovered.push_back(unit.physical_offset);
+                let tick = options.tick(unit.time());
+                recovered.push_back((unit.physical_offset, tick));
                 if unit.before == NONE {
-                    new_slots.insert(options.tick(unit.time()));
+                    new_slots.insert(tick);
                 }
             }
             Ok(is_right)
@@ -91,6 +92,7 @@ impl Timer {
             // The last delivered time is unknown. As in Java, go back as far as the wheel allows.
             options.tick(now.0) - i64::from(options.slots.saturating_sub(BLANK_SLOTS))
         };
+        recovered.retain(|(_, tick)| *tick >= read);
         let last = wheel.load(read)?;
         // The wheel must have all slots of the checkpoint, and may have newer ones.
         new_slots.retain(|tick| *tick >= read && wheel.is_unread(*tick));

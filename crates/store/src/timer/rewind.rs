@@ -74,7 +74,11 @@ impl Timer {
         let read = shared.read;
         // A message in such a slot may not fit on the wheel, or may expire before it rolls.
         let too_far = read.max(to + self.options.window() * 3 / 2);
-        if shared.wheel.next_unread(too_far).is_none_or(|tick| tick - read >= shared.wheel.turn()) {
+        let next = shared.wheel.next_unread(too_far);
+        let has_far = next.is_some_and(|tick| tick - read < shared.wheel.turn());
+        // A slave may have passed the slot in which a message rolls, by a state with the wrong time.
+        // Such a slot is half a window ahead at least.
+        if !has_far && read - to <= self.options.window() / 2 {
             shared.wheel.reuse(to..read)?;
             (shared.read, work.barrier) = (to, None);
             drop(shared);

@@ -1,5 +1,7 @@
 //! A clock that jumps, at a master and at its slave.
 
+use std::cell::Cell;
+
 use super::damage::pass;
 use super::*;
 
@@ -129,6 +131,50 @@ fn a_slave_that_has_copied_a_wrong_time_keeps_new_messages() {
         world.wait(&slave, 1);
         assert_eq!(world.deliveries(&key), 1);
         world.finish(&slave, error);
+    }
+}
+
+/// The master fails before the group has learnt that it has turned its wheel back.
+#[test]
+fn an_old_state_with_a_wrong_time_takes_no_message_from_a_former_master() {
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    enum Then {
+        StepsDown,
+        Restarts,
+        IsKilled,
+        IsKilledTwice,
+    }
+    let ends = [Then::StepsDown, Then::Restarts, Then::IsKilled, Then::IsKilledTwice];
+    let cases = ERRORS.into_iter().flat_map(|error| ends.map(|then| (error, then)));
+    for ((error, then), new) in cases.flat_map(|case| [(case, 0), (case, 1), (case, 2)]) {
+        println!("the clock is {error} s ahead, {new} new messages, {then:?}");
+        let mut world = World::new(1);
+        let mut timer = world.open().expect("nothing fails");
+        let old = Cell::new(None);
+        world.jump_ahead_and_back(&timer, error, |world| {
+            old.set(timer.checkpoint(&world.fake, Millis(world.now)).ok());
+        });
+        let (old, now) = (old.get().expect("a state"), Millis(world.now));
+        pass(&mut world, &timer, 0);
+        // The second message is in a slot that the old state does not pass.
+        for seconds in [1, error.min(WINDOW - 2) + 1].into_iter().take(new) {
+            world.send_in(seconds);
+        }
+        while timer.step(&world.fake, now).expect("nothing fails") == Step::Again {}
+        if then == Then::Restarts {
+            timer.close(&world.fake, now).expect("nothing fails");
+        }
+        if then != Then::StepsDown {
+            timer = world.open().expect("nothing fails");
+        }
+        timer.set_delivers(false);
+        timer.follow(old, now).expect("nothing fails");
+        if then == Then::IsKilledTwice {
+            timer.close(&world.fake, now).expect("nothing fails");
+            timer = world.open().expect("nothing fails");
+        }
+        timer.set_delivers(true);
+        world.finish(&timer, error);
     }
 }
 
