@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
-use skua_broker::{Broker, RecentDeletions, Registration, ReplicaDeletions, Takeover};
+use skua_broker::{Broker, RecentDeletions, Registration, ReplicaDeletions};
 use skua_protocol::json;
 use skua_protocol::request::{
     GetKvConfig, QueryDataVersion, QueryDataVersionResponse, RegisterBrokerResponse,
@@ -231,7 +231,6 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
     let mut sent = 0;
     let told = Arc::new(watch::Sender::new(0));
     let mut announced = None;
-    let mut has_given_way = false;
     loop {
         if broker.lacks_master() {
             // A slave learns its master's address from the answer. A master that has lost the end
@@ -261,20 +260,12 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
             whole_due = last_whole + period;
             retry = (retry * 2).min(period);
         }
-        // A slave that gives the routes back registers only once, with its lower version. A further
-        // registration would replace the real master again, and leave the routes without one later.
-        let is_reverting = broker.leadership().takeover == Some(Takeover::Reverting);
-        if is_reverting && has_given_way {
-            raise(&requests.done, number);
-            continue;
-        }
         let own = broker.clone();
         // A registration with everything includes the pending changes, so all name servers get it.
         let encode = move |_: &Runtime| {
             if timed || missed { Some(own.registration()) } else { own.changes() }
         };
         let registration = runtime.spawn_blocking(encode).await.ok().flatten().map(Arc::new);
-        has_given_way = is_reverting && registration.is_some();
         // After the topics, so that no new topic is registered without the deletion of its old one.
         let before = std::mem::replace(&mut announced, ReplicaDeletions(broker).to_announce());
         let deletions = announced.clone().filter(|_| timed || missed || announced != before);

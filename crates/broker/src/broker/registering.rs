@@ -35,10 +35,13 @@ impl Broker {
         topics: Option<Vec<Arc<Topic>>>,
     ) -> Registration {
         let leadership = self.leadership();
-        if leadership.takeover.is_some_and(|phase| phase != Takeover::Reverting) {
-            // Name servers ignore a master whose state version is lower.
-            version.state_version = version.state_version.saturating_add(1);
-        }
+        // Name servers ignore a master whose state version is lower. With equal versions, the last
+        // registration would win, so the two brokers never have the same.
+        version.state_version = version.state_version.saturating_add(match leadership.takeover {
+            None => 0,
+            Some(Takeover::Forwarding | Takeover::Holding) => 1,
+            Some(Takeover::Reverting) => -1,
+        });
         let settings = self.settings();
         let source = BodySource {
             version,

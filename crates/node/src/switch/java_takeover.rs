@@ -113,9 +113,11 @@ impl JavaTakeover<'_> {
         state.set(Some(Takeover::Reverting)).await;
         let own = self.role.broker.unregistration().broker_addr;
         let has_left = || async {
-            let routes = self.routes().await;
-            let mut masters = routes.iter().filter_map(|(_, it)| it.as_ref().ok()?.get(&MASTER_ID));
-            masters.all(|master| own != *master).then_some(()).ok_or_else(String::new)
+            // A name server that does not answer may still name this broker.
+            let names_other = |(_, members): (_, Result<BTreeMap<i64, String>, _>)| {
+                members.is_ok_and(|it| it.get(&MASTER_ID).is_none_or(|master| own != *master))
+            };
+            self.routes().await.into_iter().all(names_other).then_some(()).ok_or_else(String::new)
         };
         let _ = self.repeat(REGISTERS, AGAIN, has_left).await;
         state.set(None).await;
