@@ -117,9 +117,15 @@ impl JavaTakeover<'_> {
             let names_other = |(_, members): (_, Result<BTreeMap<i64, String>, _>)| {
                 members.is_ok_and(|it| it.get(&MASTER_ID).is_none_or(|master| own != *master))
             };
-            self.routes().await.into_iter().all(names_other).then_some(()).ok_or_else(String::new)
+            self.routes().await.into_iter().all(names_other)
         };
-        let _ = self.repeat(REGISTERS, AGAIN, has_left).await;
+        // A controller may have elected another broker, which must register too.
+        let replaced = async {
+            while !self.role.broker.is_master() && !has_left().await {
+                self.runtime.sleep(AGAIN).await;
+            }
+        };
+        let _ = self.runtime.timeout(REGISTERS, replaced).await;
         state.set(None).await;
         // A broker that stops must forward until clients have these routes.
         if *self.stops.borrow() {

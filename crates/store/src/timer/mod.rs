@@ -447,7 +447,7 @@ impl Timer {
             work.rewind_to = None;
             if queue_offset < work.late.as_ref().map_or(shared.queue_offset, |late| late.next) {
                 // The wheel has later messages, so it waits for a state that includes them.
-                shared.master_queue_offset = queue_offset;
+                shared.master_queue_offset = shared.queue_offset;
             } else if (1..shared.read).contains(&read) {
                 work.rewind_to = Some(master);
             } else {

@@ -194,6 +194,7 @@ impl Timer {
             record,
             properties: Vec::new(),
         };
+        let master_queue_offset = u64::try_from(checkpoint.master_queue_offset).unwrap_or(0);
         let shared = Shared {
             wheel,
             read,
@@ -203,7 +204,8 @@ impl Timer {
             delivers: options.delivers,
             is_paused: false,
             master: None,
-            master_queue_offset: u64::try_from(checkpoint.master_queue_offset).unwrap_or(0),
+            // Other messages will get the queue offsets that the commit log has lost.
+            master_queue_offset: if is_ahead { queue_offset } else { master_queue_offset },
         };
         Ok(Self {
             options,

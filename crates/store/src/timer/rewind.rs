@@ -70,15 +70,25 @@ impl Timer {
         let flusher = &mut *lock(&self.flusher);
         // The deliveries must be durable before their slots are emptied.
         self.flush(work, flusher, messages, now)?;
+        let (read, flushed) = {
+            let shared = lock(&self.shared);
+            (shared.read, u64::try_from(shared.saved.log_flushed).unwrap_or(0))
+        };
+        // A start trusts the units after the checkpoint, so their slots must not be emptied.
+        let mut has_passed_units = false;
+        work.log.walk(flushed.max(work.log.start()), &mut |_, unit| {
+            has_passed_units |= (to..read).contains(&self.options.tick(unit.time()));
+            Ok(!has_passed_units)
+        })?;
         let mut shared = lock(&self.shared);
-        let read = shared.read;
         // A message in such a slot may not fit on the wheel, or may expire before it rolls.
         let too_far = read.max(to + self.options.window() * 3 / 2);
         let next = shared.wheel.next_unread(too_far);
         let has_far = next.is_some_and(|tick| tick - read < shared.wheel.turn());
         // A slave may have passed the slot in which a message rolls, by a state with the wrong time.
         // Such a slot is half a window ahead at least.
-        if !has_far && read - to <= self.options.window() / 2 {
+        let may_lack_rolls = read - to > self.options.window() / 2;
+        if !has_far && !may_lack_rolls && !has_passed_units {
             shared.wheel.reuse(to..read)?;
             (shared.read, work.barrier) = (to, None);
             drop(shared);
@@ -94,7 +104,7 @@ impl Timer {
             others.insert(unit.physical_offset);
             position = unit.before;
         }
-        tracing::warn!("the timer was far ahead of the clock, so its files are rebuilt");
+        tracing::warn!("the timer was ahead of the clock, so its files are rebuilt");
         self.refill(work, flusher, messages, &NotDelivered { from: read, others }, to, now)
     }
 }

@@ -98,13 +98,7 @@ fn a_slave_that_has_copied_a_wrong_time_keeps_new_messages() {
         let mut world = World::new(1);
         let master = world.open().expect("nothing fails");
         let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(2));
-        let open = |world: &World| {
-            let root = Path::new("/store");
-            let files = ConfigFiles::new(disk.clone(), root.join("config"), Arc::new(|| Ok(())));
-            let options = TimerOptions { delivers: false, ..options() };
-            Timer::open(options, root, &disk, files, LastRun::Killed, &world.fake, Millis(NOW))
-                .expect("nothing fails")
-        };
+        let open = |world: &World| world.open_slave(&disk, Millis(NOW));
         let follow = |world: &World, slave: &Timer| {
             let checkpoint = master.checkpoint(&world.fake, Millis(world.now));
             slave.follow(checkpoint.expect("nothing fails"), Millis(NOW)).expect("nothing fails");
@@ -176,6 +170,75 @@ fn an_old_state_with_a_wrong_time_takes_no_message_from_a_former_master() {
         timer.set_delivers(true);
         world.finish(&timer, error);
     }
+}
+
+impl World {
+    fn open_slave(&self, disk: &Arc<dyn Disk>, now: Millis) -> Timer {
+        let root = Path::new("/store");
+        let files = ConfigFiles::new(disk.clone(), root.join("config"), Arc::new(|| Ok(())));
+        let options = TimerOptions { delivers: false, ..options() };
+        Timer::open(options, root, disk, files, LastRun::Killed, &self.fake, now)
+            .expect("nothing fails")
+    }
+
+    /// Starts the timer as a slave, without a flush of the one before.
+    fn restart_as_slave(&self) -> Timer {
+        let disk: Arc<dyn Disk> = Arc::new(self.fake.disk.clone());
+        self.open_slave(&disk, Millis(self.now))
+    }
+
+    /// Gives a slave the state of a master, and does the work that follows from it.
+    fn follow(&self, slave: &Timer, seconds_ahead: i64, master_queue_offset: i64) {
+        let (last_read_time, now) = (self.now + seconds_ahead * PRECISION, Millis(self.now));
+        let state = TimerCheckpoint { last_read_time, master_queue_offset, ..<_>::default() };
+        slave.follow(state, now).expect("nothing fails");
+        while slave.step(&self.fake, now).expect("nothing fails") == Step::Again {}
+    }
+}
+
+#[test]
+fn a_former_master_that_restarts_between_two_states_keeps_each_message_once() {
+    for (is_closed, included) in [(false, 2), (false, 3), (true, 1), (true, 2)] {
+        println!("closed: {is_closed}; the last state includes {included} messages");
+        let mut world = World::new(1);
+        let timer = world.open().expect("nothing fails");
+        let now = Millis(world.now);
+        world.send_in(20);
+        world.wait(&timer, 0);
+        timer.close(&world.fake, now).expect("nothing fails");
+        for seconds in [1, 1, 5] {
+            world.send_in(seconds);
+        }
+        while timer.step(&world.fake, now).expect("nothing fails") == Step::Again {}
+        if is_closed {
+            timer.close(&world.fake, now).expect("nothing fails");
+        }
+        let slave = world.restart_as_slave();
+        world.follow(&slave, 3, 1);
+        world.follow(&slave, 0, included);
+        slave.close(&world.fake, now).expect("nothing fails");
+        let slave = world.restart_as_slave();
+        slave.set_delivers(true);
+        world.finish(&slave, 0);
+    }
+}
+
+#[test]
+fn the_old_state_of_a_former_master_says_nothing_about_messages_that_replace_its_own() {
+    let mut world = World::new(1);
+    let timer = world.open().expect("nothing fails");
+    world.now += 3 * PRECISION;
+    world.send_in(5);
+    world.put("lost", world.now + PRECISION, None);
+    world.wait(&timer, 0);
+    timer.close(&world.fake, Millis(world.now)).expect("nothing fails");
+    world.fake.log.get_mut().cut(1);
+    world.now = NOW;
+    let slave = world.restart_as_slave();
+    world.send_in(1);
+    while slave.step(&world.fake, Millis(NOW)).expect("nothing fails") == Step::Again {}
+    slave.set_delivers(true);
+    world.finish(&slave, 3);
 }
 
 #[test]
