@@ -75,6 +75,8 @@ pub struct Caller {
     pub version: i32,
     pub addr: SocketAddr,
     pub local_addr: SocketAddr,
+    /// When the request had come in full.
+    pub called_at: Millis,
     /// When the client gives the call up.
     pub deadline: Option<Millis>,
     /// Who signed the call, if that counts.
@@ -214,8 +216,8 @@ impl Client {
     }
 
     /// The client has made another call.
-    pub fn called(&self, caller: &Caller, now: Millis) {
-        self.see(now);
+    pub fn called(&self, caller: &Caller) {
+        self.see(caller.called_at);
         let mut state = self.state();
         state.signed.clone_from(&caller.signed);
         // The clients for Go and Python go on for minutes without a new stream.
@@ -254,6 +256,11 @@ impl Client {
 
     pub fn see(&self, now: Millis) {
         self.seen.store(now.0, Relaxed);
+    }
+
+    /// The time of its latest call.
+    pub fn last_seen(&self) -> Millis {
+        Millis(self.seen.load(Relaxed))
     }
 
     pub fn settings(&self) -> Option<(Arc<Settings>, Millis)> {
@@ -340,7 +347,7 @@ impl Client {
         if self.receives.load(Relaxed) > 0 {
             state.stream_gone = state.stream_gone.and(Some(now));
         }
-        let silent = now.since(Millis(self.seen.load(Relaxed))) > silent_ms;
+        let silent = now.since(self.last_seen()) > silent_ms;
         silent || state.stream_gone.is_some_and(|gone| now.since(gone) > stream_ms)
     }
 

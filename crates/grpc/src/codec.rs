@@ -36,6 +36,10 @@ pub trait Asked: Message + Default + Send + 'static {
 
     /// Its position in the descriptors.
     fn shape() -> usize;
+
+    /// An empty request with room for one element of its list. A list grows to four elements at
+    /// once, and four messages are too large for the allocator's quick lists.
+    fn with_room() -> Self;
 }
 
 /// The method that has this request: `SendMessage` for `SendMessageRequest`.
@@ -50,7 +54,7 @@ pub fn method_at(path: &str) -> Option<&'static str> {
 }
 
 macro_rules! asked {
-    ($($name:ident)+) => {
+    ($($name:ident $({ $list:ident })?)+) => {
         $(impl Asked for proto::$name {
             const NAME: &'static str = stringify!($name);
 
@@ -59,6 +63,11 @@ macro_rules! asked {
                     SHAPES.by_name[concat!(".apache.rocketmq.v2.", stringify!($name))]
                 });
                 *SHAPE
+            }
+
+            #[allow(clippy::needless_update, reason = "a request may have only its list")]
+            fn with_room() -> Self {
+                Self { $($list: Vec::with_capacity(1),)? ..Self::default() }
             }
         })+
 
@@ -71,8 +80,8 @@ asked! {
     AckMessageRequest ChangeInvisibleDurationRequest EndTransactionRequest
     ForwardMessageToDeadLetterQueueRequest GetOffsetRequest HeartbeatRequest
     NotifyClientTerminationRequest PullMessageRequest QueryAssignmentRequest QueryOffsetRequest
-    QueryRouteRequest RecallMessageRequest ReceiveMessageRequest SendMessageRequest
-    SyncLiteSubscriptionRequest TelemetryCommand UpdateOffsetRequest
+    QueryRouteRequest RecallMessageRequest ReceiveMessageRequest
+    SendMessageRequest { messages } SyncLiteSubscriptionRequest TelemetryCommand UpdateOffsetRequest
 }
 
 /// Buffers start small and grow, because each call and each idle client has two of them.
@@ -94,7 +103,8 @@ pub fn decode<U: Asked>(encoded: impl Buf, memory: &Memory) -> Result<Decoded<U>
     })?;
     let reservation = (needed > COUNTED).then(|| memory.reserve(needed)).transpose();
     let reservation = reservation.map_err(|refusal| Status::resource_exhausted(refusal.message))?;
-    let request = U::decode(encoded).map_err(|error| Status::internal(error.to_string()))?;
+    let mut request = U::with_room();
+    request.merge(encoded).map_err(|error| Status::internal(error.to_string()))?;
     Ok((request, reservation))
 }
 
@@ -121,15 +131,15 @@ enum Unfit {
 }
 
 /// Memory that a field needs, and the type of its message.
+#[derive(Clone, Copy, Default)]
 struct Field {
-    number: u64,
     each: usize,
     /// For lists of numbers, which may come in one piece.
     each_byte: usize,
     message: Option<usize>,
 }
 
-/// The fields of every message type.
+/// The fields of every message type, by their numbers.
 struct Shapes {
     fields: Vec<Vec<Field>>,
     by_name: HashMap<String, usize>,
@@ -141,7 +151,15 @@ static SHAPES: LazyLock<Shapes> = LazyLock::new(|| {
     for file in &files.file {
         types.add(&format!(".{}", file.package()), &file.message_type);
     }
-    let fields = |of: &&DescriptorProto| of.field.iter().map(|field| types.field(field)).collect();
+    let fields = |of: &&DescriptorProto| {
+        let mut fields = Vec::new();
+        for field in &of.field {
+            let number = field.number() as usize;
+            fields.resize(fields.len().max(number + 1), Field::default());
+            fields[number] = types.field(field);
+        }
+        fields
+    };
     Shapes { fields: types.all.iter().map(fields).collect(), by_name: types.by_name }
 });
 
@@ -171,7 +189,7 @@ impl<'a> Types<'a> {
             // It is a part of its message.
             _ => (0, 0),
         };
-        Field { number: field.number() as u64, each, each_byte, message }
+        Field { each, each_byte, message }
     }
 
     fn element(&self, field: &FieldDescriptorProto) -> usize {
@@ -203,6 +221,7 @@ impl Shapes {
     }
 
     fn take(&self, shape: usize, mut encoded: &[u8], left: &mut usize) -> Result<(), Unfit> {
+        let fields = &self.fields[shape];
         while !encoded.is_empty() {
             let key = number(&mut encoded)?;
             let part = match key & 7 {
@@ -219,8 +238,7 @@ impl Shapes {
                 // Groups, which the protocol does not have.
                 _ => return Err(Unfit::Broken),
             };
-            let fields = self.fields[shape].iter();
-            let Some(field) = fields.into_iter().find(|field| field.number == key >> 3) else {
+            let Some(field) = usize::try_from(key >> 3).ok().and_then(|at| fields.get(at)) else {
                 continue;
             };
             let needed = field.each + field.each_byte * part.len();
@@ -313,9 +331,9 @@ mod tests {
     #[test]
     fn an_element_is_counted_with_at_least_its_size() {
         let at = SHAPES.by_name[".apache.rocketmq.v2.SendMessageRequest"];
-        assert!(SHAPES.fields[at][0].each >= PLACES * size_of::<Sent>());
+        assert!(SHAPES.fields[at][1].each >= PLACES * size_of::<Sent>());
         let at = SHAPES.by_name[".apache.rocketmq.v2.Publishing"];
-        assert!(SHAPES.fields[at][0].each >= PLACES * size_of::<Resource>());
+        assert!(SHAPES.fields[at][1].each >= PLACES * size_of::<Resource>());
     }
 
     #[test]

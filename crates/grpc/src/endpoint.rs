@@ -322,7 +322,7 @@ impl Endpoint {
 
     /// The topic, or one that its first message will make.
     pub(crate) async fn topic(&self, client: &Client, name: &str) -> Result<Arc<Topic>, Refusal> {
-        match self.facts.topic(&client.user(), name, self.runtime.now()) {
+        match self.facts.topic(&client.user(), name, client.last_seen()) {
             Some((topic, false)) => Ok(topic),
             // The box keeps the state of a usual call small.
             old => Box::pin(self.find_topic(client, name, old.map(|(topic, _)| topic))).await,
@@ -487,6 +487,7 @@ pub(crate) mod tests {
             version: 0,
             addr: anywhere,
             local_addr: anywhere,
+            called_at: Still.now(),
             deadline: Some(Still.now().plus(20_000)),
             signed: user.map(signed),
             memory: <_>::default(),

@@ -153,11 +153,11 @@ pub struct Facts {
 }
 
 /// By user and name.
-struct ByUser<T>(HashMap<User, HashMap<String, (Millis, Arc<T>)>>);
+struct ByUser<T>(BTreeMap<User, HashMap<String, (Millis, Arc<T>)>>);
 
 impl<T> Default for ByUser<T> {
     fn default() -> Self {
-        Self(HashMap::new())
+        Self(BTreeMap::new())
     }
 }
 

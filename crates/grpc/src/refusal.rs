@@ -21,11 +21,11 @@ impl Refusal {
 
     /// Returns the client's error for the broker's answer, or `Ok` if the request was served.
     pub fn check(answer: &Command) -> Result<(), Self> {
-        if answer.fields.get(DENIED).is_some() {
-            return Err(Self::new(Code::Unauthorized, remark(answer)));
-        }
         match code_of(answer.code) {
             Code::Ok => Ok(()),
+            _ if answer.fields.get(DENIED).is_some() => {
+                Err(Self::new(Code::Unauthorized, remark(answer)))
+            }
             code => Err(Self::new(code, remark(answer))),
         }
     }

@@ -13,7 +13,7 @@ use skua_protocol::request::{
     UpdateAndCreateTopic,
 };
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, RequestCode, ResponseCode, json};
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
 use crate::brokers::{Queues, STORED_BY, To};
 use crate::client::{Caller, Client};
@@ -62,7 +62,7 @@ impl Endpoint {
         // All are checked before the first is stored.
         let mut requests = Vec::with_capacity(messages.len());
         for message in &mut messages {
-            requests.push(self.request(message, &name, &topic)?);
+            requests.push(self.request(message, &name, &topic, caller.called_at)?);
         }
         if let Some(kind) = first_kind {
             self.facts().first_message(&name, kind, self.runtime.now());
@@ -89,16 +89,18 @@ impl Endpoint {
             });
         }
         let answers = self.finish_all(started).await;
-        let entry = |(nth, message)| {
+        let entry = |(nth, message): (usize, &mut Message)| {
             let answer = answers.get(nth).ok_or_else(|| unsent.clone().expect("it ended the loop"));
             let entry = answer.and_then(|answer| self.sent(message, answer, &name));
-            entry.unwrap_or_else(|refusal| SendResultEntry {
+            let entry = entry.unwrap_or_else(|refusal| SendResultEntry {
                 status: Some(refusal.into()),
-                message_id: system(message).message_id.clone(),
                 ..SendResultEntry::default()
-            })
+            });
+            let system = message.system_properties.as_mut();
+            let message_id = system.map(|it| std::mem::take(&mut it.message_id));
+            SendResultEntry { message_id: message_id.unwrap_or_default(), ..entry }
         };
-        let entries: Vec<_> = messages.iter().enumerate().map(entry).collect();
+        let entries: Vec<_> = messages.iter_mut().enumerate().map(entry).collect();
         if let Some(kind) = first_kind.filter(|kind| *kind != MessageType::Normal) {
             for queues in &topic.queues {
                 Box::pin(self.set_kind(&client, &queues.broker, &name, kind)).await;
@@ -117,9 +119,9 @@ impl Endpoint {
         message: &mut Message,
         name: &str,
         topic: &'a Topic,
+        now: Millis,
     ) -> Result<(To<'a>, Command), Refusal> {
         let system = system(message);
-        let now = self.runtime.now();
         let properties = encode(message, name, &self.options.message, now)?;
         let kind = kind_of(system);
         if !topic.kinds.contains(&kind) && !self.options.message.allows_any_type {
@@ -165,6 +167,7 @@ impl Endpoint {
         Ok((to, request.with_body(std::mem::take(&mut message.body))))
     }
 
+    /// The result of a message, without its id.
     fn sent(
         &self,
         message: &Message,
@@ -197,10 +200,10 @@ impl Endpoint {
         };
         Ok(SendResultEntry {
             status: Some(ok()),
-            message_id: system.message_id.clone(),
             transaction_id,
             offset: header.queue_offset,
             recall_handle: header.recall_handle.map(Into::into).unwrap_or_default(),
+            ..SendResultEntry::default()
         })
     }
 

@@ -13,14 +13,14 @@ use skua_protocol::names;
 use skua_protocol::service::PeerError;
 use tonic::Streaming;
 use tonic::body::Body;
+use tonic::codegen::http::request::Parts;
 use tonic::codegen::http::{HeaderMap, Request, Response};
 
 use crate::bodies::{Incoming, read_many, read_one, write_many, write_one};
 use crate::client::{Caller, Client, Room, Said, Stream as ToClient};
-use crate::codec::{Asked, Decoded};
+use crate::codec::Decoded;
 use crate::endpoint::Endpoint;
 use crate::entry::Admitted;
-use crate::memory::Memory;
 use crate::message::timestamp;
 use crate::namespace::Namespaced;
 use crate::proto::telemetry_command::Command as Told;
@@ -43,12 +43,7 @@ impl Endpoint {
         request: Request<impl Incoming>,
         admitted: Admitted,
     ) -> Answered {
-        let memory = admitted.memory.clone();
-        let (caller, uri, body) = {
-            // The headers are dropped here, so that a call that waits does not keep them.
-            let (head, body) = request.into_parts();
-            (self.caller(&head.headers, admitted), head.uri, body)
-        };
+        let (Parts { uri, headers, .. }, body) = request.into_parts();
         let method = uri.path().get(SERVICE_NAME.len() + 2..).unwrap_or_default();
 
         /// Returns if the call is for one of these methods, which have one answer. A box keeps the
@@ -58,8 +53,8 @@ impl Endpoint {
                 #[allow(clippy::needless_update, reason = "some answers have a status alone")]
                 if method == $name {
                     return $($boxed::pin)?(async {
-                        let (request, _lists) = read_request(&caller, body, &memory).await?;
-                        let started = self.runtime.now();
+                        let (mut request, _lists) = read_one(body, &admitted.memory).await?;
+                        let (caller, started) = self.begin(&mut request, headers, admitted);
                         let answer = match &caller {
                             Ok(caller) => self.$served(caller, request).await,
                             Err(refusal) => Err(refusal.clone()),
@@ -94,9 +89,11 @@ impl Endpoint {
             "SyncLiteSubscription" -> SyncLiteSubscriptionResponse by sync_lite in Box;
         }
         match method {
-            "ReceiveMessage" => Box::pin(self.receive_message(caller, body, &memory)).await,
-            "PullMessage" => Box::pin(self.pull_message(caller, body, &memory)).await,
-            "Telemetry" => Ok(self.telemetry(caller, body)),
+            "ReceiveMessage" => Box::pin(self.receive_message(headers, body, admitted)).await,
+            "PullMessage" => Box::pin(self.pull_message(headers, body, admitted)).await,
+            "Telemetry" => {
+                Ok(self.telemetry(self.caller(&headers, admitted, self.runtime.now()), body))
+            }
             _ => Err(not_served("method", method)),
         }
     }
@@ -116,8 +113,25 @@ impl Endpoint {
         self.calls.count(method, code, self.runtime.now().since(started));
     }
 
+    /// Returns the caller of a request that has come in full, and the time. Takes the headers, so that
+    /// a call that waits does not keep them.
+    fn begin(
+        &self,
+        request: &mut impl Namespaced,
+        headers: HeaderMap,
+        admitted: Admitted,
+    ) -> (Known, Millis) {
+        let now = self.runtime.now();
+        let caller = self.caller(&headers, admitted, now);
+        if let Ok(caller) = &caller {
+            request.default_to(&caller.namespace);
+        }
+        (caller, now)
+    }
+
     /// Reads the caller from the headers.
-    fn caller(&self, headers: &HeaderMap, Admitted { ends, signed, memory }: Admitted) -> Known {
+    fn caller(&self, headers: &HeaderMap, admitted: Admitted, now: Millis) -> Known {
+        let Admitted { ends, signed, memory } = admitted;
         let [client_id, namespace, timeout, language, client_version] = texts(
             headers,
             ["x-mq-client-id", "x-mq-namespace", TIMEOUT, "x-mq-language", "x-mq-client-version"],
@@ -141,24 +155,12 @@ impl Endpoint {
             version: version(client_version).unwrap_or(VERSION),
             addr: ends.remote,
             local_addr: ends.local,
-            deadline: timeout_ms(timeout).map(|ms| self.runtime.now().plus(ms)),
+            called_at: now,
+            deadline: timeout_ms(timeout).map(|ms| now.plus(ms)),
             signed,
             memory,
         })
     }
-}
-
-/// Reads the one request of a call.
-async fn read_request<T: Asked + Namespaced>(
-    caller: &Known,
-    body: impl Incoming,
-    memory: &Memory,
-) -> Result<Decoded<T>, tonic::Status> {
-    let (mut request, lists) = read_one::<T>(body, memory).await?;
-    if let Ok(caller) = caller {
-        request.default_to(&caller.namespace);
-    }
-    Ok((request, lists))
 }
 
 /// The values of these headers; empty if a header is missing or is no text. One pass over a dozen
@@ -201,12 +203,12 @@ fn version(text: &str) -> Option<i32> {
 impl Endpoint {
     async fn receive_message(
         self: &Arc<Self>,
-        caller: Known,
+        headers: HeaderMap,
         body: impl Incoming,
-        memory: &Memory,
+        admitted: Admitted,
     ) -> Answered {
-        let (request, _lists) = read_request(&caller, body, memory).await?;
-        let started = self.runtime.now();
+        let (mut request, _lists) = read_one(body, &admitted.memory).await?;
+        let (caller, started) = self.begin(&mut request, headers, admitted);
         let received = match caller {
             Ok(caller) => self.receive(&caller, request).await,
             Err(refusal) => Err(refusal),
@@ -226,12 +228,12 @@ impl Endpoint {
 
     async fn pull_message(
         self: &Arc<Self>,
-        caller: Known,
+        headers: HeaderMap,
         body: impl Incoming,
-        memory: &Memory,
+        admitted: Admitted,
     ) -> Answered {
-        let (request, _lists) = read_request(&caller, body, memory).await?;
-        let started = self.runtime.now();
+        let (mut request, _lists) = read_one(body, &admitted.memory).await?;
+        let (caller, started) = self.begin(&mut request, headers, admitted);
         let pulled = match caller {
             Ok(caller) => self.pull(&caller, request).await,
             Err(refusal) => Err(refusal),

@@ -240,8 +240,7 @@ struct Consumer {
     /// Its telemetry stream at the endpoint that runs now: what the server sends there, and its number.
     stream: Option<(Arc<Client>, u64, Arc<Room>)>,
     work: Vec<Work>,
-    /// Its last call, and when its stream ended.
-    called_at: i64,
+    /// When its stream ended.
     stream_gone: Option<i64>,
 }
 
@@ -307,11 +306,11 @@ impl Run {
             version: 0,
             addr,
             local_addr: addr,
+            called_at: self.world.now(),
             deadline: None,
             signed: None,
         };
-        let called_at = self.now();
-        Consumer { caller, stream: None, work: Vec::new(), called_at, stream_gone: None }
+        Consumer { caller, stream: None, work: Vec::new(), stream_gone: None }
     }
 
     /// The consumer is about to make a call. If it was gone for too long, others have its messages.
@@ -319,9 +318,9 @@ impl Run {
         let now = self.now();
         let consumer = &mut self.consumers[at];
         let is_gone = consumer.stream_gone.is_some_and(|gone| now - gone > 10_000)
-            || now - consumer.called_at > 120_000;
+            || now - consumer.caller.called_at.0 > 120_000;
         consumer.work.iter_mut().for_each(|work| work.is_lost |= is_gone);
-        (consumer.called_at, consumer.stream_gone) = (now, None);
+        (consumer.caller.called_at, consumer.stream_gone) = (Millis(now), None);
     }
 
     /// A consumer opens its telemetry stream and sends its settings.
@@ -377,7 +376,7 @@ impl Run {
             for at in (0..CONSUMERS).filter(|_| all_call) {
                 self.reconnect();
                 let consumer = &self.consumers[at];
-                if consumer.stream.is_some() && consumer.called_at + 10_000 <= self.now() {
+                if consumer.stream.is_some() && consumer.caller.called_at.0 + 10_000 <= self.now() {
                     self.calls(at);
                     let (caller, beat) = (&self.consumers[at].caller, HeartbeatRequest::default());
                     let beat = self.endpoint.heartbeat(caller, beat).now_or_never();
@@ -393,7 +392,7 @@ impl Run {
     fn may_lose(&self, at: usize, work: &Work) -> bool {
         let (consumer, now) = (&self.consumers[at], self.now());
         let is_gone = consumer.stream_gone.is_some_and(|gone| now - gone > 10_000)
-            || now - consumer.called_at > 120_000;
+            || now - consumer.caller.called_at.0 > 120_000;
         // A new endpoint does not know which messages it has to keep from others.
         let is_forgotten = (work.is_doubted || work.since <= self.restarted_at)
             && now - work.since >= self.consume_timeout();

@@ -12,7 +12,7 @@ fn brokers_get_the_signature_of_the_latest_call() {
     let caller =
         |text: &str| Caller { signed: Some(Arc::new(signed(text))), ..tests::caller(None) };
     let client = Client::new(&caller("in the morning"), 0, Arc::new(Still), ClientMemory::new(0));
-    client.called(&caller("in the evening"), Millis(1));
+    client.called(&caller("in the evening"));
     assert_eq!(client.signed().as_deref(), Some(&signed("in the evening")));
 }
 
@@ -76,7 +76,7 @@ fn a_client_without_a_stream_lives_while_it_calls_or_waits_for_messages() {
     };
     let is_gone = |seconds| client.is_gone(at(seconds), 10_000, 120_000);
     end_stream(0);
-    client.called(&caller, at(5));
+    client.called(&Caller { called_at: at(5), ..caller.clone() });
     assert_eq!([125, 126].map(is_gone), [false, true]);
     let receive = client.open_receive();
     end_stream(10);

@@ -37,7 +37,6 @@ const USER_CHECKED_EVERY: u64 = 4;
 impl Endpoint {
     /// The client that calls; known from its first call on.
     pub(crate) fn client(&self, caller: &Caller) -> Result<Arc<Client>, Refusal> {
-        let now = self.runtime.now();
         if caller.client_id.len() > CLIENT_ID_MAX {
             let text = format!(
                 "client id of {} bytes: accepted are {CLIENT_ID_MAX}",
@@ -48,7 +47,7 @@ impl Endpoint {
         let key = (caller.user(), caller.client_id.clone());
         let found = read_lock(&self.clients).get(&key).cloned();
         if let Some(client) = found {
-            client.called(caller, now);
+            client.called(caller);
             return Ok(client);
         }
         let mut clients = write_lock(&self.clients);

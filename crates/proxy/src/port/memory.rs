@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::error::Error;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -82,7 +82,9 @@ pub struct Connection {
     unfinished: Arc<()>,
     /// Each part of an answer that the socket has not taken has a clone.
     unwritten: Arc<()>,
-    /// When bytes last came or went.
+    /// Whether bytes came or went since the last look. A flag is cheaper than the clock.
+    has_moved: AtomicBool,
+    /// The time of the last look that saw the flag.
     moved: AtomicU64,
     was_read: Notify,
     closing: Notify,
@@ -158,6 +160,7 @@ impl Connections {
             waiting: Arc::default(),
             unfinished: Arc::default(),
             unwritten: Arc::default(),
+            has_moved: AtomicBool::new(false),
             moved: AtomicU64::new(now),
             was_read: Notify::new(),
             closing: Notify::new(),
@@ -203,7 +206,7 @@ impl Connections {
                 tracing::warn!(holder = %one.holder(), %cause, "gRPC connection closed");
                 one.close();
             }
-            let still_ms = now.saturating_sub(one.moved.load(Relaxed));
+            let still_ms = one.still_ms(now);
             if !one.has_calls() && still_ms >= idle_ms_max {
                 one.idle.notify_one();
             }
@@ -295,12 +298,19 @@ impl Connection {
     }
 
     fn move_on(&self) {
-        self.moved.store(self.all.clock(), Relaxed);
+        self.has_moved.store(true, Relaxed);
     }
 
-    /// The time since bytes of calls last came or went.
+    fn still_ms(&self, now: u64) -> u64 {
+        if self.has_moved.swap(false, Relaxed) {
+            self.moved.store(now, Relaxed);
+        }
+        now.saturating_sub(self.moved.load(Relaxed))
+    }
+
+    /// The time since bytes of calls last came or went. It may be up to a second too short.
     pub fn still_for(&self) -> Duration {
-        Duration::from_millis(self.all.clock().saturating_sub(self.moved.load(Relaxed)))
+        Duration::from_millis(self.still_ms(self.all.clock()))
     }
 
     fn close(&self) {
