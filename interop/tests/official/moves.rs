@@ -62,8 +62,12 @@ struct Site {
 
 impl Site {
     fn start(kind: Kind, form: Form) -> Self {
+        Self::with_name_servers(kind, form, form.choose(1, 2))
+    }
+
+    fn with_name_servers(kind: Kind, form: Form, count: usize) -> Self {
         let (scene, mut servers) = (Scene::new(), BTreeMap::new());
-        for nth in 0..form.choose(1, 2) {
+        for nth in 0..count {
             let name = format!("namesrv-{nth}");
             let Namesrv { addr, process } =
                 Namesrv::start_at(&scene, kind, &name, &Host::default());
@@ -102,6 +106,31 @@ impl Site {
         let file = self.scene.path().join(folder).join("broker.conf");
         self.servers.insert(addr.clone(), Server { file, process });
         addr
+    }
+
+    /// Starts a Java master with a Skua slave, and returns their addresses.
+    fn add_mixed_pair(&mut self) -> (String, String) {
+        let master = self.add_java("broker-a", &["brokerRole=SYNC_MASTER"]);
+        let keys = serde_json::json!({ "set": {
+            "brokerName": "broker-a", "brokerId": "1", "brokerRole": "SLAVE",
+            "mappedFileSizeCommitLog": "4194304", "transactionCheckInterval": "3000",
+        } });
+        let known = Vec::from_iter(self.servers.keys().cloned());
+        self.add_skua(&keys);
+        let slave = self.servers.keys().find(|addr| !known.contains(addr)).expect("new").clone();
+        self.wait_registered(&[master.clone(), slave.clone()], 1);
+        (master, slave)
+    }
+
+    fn switch(&self, refresh: &str) -> Output {
+        self.try_run(&["cluster", "switch", "-b", "broker-a", "--client-refresh", refresh])
+    }
+
+    /// Runs the command that the refusal of a first switch names.
+    fn follow_advice_of_switch(&self) {
+        let refusal = error(self.switch(SHORT_REFRESH));
+        let advice = refusal.split('`').nth(1).and_then(|it| it.strip_prefix("skua mqadmin "));
+        self.mqadmin(advice.unwrap_or_else(|| panic!("no command in: {refusal}")));
     }
 
     /// Waits until all name servers know these brokers, and a master for each of their names.
@@ -163,8 +192,9 @@ impl Site {
     /// The steps that `skua migrate check` prints now.
     fn steps(&self) -> Vec<Value> {
         let refresh = self.form.choose(&["--client-refresh", SHORT_REFRESH][..], &[]);
-        let words = [&["migrate", "check", "--json", "-n", &self.namesrv], refresh].concat();
-        let printed = self.run(&words);
+        // A JVM that has just started is slow, and here it shares the machine with all the others.
+        let check = ["migrate", "check", "--json", "--timeout", "60", "-n", &self.namesrv];
+        let printed = self.run(&[&check, refresh].concat());
         assert!(![ADMIN.1, ANN.1, "inner-secret"].iter().any(|secret| printed.contains(secret)));
         let report: Value = serde_json::from_str(&printed).expect("JSON");
         report["steps"].as_array().expect("a list of steps").clone()
@@ -277,6 +307,20 @@ fn shared_machine(addr: &str) -> String {
     format!("\ngrpcServerPort={port}\ndiskSpaceWarningLevelRatio=99\n")
 }
 
+fn error(output: Output) -> String {
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+/// The address that a name server gives for the master of its only broker name.
+fn master_at(namesrv: &str) -> Option<String> {
+    let list = wire::cluster_list(namesrv)?.replace('"', "");
+    Some(list.split_once("{0:")?.1.split([',', '}']).next()?.to_owned())
+}
+
+fn wait_in_routes(namesrv: &str, addr: &str) {
+    wait_until("the master in the routes", LIMIT, || master_at(namesrv).filter(|it| it == addr));
+}
+
 fn no_send_failed(account: &Account) {
     assert!(account.failed_sends.is_empty(), "{account}: {:#?}", account.failed_sends.first());
 }
@@ -375,35 +419,14 @@ in_both_forms!(
 #[test]
 fn a_switch_from_rocketmq_is_refused_or_given_up_or_done_but_fails_no_send() {
     let mut site = Site::start(Kind::Java, Form::Short);
-    let master = site.add_java("broker-a", &["brokerRole=SYNC_MASTER"]);
-    let keys = serde_json::json!({ "set": {
-        "brokerName": "broker-a", "brokerId": "1", "brokerRole": "SLAVE",
-        "mappedFileSizeCommitLog": "4194304", "transactionCheckInterval": "3000",
-    } });
-    let known = Vec::from_iter(site.servers.keys().cloned());
-    site.add_skua(&keys);
-    let slave = site.servers.keys().find(|addr| !known.contains(addr)).expect("new").clone();
-    site.wait_registered(&[master.clone(), slave.clone()], 1);
+    let (master, slave) = site.add_mixed_pair();
     let ledger = site.start_clients();
-    let switch = |site: &Site, refresh| {
-        site.try_run(&["cluster", "switch", "-b", "broker-a", "--client-refresh", refresh])
-    };
-    let error = |output: Output| String::from_utf8_lossy(&output.stderr).into_owned();
-    let wait_in_routes = |site: &Site, addr: &str| {
-        wait_until("the master in the routes", LIMIT, || {
-            let list = wire::cluster_list(&site.namesrv)?.replace('"', "");
-            list.contains(&format!("{{0:{addr}")).then_some(())
-        });
-    };
-
-    let refusal = error(switch(&site, SHORT_REFRESH));
-    let advice = refusal.split('`').nth(1).and_then(|it| it.strip_prefix("skua mqadmin "));
-    site.mqadmin(advice.unwrap_or_else(|| panic!("no command in: {refusal}")));
+    site.follow_advice_of_switch();
 
     // The slave is stopped while clients take it for the master.
     std::thread::scope(|scope| {
-        let switching = scope.spawn(|| error(switch(&site, "12")));
-        wait_in_routes(&site, &slave);
+        let switching = scope.spawn(|| error(site.switch("12")));
+        wait_in_routes(&site.namesrv, &slave);
         site.mqadmin("updateTopic -c DefaultCluster -t meanwhile");
         site.servers[&slave].process.terminate();
         let said = switching.join().expect("no panic");
@@ -411,12 +434,12 @@ fn a_switch_from_rocketmq_is_refused_or_given_up_or_done_but_fails_no_send() {
     });
     let Server { file, mut process } = site.servers.remove(&slave).expect("known");
     process.wait(LIMIT);
-    wait_in_routes(&site, &master);
+    wait_in_routes(&site.namesrv, &master);
     site.start_skua(&slave, file.clone(), &["broker", "-c", &file.display().to_string()]);
     site.wait_registered(std::slice::from_ref(&slave), 1);
     wait_until("the slave at its master", LIMIT, || wire::is_followed(&master).then_some(()));
 
-    let done = switch(&site, SHORT_REFRESH);
+    let done = site.switch(SHORT_REFRESH);
     assert!(done.status.success(), "{}", error(done));
     let saved = fs::read_to_string(&site.servers[&master].file).expect("the master's file");
     assert!(saved.contains("brokerRole=SLAVE\n") && saved.contains("brokerId=1\n"), "{saved}");
@@ -425,4 +448,30 @@ fn a_switch_from_rocketmq_is_refused_or_given_up_or_done_but_fails_no_send() {
     let account = ledger.close();
     println!("{}{account}", String::from_utf8_lossy(&done.stdout));
     no_send_failed(&account);
+}
+
+/// A silent name server makes the slave register again after the master is back at the other one.
+#[test]
+#[ignore = "takes over a minute, and a similar test is in this file; `./test slow` runs it"]
+fn a_switch_that_is_given_up_leaves_no_name_server_without_a_master() {
+    let mut site = Site::with_name_servers(Kind::Java, Form::Short, 2);
+    let (master, slave) = site.add_mixed_pair();
+    wait_until("the slave at its master", LIMIT, || wire::is_followed(&master).then_some(()));
+    site.follow_advice_of_switch();
+    let (awake, silent) = site.namesrv.split_once(';').expect("two name servers");
+    std::thread::scope(|scope| {
+        let switching = scope.spawn(|| error(site.switch("20")));
+        wait_in_routes(awake, &slave);
+        wait_in_routes(silent, &slave);
+        site.servers[silent].process.freeze();
+        site.servers[&slave].process.terminate();
+        wait_in_routes(awake, &master);
+        site.servers[silent].process.thaw();
+        wait_until("the end of the switch", LIMIT, || {
+            assert_eq!(master_at(awake).as_ref(), Some(&master));
+            assert_ne!(master_at(silent), None);
+            switching.is_finished().then_some(())
+        });
+    });
+    assert_eq!(master_at(silent), Some(master));
 }
