@@ -104,7 +104,7 @@ impl Timer {
             others.insert(unit.physical_offset);
             position = unit.before;
         }
-        tracing::warn!("the timer was ahead of the clock, so its files are rebuilt");
+        tracing::warn!("the timer goes back to an earlier time, so its files are rebuilt");
         self.refill(work, flusher, messages, &NotDelivered { from: read, others }, to, now)
     }
 }
