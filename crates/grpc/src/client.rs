@@ -258,11 +258,6 @@ impl Client {
         self.seen.store(now.0, Relaxed);
     }
 
-    /// The time of its latest call.
-    pub fn last_seen(&self) -> Millis {
-        Millis(self.seen.load(Relaxed))
-    }
-
     pub fn settings(&self) -> Option<(Arc<Settings>, Millis)> {
         let state = self.state();
         state.settings.clone().map(|settings| (settings, state.settings_at))
@@ -347,7 +342,7 @@ impl Client {
         if self.receives.load(Relaxed) > 0 {
             state.stream_gone = state.stream_gone.and(Some(now));
         }
-        let silent = now.since(self.last_seen()) > silent_ms;
+        let silent = now.since(Millis(self.seen.load(Relaxed))) > silent_ms;
         silent || state.stream_gone.is_some_and(|gone| now.since(gone) > stream_ms)
     }
 

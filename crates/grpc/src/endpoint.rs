@@ -15,7 +15,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::service::{BoxFuture, Outcome, Peer};
 use skua_protocol::share::keeping;
-use skua_protocol::{Command, json};
+use skua_protocol::{Command, Millis, json};
 use tokio::sync::Semaphore;
 
 use crate::brokers::{Brokers, To};
@@ -279,7 +279,7 @@ impl Endpoint {
         }
         let mut names = BTreeSet::new();
         for topic in topics {
-            match self.topic(client, topic).await {
+            match self.topic(client, topic, self.runtime.now()).await {
                 Ok(topic) => names.extend(topic.queues.iter().map(|queues| queues.broker.clone())),
                 Err(refusal) if refusal.code == Code::Unauthorized => return Err(refusal),
                 // A client may subscribe to a topic before the topic exists.
@@ -321,8 +321,13 @@ impl Endpoint {
     }
 
     /// The topic, or one that its first message will make.
-    pub(crate) async fn topic(&self, client: &Client, name: &str) -> Result<Arc<Topic>, Refusal> {
-        match self.facts.topic(&client.user(), name, client.last_seen()) {
+    pub(crate) async fn topic(
+        &self,
+        client: &Client,
+        name: &str,
+        now: Millis,
+    ) -> Result<Arc<Topic>, Refusal> {
+        match self.facts.topic(&client.user(), name, now) {
             Some((topic, false)) => Ok(topic),
             // The box keeps the state of a usual call small.
             old => Box::pin(self.find_topic(client, name, old.map(|(topic, _)| topic))).await,
@@ -542,7 +547,7 @@ pub(crate) mod tests {
         let endpoint = Endpoint::new(Arc::new(one), Arc::new(Still), gate, options());
         let client = |user| endpoint.client(&caller(Some(user))).expect("there is room");
         let look = |client: &Arc<Client>| {
-            let topic = endpoint.topic(client, "T").now_or_never().expect("at once");
+            let topic = endpoint.topic(client, "T", Still.now()).now_or_never().expect("at once");
             let group = endpoint.group(client, "G").now_or_never().expect("at once");
             assert!(topic.is_ok() && group.is_ok());
         };

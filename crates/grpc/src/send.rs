@@ -53,7 +53,7 @@ impl Endpoint {
         }
         let client = self.client(caller)?;
         let name = self.topic_name(first.topic.as_ref())?;
-        let topic = self.topic(&client, &name).await?;
+        let topic = self.topic(&client, &name, caller.called_at).await?;
         if topic.writable() == 0 {
             let text = format!("no writable queue: topic {name} is closed to producers");
             return Err(Refusal::new(Code::Forbidden, text));

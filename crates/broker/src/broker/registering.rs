@@ -36,7 +36,7 @@ impl Broker {
     ) -> Registration {
         let leadership = self.leadership();
         // Name servers ignore a master whose state version is lower. With equal versions, the last
-        // registration would win, so the two brokers never have the same.
+        // registration would win, so the two brokers never have the same version.
         version.state_version = version.state_version.saturating_add(match leadership.takeover {
             None => 0,
             Some(Takeover::Forwarding | Takeover::Holding) => 1,

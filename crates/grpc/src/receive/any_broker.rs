@@ -24,7 +24,7 @@ impl Endpoint {
         client: &Client,
         pop: &Pop,
     ) -> Result<Vec<Arc<str>>, Refusal> {
-        let topic = self.topic(client, &pop.topic).await?;
+        let topic = self.topic(client, &pop.topic, self.runtime.now()).await?;
         let readable = topic.queues.iter().filter(|queues| queues.readable() > 0);
         let mut names: Vec<_> = readable.map(|queues| queues.broker.clone()).collect();
         names.sort_by_key(|name| **name != *pop.broker);

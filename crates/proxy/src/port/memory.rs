@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::error::Error;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
@@ -302,13 +302,15 @@ impl Connection {
     }
 
     fn still_ms(&self, now: u64) -> u64 {
-        if self.has_moved.swap(false, Relaxed) {
+        if self.has_moved.load(Acquire) {
+            // The time comes first, because another task may look at the same moment.
             self.moved.store(now, Relaxed);
+            self.has_moved.store(false, Release);
         }
         now.saturating_sub(self.moved.load(Relaxed))
     }
 
-    /// The time since bytes of calls last came or went. It may be up to a second too short.
+    /// The time since the last look that found that bytes of calls had come or gone.
     pub fn still_for(&self) -> Duration {
         Duration::from_millis(self.still_ms(self.all.clock()))
     }

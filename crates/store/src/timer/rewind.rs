@@ -86,7 +86,7 @@ impl Timer {
         let next = shared.wheel.next_unread(too_far);
         let has_far = next.is_some_and(|tick| tick - read < shared.wheel.turn());
         // A slave may have passed the slot in which a message rolls, by a state with the wrong time.
-        // Such a slot is half a window ahead at least.
+        // That slot is at least half a window after the time at which the message got it.
         let may_lack_rolls = read - to > self.options.window() / 2;
         if !has_far && !may_lack_rolls && !has_passed_units {
             shared.wheel.reuse(to..read)?;
