@@ -139,7 +139,7 @@ impl Broker {
     /// become master.
     pub fn resume_accepting(&self, now: Millis) {
         let _changing = lock(&self.role.changing);
-        self.store.become_own();
+        self.store.stay_own();
         self.agreement().lead_tables_on();
         self.start_accepting(self.leadership().epoch, now);
     }

@@ -22,7 +22,7 @@ const LINES: usize = 40;
 fn a_drain_ends_and_never_while_a_message_waits() {
     skua_seeds::each(MODES.len() as u64, |seed| {
         let plan = plan_of(MODES[seed as usize % MODES.len()], seed);
-        let outcome = run(&plan);
+        let outcome = super::seeds::with_log(|| run(&plan));
         let text = outcome.history.text();
         if skua_seeds::number("SEED").is_some() {
             println!("{plan:#?}\n{text}");

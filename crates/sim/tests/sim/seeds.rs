@@ -61,19 +61,24 @@ fn short_histories_keep_the_promises() {
     });
 }
 
+/// Prints the servers' log lines that match the filter in `LOG`, if `SEED` chooses one history.
+pub fn with_log<T>(run: impl FnOnce() -> T) -> T {
+    match std::env::var("LOG") {
+        Ok(filter) if skua_seeds::number("SEED").is_some() => {
+            let lines = tracing_subscriber::fmt().with_env_filter(filter).without_time();
+            let lines = lines.with_writer(std::io::stderr).with_ansi(false).finish();
+            tracing::subscriber::with_default(lines, run)
+        }
+        _ => run(),
+    }
+}
+
 /// Panics with the end of the history if a promise was broken.
 fn judge(plan: &Plan) {
     let plan = plan.clone();
     let seed = plan.seed;
     let is_alone = skua_seeds::number("SEED").is_some();
-    let outcome = match std::env::var("LOG") {
-        Ok(filter) if is_alone => {
-            let lines = tracing_subscriber::fmt().with_env_filter(filter).without_time();
-            let lines = lines.with_writer(std::io::stderr).with_ansi(false).finish();
-            tracing::subscriber::with_default(lines, || run(&plan))
-        }
-        _ => run(&plan),
-    };
+    let outcome = with_log(|| run(&plan));
     if is_alone {
         println!("{plan:#?}\n{}", outcome.history.text());
     }

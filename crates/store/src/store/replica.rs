@@ -60,6 +60,16 @@ impl Store {
         }
     }
 
+    /// Undoes [`become_copy`](Self::become_copy) for a log that nobody has changed since then. Records
+    /// need not be confirmed or dispatched, because the queues still have their next offsets.
+    pub fn stay_own(&self) {
+        if self.is_controlled() {
+            self.log.open_appends(self.log.appended(), || self.watermark.begin());
+        } else {
+            self.become_own();
+        }
+    }
+
     /// Returns the end of the part of the log that slaves may have. With `SYNC_FLUSH` that is only
     /// what is on the disk.
     pub fn copyable(&self) -> PhysicalOffset {

@@ -54,6 +54,29 @@ fn the_role_of_an_elected_master_moves_to_the_chosen_member_and_no_send_fails() 
 }
 
 #[test]
+fn an_elected_master_goes_on_after_a_failed_move_although_records_are_not_confirmed() {
+    for keys in ["", "allAckInSyncStateSet=true"] {
+        scenario(|sim| {
+            let cluster = sim.controlled(2, keys);
+            let master = cluster.wait_in_sync(2);
+            let (id, slave) = (1..).zip(&cluster.brokers).find(|(_, it)| **it != master).unwrap();
+            let producer = sim.producer(&master, TOPIC, 30_000);
+            producer.wait_sent(10);
+            sim.cut(&master, slave);
+            let store = master.inside().store;
+            let end = store.appended();
+            sim.until("a record that the slave lacks", || store.appended() > end);
+            let asked = request(HandOver, &format!("brokerId={id} slaveAddress={}", slave.addr()));
+            master.try_call(asked);
+            master.wait_logged("the role was not moved");
+            sim.heal_network();
+            producer.wait_sent(50);
+            producer.check(&cluster.wait_in_sync(2));
+        });
+    }
+}
+
+#[test]
 fn a_moved_role_stays_over_restarts() {
     scenario(|sim| {
         let [a, b] = sim.pair("SYNC_MASTER", "");
