@@ -85,8 +85,8 @@ impl Timer {
         let too_far = read.max(to + self.options.window() * 3 / 2);
         let next = shared.wheel.next_unread(too_far);
         let has_far = next.is_some_and(|tick| tick - read < shared.wheel.turn());
-        // A slave may have passed the slot in which a message rolls, by a state with the wrong time.
-        // That slot is at least half a window after the time at which the message got it.
+        // A slave that followed a wrong clock may have skipped the slot in which a long timer rolls.
+        // This needs an error of more than half a roll window, because no timer rolls earlier.
         let may_lack_rolls = read - to > self.options.window() / 2;
         if !has_far && !may_lack_rolls && !has_passed_units {
             shared.wheel.reuse(to..read)?;
