@@ -7,9 +7,16 @@ use skua_interop::{Broker, Client, Driver, Event, Kind, Namesrv, Scene, Tuning, 
 
 /// Delay level 2. It must be longer than a stop and a start.
 const DELAY: Duration = Duration::from_secs(12);
-/// Skua cannot know that Java has lost nothing in a kill, and would begin with a pause.
-const SETTINGS: [&str; 3] =
-    ["mappedFileSizeCommitLog=262144", "messageDelayLevel=1s 12s", "pauseAfterLossMillis=0"];
+const SETTINGS: [&str; 5] = [
+    "mappedFileSizeCommitLog=262144",
+    "messageDelayLevel=1s 12s",
+    // Skua cannot know that Java has lost nothing in a kill, and would begin with a pause.
+    "pauseAfterLossMillis=0",
+    // Each broker writes checkpoints in its turn, also on a fast machine.
+    "flushConsumeQueueThoroughInterval=1000",
+    // After a kill, Java otherwise deletes its newest index file and indexes only the end of the log.
+    "messageIndexSafe=true",
+];
 const TOPIC: &str = "moved";
 
 /// The way in which a broker ends before the other kind starts.
