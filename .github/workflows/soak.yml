@@ -22,4 +22,10 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/debian
         with:
-          command: ./test ${{ matrix.arguments }}
+          # The tests of arm64 need qemu and a cross compiler. The parts with containers need cgroup v1
+          # and micromamba, and hosted runners have neither.
+          command: >-
+            bash -ec 'apt-get update -qq;
+            apt-get install -y -qq gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user-static;
+            rustup target add aarch64-unknown-linux-gnu;
+            ./test --without containers --without containers_soak ${{ matrix.arguments }}'

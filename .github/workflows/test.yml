@@ -29,4 +29,5 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/debian
         with:
-          command: CARGO_INCREMENTAL=0 ./test --without advisories
+          # The part containers needs cgroup v1 and micromamba, and hosted runners have neither.
+          command: CARGO_INCREMENTAL=0 ./test --without advisories --without containers

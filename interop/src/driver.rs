@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use crate::check;
 use crate::event::Event;
 use crate::files;
+use crate::lab::Network;
+use crate::net;
 use crate::process;
 use crate::scene::Scene;
 
@@ -88,9 +90,29 @@ impl Driver {
         namesrv: &str,
         properties: &[String],
     ) -> Self {
+        Self::spawn(scene, client, namesrv, Self::command(scene, client, encoding, properties))
+    }
+
+    /// Like [`start_configured`](Self::start_configured), in a network of the lab.
+    pub fn start_in_lab(
+        scene: &Scene,
+        client: Client,
+        network: Network,
+        namesrv: &str,
+        properties: &[String],
+    ) -> Self {
+        let command = Self::command(scene, client, Encoding::Json, properties);
+        Self::spawn(scene, client, namesrv, net::inner(network.command("env"), &command))
+    }
+
+    fn command(
+        scene: &Scene,
+        client: Client,
+        encoding: Encoding,
+        properties: &[String],
+    ) -> Command {
         let home = scene.folder("client");
-        let log = scene.unused(&format!("{client:?}.log"));
-        let mut command = match client {
+        match client {
             Client::Java5 => java(scene, "client-5.5.0", encoding, properties),
             Client::Java4 => java(scene, "client-4.9.8", encoding, properties),
             Client::Python => {
@@ -125,7 +147,11 @@ impl Driver {
                 command.env("HOME", &home).env("INTEROP_LOG", scene.unused("go-client.log"));
                 command
             }
-        };
+        }
+    }
+
+    fn spawn(scene: &Scene, client: Client, namesrv: &str, mut command: Command) -> Self {
+        let log = scene.unused(&format!("{client:?}.log"));
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::{Client, Driver, Encoding, Event, Scene, check, wait_until};
@@ -11,6 +12,9 @@ use crate::{Client, Driver, Encoding, Event, Scene, check, wait_until};
 const LIMIT: Duration = Duration::from_secs(200);
 /// The number of keys of ordered messages.
 const KEYS: u32 = 8;
+
+/// The number of ledgers that this process has started.
+static RUNS: AtomicU32 = AtomicU32::new(0);
 
 /// A kind of message. Each has its own topic, producer and consumer group, named like the kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +30,8 @@ pub enum Traffic {
     Timed,
     /// Needs RocketMQ 5, and `mqadmin setConsumeMode` for its group.
     Popped,
+    /// Plain messages. This is the only kind for the gRPC client.
+    Grpc,
 }
 
 impl Traffic {
@@ -60,6 +66,18 @@ pub struct Ledger {
 impl Ledger {
     /// Starts the clients, and waits until messages of all kinds arrive. The topics must exist.
     pub fn start(scene: &Scene, namesrv: &str, clients: Clients, kinds: &[Traffic]) -> Self {
+        let driver = |properties: &[String]| {
+            Driver::start_configured(scene, clients.client, Encoding::Json, namesrv, properties)
+        };
+        Self::start_by(driver, clients, kinds)
+    }
+
+    /// Like [`start`](Self::start). `driver` starts the client with these system properties.
+    pub fn start_by(
+        driver: impl FnOnce(&[String]) -> Driver,
+        clients: Clients,
+        kinds: &[Traffic],
+    ) -> Self {
         let (mut options, mut properties) = ("timeout=3000".to_owned(), Vec::new());
         if !clients.has_defaults {
             options = "timeout=10000 poll=1000 beat=1000 invisible=5000".to_owned();
@@ -70,8 +88,9 @@ impl Ledger {
             options += &format!(" ak={user} sk={secret}");
         }
         let since = Instant::now();
-        let mut driver =
-            Driver::start_configured(scene, clients.client, Encoding::Json, namesrv, &properties);
+        let mut driver = driver(&properties);
+        // Messages of an earlier ledger must not count for this one.
+        let run = RUNS.fetch_add(1, Ordering::Relaxed);
         for kind in kinds {
             let name = kind.name();
             let (producer, consumer, sends) = match kind {
@@ -81,13 +100,16 @@ impl Ledger {
                 Traffic::Transactional => ("transactor", "concurrent", String::new()),
                 Traffic::Timed => ("producer", "concurrent", "timer=delay:4000".to_owned()),
                 Traffic::Popped => ("producer", "pop", String::new()),
+                Traffic::Grpc => ("producer", "push", String::new()),
             };
-            driver.run(&format!("{producer} {name} group={name}-p answer=commit {options}"));
+            driver.run(&format!(
+                "{producer} {name} group={name}-p topic={name} answer=commit {options}"
+            ));
             driver.run(&format!(
                 "consumer {name}-c group={name} topic={name} kind={consumer} {options}"
             ));
             driver.run(&format!(
-                "flood {name} topic={name} prefix={name} threads=1 pause=50 {sends}"
+                "flood {name} topic={name} prefix={name}{run} threads=1 pause=50 {sends}"
             ));
         }
         let ledger = Self { driver, kinds: kinds.to_vec(), since };

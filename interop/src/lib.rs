@@ -16,6 +16,7 @@
 //! - [`Admin`]: Java's mqadmin, with many commands in one JVM, or Skua's.
 //! - [`golden`]: command lines for both mqadmins, and the comparison of their output.
 //! - [`Ledger`]: clients that send and receive every kind of message, and count what is lost.
+//! - [`lab`]: a real Kubernetes and a real Docker engine.
 //! - [`check`]: compares sent messages with received messages.
 //! - [`differential`]: compares the answers of both servers to one corpus of requests.
 
@@ -28,6 +29,7 @@ mod driver;
 mod event;
 mod files;
 pub mod golden;
+pub mod lab;
 mod ledger;
 mod net;
 mod ports;

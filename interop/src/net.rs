@@ -104,7 +104,7 @@ impl Host {
 }
 
 /// A command that runs `outer` with `command` as its last arguments.
-fn inner(mut outer: Command, command: &Command) -> Command {
+pub(crate) fn inner(mut outer: Command, command: &Command) -> Command {
     outer.arg(command.get_program());
     copy(command, &mut outer);
     outer

@@ -102,7 +102,10 @@ impl Namesrv {
                 let file = dir.join("namesrv.conf");
                 let kv = dir.join("kvConfig.json");
                 let own = tuning.settings.join("\n");
-                let text = format!("listenPort={port}\nkvConfigPath={}\n{own}\n", kv.display());
+                let text = format!(
+                    "listenPort={port}\nkvConfigPath={}\nwaitSecondsForService=0\n{own}\n",
+                    kv.display()
+                );
                 fs::write(&file, text).expect("a configuration file");
                 let mut command = skua();
                 command.arg("namesrv").arg("-c").arg(file).current_dir(&dir);

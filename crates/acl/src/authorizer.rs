@@ -216,6 +216,8 @@ impl Denials {
 
 /// Access control for the requests of one role.
 pub struct Authorizer {
+    /// See [`set_registered_addresses`](Self::set_registered_addresses).
+    registered: ArcSwap<Vec<SocketAddr>>,
     rules: AuthorizerRules,
     plain: ArcSwap<plain::Rules>,
     acl_table: Arc<ArcSwap<AclTable>>,
@@ -232,7 +234,8 @@ impl Authorizer {
         let nobody = SigningKey::new("nobody");
         let (denials, trials) = <_>::default();
         let voucher = OnceLock::new();
-        Self { rules, plain: ArcSwap::default(), acl_table, nobody, voucher, denials, trials }
+        let (plain, registered) = Default::default();
+        Self { rules, plain, registered, acl_table, nobody, voucher, denials, trials }
     }
 
     /// Returns true if any check is on.
@@ -401,6 +404,11 @@ impl Authorizer {
         &self.rules.addresses
     }
 
+    /// Sets the addresses that `brokerIP1` and `externalAddr` stand for now.
+    pub fn set_registered_addresses(&self, addresses: Vec<SocketAddr>) {
+        self.registered.store(Arc::new(addresses));
+    }
+
     /// The key pair of the brokers' account. The first call takes about 20 ms.
     pub fn voucher(&self) -> Option<&Voucher> {
         let make = || self.rules.brokers.as_ref().and_then(Voucher::of);
@@ -428,7 +436,10 @@ impl Authorizer {
         let own = &self.rules.addresses;
         let is_port = |port| port == arrived.port() || own.iter().any(|own| own.port() == port);
         // A loopback address with this port may lead into this container.
-        to == arrived || own.contains(&to) || to.ip().is_loopback() && is_port(to.port())
+        to == arrived
+            || own.contains(&to)
+            || to.ip().is_loopback() && is_port(to.port())
+            || self.registered.load().contains(&to)
     }
 
     fn known(

@@ -31,6 +31,7 @@ impl Conditions<'_> {
         {
             reasons.push(format!("replication stands still: {error}"));
         }
+        reasons.extend(broker.tables.unknown_format().map(|it| it.to_string()));
         if broker.lacks_lease() {
             reasons.push("messages are refused: no controller answers".to_owned());
         }

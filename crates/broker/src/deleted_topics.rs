@@ -15,7 +15,7 @@ use skua_protocol::{PhysicalOffset, json};
 use skua_store::is_lmq;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
-use crate::table_change::{Change, FORMAT, Journal, LoggedTable, OFFSETS_MAX};
+use crate::table_change::{Change, Journal, LoggedTable, OFFSETS_MAX};
 
 /// Name of the file under `config/`.
 pub const FILE: &str = "deletedTopics.json";
@@ -23,6 +23,8 @@ pub const FILE: &str = "deletedTopics.json";
 /// By topic, the physical offset of the record of its last deletion.
 pub type Deletions = BTreeMap<String, u64>;
 
+/// The format of [`RecentDeletions`] at the name servers.
+const FORMAT: u32 = 1;
 /// The most topics that [`RecentDeletions`] names. Each replica reads them twice a second.
 const NAMED_MAX: usize = 64;
 

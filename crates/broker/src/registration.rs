@@ -133,6 +133,7 @@ impl Identity {
             compressed: Some(body.compressed),
             body_crc32: Some(body.crc),
             zone_name: None,
+            external_addr: None,
         };
         Registration { header, body: body.bytes, version }
     }

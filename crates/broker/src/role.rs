@@ -3,7 +3,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
@@ -121,8 +121,8 @@ pub(crate) struct RoleState {
     current: ArcSwap<Leadership>,
     /// How often this broker lost the role of master without a complete handover.
     losses: AtomicU64,
-    /// When the last request was forwarded, on the monotonic clock; far in the past if never.
-    pub forwarded_at: AtomicI64,
+    /// Each connection of a producer or consumer has a clone.
+    pub clients: Arc<()>,
     /// Counts all changes, and wakes the tasks that wait for the next. Held while one is published.
     changes: Mutex<Changes>,
     /// Held while the role changes.
@@ -164,7 +164,7 @@ impl RoleState {
         Self {
             current: ArcSwap::from_pointee(leadership),
             losses: AtomicU64::new(0),
-            forwarded_at: AtomicI64::new(i64::MIN / 2),
+            clients: Arc::default(),
             changes: Mutex::default(),
             changing: Mutex::default(),
             in_flight: Default::default(),

@@ -10,9 +10,10 @@ use skua_protocol::body::{
 };
 use skua_protocol::json;
 
-/// The format of the records that this release writes, and the newest one that it reads. A field that
-/// older releases may ignore needs no new format.
-pub const FORMAT: u32 = 1;
+/// The newest format of records that this release reads. It writes the format that
+/// [`Tables::format`](crate::tables::Tables::format) returns. A field that older releases may ignore
+/// needs no new format. Unit tests play the next release, so that they can try a change of the format.
+pub const FORMAT: u32 = skua_config::FORMAT_VERSION_MAX + cfg!(test) as u32;
 
 /// Most entries in one record, for each table.
 pub const OFFSETS_MAX: usize = 500;

@@ -28,9 +28,9 @@ use crate::group_table::GroupTable;
 use crate::pop::modes::{self, Modes};
 use crate::pop::order::{self, Orders};
 use crate::queue_locks::QueueLocks;
-use crate::role::{Role, RoleState};
+use crate::role::{LeadError, Role, RoleState};
 use crate::static_topics::{self, StaticTopics};
-use crate::table_change::{Change, FORMAT, LoggedTable};
+use crate::table_change::{Change, LoggedTable};
 use crate::topic_table::{SystemTopicOptions, TopicTable};
 use crate::users::Users;
 use log::{EntryName, Source, TableLog};
@@ -99,6 +99,8 @@ pub struct Tables {
     pub in_files: u64,
     /// The records before this physical offset do not count, because the files are newer.
     pub founded: AtomicU64,
+    /// The newest format of the records that this broker has read or written.
+    pub log_format: AtomicU32,
     /// The format of a record that this release cannot read; 0 if there was none.
     pub unknown_format: AtomicU32,
     /// This slave's master is a RocketMQ broker, so the tables come by requests.
@@ -173,6 +175,7 @@ impl Tables {
             in_files: saved.next,
             snapshot_wanted_from: AtomicU64::new(0),
             founded: saved.founded.into(),
+            log_format: AtomicU32::new(0),
             unknown_format: AtomicU32::new(0),
             follows_java: AtomicBool::new(false),
             has_met_skua: AtomicBool::new(false),
@@ -184,6 +187,12 @@ impl Tables {
         };
         tables.logged().iter().for_each(|table| table.begin_journal());
         Ok(tables)
+    }
+
+    /// Set if the log has a record that only a newer release can apply.
+    pub fn unknown_format(&self) -> Option<LeadError> {
+        let format = self.unknown_format.load(Ordering::SeqCst);
+        (format != 0).then_some(LeadError::Format(format))
     }
 
     /// Reads the files of topics, groups and offsets. A start does not need them if the log has the tables.
@@ -305,9 +314,16 @@ impl Tables {
         self.topics.has_changes() || self.groups.has_changes()
     }
 
+    /// The format for a new record. Only the key `formatVersion` raises it, so that the previous
+    /// release can use the log until an operator decides otherwise. It never goes back.
+    pub fn format(&self, settings: &Settings) -> u32 {
+        let wanted = settings.broker.format_version;
+        self.log_format.fetch_max(wanted, Ordering::SeqCst).max(wanted)
+    }
+
     /// Takes the changes for the record with the queue offset `at`.
-    pub fn take_changes(&self, at: u64) -> Change {
-        let mut change = Change { format: FORMAT, at, ..Change::default() };
+    pub fn take_changes(&self, at: u64, format: u32) -> Change {
+        let mut change = Change { format, at, ..Change::default() };
         self.logged().iter().for_each(|table| table.take_changes(&mut change));
         change
     }

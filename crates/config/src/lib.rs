@@ -44,3 +44,6 @@ impl<T> Live<T> {
         self.0.store(Arc::new(value));
     }
 }
+
+/// The newest value of `formatVersion` that this release knows.
+pub const FORMAT_VERSION_MAX: u32 = 1;

@@ -48,6 +48,8 @@ pub struct Namesrv {
     files: Arc<dyn Files>,
     outbound: Arc<dyn Outbound>,
     started: Millis,
+    /// `externalListenPort` at the start.
+    external_port: Option<u16>,
     state: Mutex<State>,
     /// Held while a file is changed and written. Taken before `state`, and never by the task of a
     /// connection.
@@ -102,6 +104,7 @@ impl Namesrv {
             next_scan: now.plus(scan_interval(&settings)),
         };
         Ok(Self {
+            external_port: Some(settings.namesrv.external_listen_port).filter(|port| *port != 0),
             settings: Live::new(settings),
             files,
             outbound,
@@ -143,6 +146,11 @@ impl Namesrv {
     /// Returns the current configuration.
     pub fn settings(&self) -> Arc<Settings> {
         self.settings.load()
+    }
+
+    /// The port at which clients get the external addresses of brokers.
+    pub fn external_port(&self) -> Option<u16> {
+        self.external_port
     }
 
     /// Returns the memory that each part uses, and its limit.

@@ -27,7 +27,7 @@ use cache::RouteCache;
 
 pub use register::{Refused, Registered, Registration};
 pub use remove::RemovedMember;
-pub use view::{UnitTopics, ZoneFilter};
+pub use view::{Network, UnitTopics, ZoneFilter};
 
 /// Milliseconds after which a silent broker is removed, if it has not set another time.
 pub const BROKER_TIMEOUT_MS: i64 = 120_000;
@@ -99,6 +99,7 @@ struct Broker {
 
 struct Member {
     addr: String,
+    external_addr: Option<String>,
     ha_server_addr: String,
     filter_servers: Vec<String>,
     data_version: DataVersion,

@@ -27,6 +27,7 @@ use crate::name_servers::NameServers;
 use crate::neighbours::Neighbours;
 use crate::outbound::OutboundCalls;
 use crate::peer_auth::PeerAuth;
+use crate::readiness::Readiness;
 use crate::refill;
 use crate::registration::{self, RegisteredAt, Registrar};
 use crate::replica_set::ReplicaSet;
@@ -65,6 +66,7 @@ pub struct Serving<'a> {
 pub struct Node {
     broker: Arc<Broker>,
     store: Arc<Store>,
+    role: Arc<RoleChanger>,
     outbound: Arc<OutboundCalls>,
     registrar: Registrar,
     acting: Option<Acting>,
@@ -308,12 +310,13 @@ impl Node {
             client,
             requests: outbound.registrations.clone(),
             notices,
-            role,
+            role: role.clone(),
         };
         let registrar = Registrar::start(parts, name_servers, online);
         let node = Self {
             broker,
             store,
+            role,
             outbound,
             registrar,
             acting,
@@ -339,6 +342,14 @@ impl Node {
         self.registrar.reached()
     }
 
+    pub fn readiness(&self) -> Readiness {
+        Readiness {
+            role: self.role.clone(),
+            registered_at: self.registered_at(),
+            group: self.group(),
+        }
+    }
+
     /// The Raft group, if the broker is a member of one.
     pub fn group(&self) -> Option<Arc<Control>> {
         self.raft.as_ref().map(Raft::control)
@@ -351,23 +362,36 @@ impl Node {
             (None, Some(raft)) => raft.wants_restart().await,
             (None, None) => std::future::pending().await,
         }
+        // The broker is back at once, and copies nothing until then.
+        self.role.skip_late_requests();
     }
 
-    /// Hands the role over if it is elected, unregisters, awaits `close_ports`, saves every table,
-    /// flushes the store and removes its abort file.
+    /// Gives the role of master to another broker, if the role is elected.
+    async fn hand_over(&self) {
+        if let Some(raft) = &self.raft {
+            raft.leave().await;
+        }
+        if let Some(member) = &self.member {
+            // Routes would have no master if this broker registered as a slave before its successor.
+            self.registrar.keep_role();
+            member.leave().await;
+        }
+    }
+
+    /// Hands the role over, forwards until clients have moved, unregisters, awaits `close_ports`, saves
+    /// every table, flushes the store and removes its abort file.
     pub async fn stop(self, close_ports: impl Future<Output = ()>) -> anyhow::Result<()> {
         let runtime = &self.outbound.runtime;
         if let Some(switch) = self.outbound.switch.get() {
             switch.stop().await;
         }
-        if let Some(raft) = &self.raft {
-            raft.leave().await;
+        self.hand_over().await;
+        if !self.broker.is_master() {
+            self.role.forward_late_requests().await;
+            // This broker may have been elected again meanwhile.
+            self.hand_over().await;
         }
-        if let Some(member) = self.member {
-            // Routes would have no master if this broker registered as a slave before its successor.
-            self.registrar.keep_role();
-            member.leave().await;
-        }
+        drop(self.member);
         if let Some(acting) = self.acting {
             acting.stop().await;
         }

@@ -1,8 +1,10 @@
 //! Registers the broker at its name servers. Each name server has its own task, so that a dead one
 //! does not delay the others.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -13,6 +15,7 @@ use skua_protocol::request::{
     GetKvConfig, QueryDataVersion, QueryDataVersionResponse, RegisterBrokerResponse,
 };
 use skua_protocol::service::BoxFuture;
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
@@ -103,9 +106,15 @@ struct Job {
 pub struct RegisteredAt {
     servers: ArcSwap<Vec<Arc<NameServer>>>,
     is_configured: bool,
+    has_registered: AtomicBool,
 }
 
 impl RegisteredAt {
+    /// True if a registration has succeeded since the start.
+    pub fn has_registered(&self) -> bool {
+        self.has_registered.load(Ordering::Relaxed)
+    }
+
     /// The number of name servers where the broker is registered, and the number of all.
     pub fn counts(&self) -> (usize, usize) {
         let servers = self.servers.load();
@@ -157,7 +166,7 @@ impl Links {
                 registered: AtomicBool::new(false),
             });
             let (jobs, queue) = mpsc::channel(QUEUED_MAX);
-            let telling = tell(server.clone(), queue, parts.clone());
+            let telling = tell(server.clone(), self.reached.clone(), queue, parts.clone());
             self.all.push(Link { server, jobs, _task: parts.runtime.spawn(telling) });
         }
         let servers = self.all.iter().map(|link| link.server.clone());
@@ -181,7 +190,11 @@ impl Registrar {
     /// change and every `registerNameServerPeriod`.
     pub fn start(parts: Parts, list: NameServers, mut serves: watch::Receiver<bool>) -> Self {
         let is_configured = list.is_configured();
-        let reached = Arc::new(RegisteredAt { servers: ArcSwap::default(), is_configured });
+        let reached = Arc::new(RegisteredAt {
+            servers: ArcSwap::default(),
+            is_configured,
+            has_registered: false.into(),
+        });
         let mut links = Links { all: Vec::new(), list, reached: reached.clone() };
         links.follow_list(&parts);
         let keys = &parts.broker.current_settings().broker;
@@ -231,6 +244,7 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
     let mut sent = 0;
     let told = Arc::new(watch::Sender::new(0));
     let mut announced = None;
+    let own_addresses = Arc::<OwnAddresses>::default();
     loop {
         if broker.lacks_master() {
             // A slave learns its master's address from the answer. A master that has lost the end
@@ -266,6 +280,12 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
             if timed || missed { Some(own.registration()) } else { own.changes() }
         };
         let registration = runtime.spawn_blocking(encode).await.ok().flatten().map(Arc::new);
+        if let Some(Registration { header, .. }) = registration.as_deref()
+            && broker.authorizer().is_enabled()
+        {
+            let addrs = [&header.broker_addr].into_iter().chain(&header.external_addr);
+            own_addresses.resolve(&parts, addrs.map(ToString::to_string).collect(), timed);
+        }
         // After the topics, so that no new topic is registered without the deletion of its old one.
         let before = std::mem::replace(&mut announced, ReplicaDeletions(broker).to_announce());
         let deletions = announced.clone().filter(|_| timed || missed || announced != before);
@@ -304,6 +324,34 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
     }
 }
 
+/// The socket addresses of each registered address. The authorizer needs them, because tools sign their
+/// requests for the address that they dial.
+#[derive(Default)]
+struct OwnAddresses(Mutex<BTreeMap<String, Vec<SocketAddr>>>);
+
+impl OwnAddresses {
+    /// Looks up the new ones of `addrs` in the background, or all if `is_due`.
+    fn resolve(self: &Arc<Self>, parts: &Parts, addrs: Vec<String>, is_due: bool) {
+        let mut known = lock(&self.0);
+        known.retain(|addr, _| addrs.contains(addr));
+        for addr in addrs {
+            if !is_due && known.contains_key(&addr) {
+                continue;
+            }
+            known.entry(addr.clone()).or_default();
+            let (own, Parts { runtime, broker, .. }) = (self.clone(), parts.clone());
+            parts.runtime.detach(async move {
+                // A failure of DNS must not lock the tools out.
+                let Ok(found) = runtime.network().lookup(&addr).await else { return };
+                let mut known = lock(&own.0);
+                known.entry(addr).and_modify(|old| *old = found);
+                let all = known.values().flatten().copied();
+                broker.authorizer().set_registered_addresses(all.collect());
+            });
+        }
+    }
+}
+
 /// Sets `mark` to `to`, unless it is greater already.
 fn raise(mark: &watch::Sender<u64>, to: u64) {
     mark.send_if_modified(|mark| {
@@ -314,7 +362,12 @@ fn raise(mark: &watch::Sender<u64>, to: u64) {
 }
 
 /// Sends the registrations to one name server, one after the other.
-async fn tell(server: Arc<NameServer>, mut jobs: mpsc::Receiver<Job>, parts: Parts) {
+async fn tell(
+    server: Arc<NameServer>,
+    reached: Arc<RegisteredAt>,
+    mut jobs: mpsc::Receiver<Job>,
+    parts: Parts,
+) {
     let mut was_well = None;
     // False while the name server answers probes but refuses registrations, so that the pauses grow.
     let mut may_hurry = true;
@@ -345,6 +398,7 @@ async fn tell(server: Arc<NameServer>, mut jobs: mpsc::Receiver<Job>, parts: Par
         let well = told.is_ok();
         may_hurry |= well;
         server.registered.store(well, Ordering::Relaxed);
+        reached.has_registered.fetch_or(well, Ordering::Relaxed);
         if was_well.replace(well) != Some(well) {
             match told {
                 Ok(()) => tracing::info!(namesrv = %server.addr, "registered"),

@@ -3,7 +3,7 @@
 //! Electors decide when one of them runs. `clippy.toml` keeps all other code from calling the
 //! broker's steps.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -26,12 +26,9 @@ const HOLD: Duration = Duration::from_millis(1_500);
 const CONFIRM: Duration = Duration::from_secs(1);
 /// The pause between two looks at a condition.
 const LOOK: Duration = Duration::from_millis(2);
-/// The longest time for which requests are forwarded before the process ends. Clients look up
-/// routes every 30 s by default, so after this time they know the new master.
-const FORWARD_MAX: Duration = Duration::from_secs(35);
 const FORWARD_CHECK: Duration = Duration::from_millis(100);
-/// Clients have moved if they have sent nothing for this many milliseconds.
-const QUIET_MS: i64 = 1500;
+/// A broker that stops gives up forwarding after this time without a master. Clients wait for 3 s.
+const WITHOUT_MASTER: Duration = Duration::from_secs(3);
 
 /// Why a role cannot be moved any more.
 pub const STOPPING: &str = "the broker is stopping";
@@ -94,6 +91,10 @@ pub struct RoleChanger {
     pub handed_over_at: AtomicU64,
     /// True while the link to a master may append to the log.
     pub is_following: watch::Sender<bool>,
+    /// See [`has_been_ready`](Self::has_been_ready).
+    has_been_ready: AtomicBool,
+    /// When this broker was last demoted or has handed its role over.
+    led_until: Mutex<Option<Instant>>,
     /// Held during the steps that an election must not come between.
     step: Mutex<()>,
 }
@@ -110,6 +111,8 @@ impl RoleChanger {
     ) -> Arc<Self> {
         broker.set_master(None, |master| master.ha.clone_from(&settings.store.ha_master_address));
         Arc::new(Self {
+            has_been_ready: AtomicBool::new(broker.is_master()),
+            led_until: Mutex::default(),
             runtime,
             broker,
             store,
@@ -126,6 +129,16 @@ impl RoleChanger {
     /// The epoch in which this broker is master, or is handing that role over.
     pub fn led_epoch(&self) -> Option<i64> {
         self.broker.leadership().led_epoch()
+    }
+
+    /// True if this broker has been master since its start, or has caught up with one so far that it
+    /// could take over.
+    pub fn has_been_ready(&self) -> bool {
+        self.has_been_ready.load(Ordering::Relaxed)
+    }
+
+    pub fn note_ready(&self) {
+        self.has_been_ready.store(true, Ordering::Relaxed);
     }
 
     /// Ends the link to the master, so that the end of the log stays where it is.
@@ -165,6 +178,7 @@ impl RoleChanger {
             let registered = broker.lead(promotion.epoch, promotion.succession, runtime.now())?;
             drop(step);
             own.end_doubt();
+            own.note_ready();
             Ok(registered)
         };
         self.runtime.spawn_blocking(lead).await?
@@ -193,6 +207,7 @@ impl RoleChanger {
             let _step = lock(&self.step);
             if self.led_epoch().is_some() {
                 self.broker.demote(id);
+                *lock(&self.led_until) = Some(self.runtime.instant());
             }
         }
         self.stop_following().await;
@@ -265,6 +280,7 @@ impl RoleChanger {
             Ok(log) => appoint(log).await,
             Err(cause) => Err(HandoverError::NothingDone(cause)),
         };
+        *lock(&self.led_until) = Some(self.runtime.instant());
         let _step = lock(&self.step);
         // An election may have ended the epoch meanwhile.
         if matches!(result, Err(HandoverError::NothingDone(_))) && self.led_epoch() == Some(epoch) {
@@ -309,20 +325,28 @@ impl RoleChanger {
         true
     }
 
-    /// Notes that clients still have the route to this broker, even if none has sent just now.
-    pub fn expect_late_requests(&self) {
-        self.broker.note_forwarded(self.runtime.now());
+    pub fn skip_late_requests(&self) {
+        *lock(&self.led_until) = None;
     }
 
-    /// For a broker that stops. Returns when clients send no more requests for the master here, or
-    /// when this broker knows no master.
-    pub async fn forward_late_requests(&self, knows_master: impl Fn() -> bool) {
+    /// For a broker that stops. Returns when no connected client can have a route that names this
+    /// broker as the master, or when there is no other master to forward to.
+    pub async fn forward_late_requests(&self) {
         let Self { runtime, broker, .. } = self;
-        let began = runtime.instant();
-        while knows_master()
-            && runtime.monotonic().since(broker.last_forwarded_at()) < QUIET_MS
-            && runtime.elapsed(began) < FORWARD_MAX
-        {
+        let Some(led_until) = *lock(&self.led_until) else { return };
+        let refresh_ms = broker.current_settings().broker.client_refresh_millis;
+        let end = led_until + Duration::from_millis(refresh_ms.into());
+        let (mut had_master, mut has_told) = (runtime.instant(), false);
+        while broker.has_clients() && !broker.is_master() && runtime.instant() < end {
+            if broker.master_address().is_some() {
+                had_master = runtime.instant();
+            } else if runtime.elapsed(had_master) >= WITHOUT_MASTER {
+                return;
+            }
+            if !std::mem::replace(&mut has_told, true) {
+                let seconds = end.0.saturating_sub(runtime.instant().0).as_secs();
+                tracing::info!(seconds, "requests are forwarded until clients know the new master");
+            }
             runtime.sleep(FORWARD_CHECK).await;
         }
     }

@@ -49,6 +49,9 @@ pub const NOT_FOLLOWING: &str = "notFollowingCause";
 pub const SLAVES_NEEDED: &str = "slavesNeeded";
 /// Why the broker cannot do its work, as a JSON list. The key is missing while it can.
 pub const NOT_READY: &str = "notReadyCauses";
+/// The reason in `/ready` of a replica after its start.
+pub const CATCHES_UP: &str =
+    "this server has not caught up with a master or leader since its start";
 /// The milliseconds since a send last failed, by reason, as JSON. It has only the last minute.
 pub const FAILED_SENDS: &str = "sendsFailedMillisAgo";
 /// The age of a master's oldest record that is not flushed. The key is missing without one.

@@ -38,6 +38,8 @@ pub trait Peer: Send + Sync + 'static {
     }
     /// The user who signs the connection's requests, once the signature of one was right.
     fn signed_by(&self, _user: &str) {}
+    /// Keeps a clone of `counter` as long as the connection, so that its owner can count connections.
+    fn count_in(&self, _counter: &Arc<()>) {}
     /// The address that the client has connected to.
     fn local_addr(&self) -> SocketAddr;
     /// Queues a one-way request to the client. Returns false if the connection has ended or its

@@ -53,6 +53,8 @@ pub enum FrameError {
     Malformed(&'static str),
     #[error("frame has a wrong checksum")]
     Checksum,
+    #[error("its message of kind {0} is ignored, because only a later release knows that kind")]
+    UnknownKind(u8),
     #[error("frame has version {0}, which is not supported")]
     Version(u8),
     #[error("peer belongs to another group")]

@@ -78,6 +78,8 @@ pub(crate) enum Body {
     LastIncarnation(LastIncarnation),
     /// The sender's disk has no space for more messages.
     LacksSpace,
+    /// The sender has been told to stop, so it should not lead again.
+    Leaves,
 }
 
 /// The answer to [`Body::AskLastIncarnation`], with the end of the answering member's log.
@@ -194,7 +196,7 @@ pub(crate) fn encode(head: &Head, body: &Body) -> Vec<u8> {
             out.extend(term.to_be_bytes());
             out.extend(last.to_be_bytes());
         }
-        Body::AskLastEntry | Body::AskLastIncarnation | Body::LacksSpace => {}
+        Body::AskLastEntry | Body::AskLastIncarnation | Body::LacksSpace | Body::Leaves => {}
         Body::LastIncarnation(answer) => {
             let LastIncarnation { asked, known, term, log_end, is_new } = *answer;
             for field in [asked, known, term, log_end.0, log_end.1] {
@@ -253,6 +255,7 @@ fn kind(body: &Body) -> u8 {
         Body::AskLastIncarnation => 11,
         Body::LastIncarnation(_) => 12,
         Body::LacksSpace => 13,
+        Body::Leaves => 14,
     }
 }
 
@@ -327,7 +330,8 @@ pub(crate) fn decode(frame: &[u8]) -> Result<(Head, Body), FrameError> {
             is_new: reader.bool()?,
         }),
         13 => Body::LacksSpace,
-        _ => return Err(FrameError::Malformed("unknown kind")),
+        14 => Body::Leaves,
+        kind => return Err(FrameError::UnknownKind(kind)),
     };
     reader.end()?;
     Ok((head, body))

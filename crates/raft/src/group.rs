@@ -102,6 +102,9 @@ pub struct Group {
     copying: Option<IncomingCopy>,
     outgoing: BTreeMap<u64, OutgoingCopy>,
     target: Option<Target>,
+    /// See [`Status::has_caught_up`].
+    has_caught_up: bool,
+    is_leaving: bool,
     lost_store_check: LostStoreCheck,
     /// See [`Group::set_doubt`].
     is_in_doubt: bool,
@@ -210,18 +213,19 @@ impl Group {
         if self.pending.is_some() && !self.finish_pending()? {
             // The member sends nothing else meanwhile, so the leader would report it as away.
             if is_second {
-                self.tell_space();
+                self.tell_limits();
             }
             return Ok(());
         }
         if is_second {
             self.greet();
-            self.tell_space();
+            self.tell_limits();
             self.purge()?;
         }
         self.ask_last_incarnations();
         self.try_start()?;
         self.end_suspicion()?;
+        self.note_caught_up();
         self.set_priority();
         if self.may_campaign() {
             self.node.tick();
@@ -345,6 +349,7 @@ impl Group {
                 matched,
                 lag: at.map(|at| end.saturating_sub(at)),
                 copies: self.outgoing.contains_key(&id),
+                is_leaving: self.is_leaving(id),
                 lacks_space: if PeerId(id) == own {
                     self.store.lacks_space()
                 } else {
@@ -368,6 +373,7 @@ impl Group {
             begun: !log.state.members.is_empty(),
             suspect: log.state.suspect,
             whole: !log.state.members.is_empty() && log.is_whole(),
+            has_caught_up: self.has_caught_up,
             copying: log.state.copying.then(|| {
                 let wanted = self.copying.as_ref().map_or(0, IncomingCopy::end);
                 (self.store.appended().0, wanted)

@@ -68,6 +68,8 @@ pub struct GroupOptions {
     /// The time that a member waits for a leader if it may have forgotten something, or if it has
     /// not heard from all members of a new group.
     pub hold_ms: u64,
+    /// `dLegerWaitForAllPeers`: a new group does not begin without one of its members.
+    pub waits_for_all: bool,
     /// The most bytes of the commit log in one entry, unless a single record is longer.
     pub entry_bytes: usize,
     /// The most bytes of entries in one message.
@@ -100,6 +102,7 @@ impl GroupOptions {
             heartbeat_ticks: 2,
             election_ticks: 12,
             hold_ms: 10_000,
+            waits_for_all: false,
             entry_bytes: 1 << 20,
             message_bytes: MESSAGE_BYTES,
             window: WINDOW,

@@ -26,6 +26,8 @@ pub struct PeerStatus {
     pub copies: bool,
     /// The member's disk has no space for more messages.
     pub lacks_space: bool,
+    /// This other member has been told to stop.
+    pub is_leaving: bool,
 }
 
 /// The state of this member and what it knows of the others.
@@ -53,6 +55,8 @@ pub struct Status {
     pub suspect: bool,
     /// The member has everything that it ever acknowledged, and votes.
     pub whole: bool,
+    /// Since its start, the member has led, or has had all entries of a leader. This stays true.
+    pub has_caught_up: bool,
     /// While the member is being filled: the bytes that it has, and the bytes that it needs.
     pub copying: Option<(u64, u64)>,
     /// The last term in which this member got the vote of a member [in doubt](crate::Group::set_doubt).

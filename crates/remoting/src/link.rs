@@ -32,6 +32,8 @@ pub(crate) struct Link {
     /// The client's address according to a PROXY preamble.
     proxied_addr: OnceLock<Box<SocketAddr>>,
     user: OnceLock<Arc<str>>,
+    /// See [`Peer::count_in`].
+    counter: OnceLock<Arc<()>>,
     /// The [time](crate::shared::Shared::clock) when the TLS handshake began; 0 if there is none.
     pub handshake: AtomicU64,
     outgoing_bytes_max: usize,
@@ -101,6 +103,7 @@ impl Link {
             local_addr: canonical(local_addr),
             proxied_addr: OnceLock::new(),
             user: OnceLock::new(),
+            counter: OnceLock::new(),
             handshake: AtomicU64::new(0),
             outgoing_bytes_max: limits.outgoing_bytes_queued_max,
             calls_max: limits.calls_max,
@@ -364,6 +367,10 @@ impl Peer for Link {
             // Another thread may have set the user first. It has checked a signature, too.
             let _ = self.user.set(user.into());
         }
+    }
+
+    fn count_in(&self, counter: &Arc<()>) {
+        self.counter.get_or_init(|| counter.clone());
     }
 
     fn local_addr(&self) -> SocketAddr {

@@ -14,7 +14,9 @@ use std::sync::Arc;
 use skua_broker::Broker;
 use skua_config::{Environment, Properties, Role, Settings};
 use skua_namesrv::{Files, Namesrv, NamesrvOptions, Outbound};
-use skua_node::{ControllerNode, MustRestart, Node, NodeOptions, PeerAuth, Runtime, Serving};
+use skua_node::{
+    ControllerNode, MustRestart, Node, NodeOptions, PeerAuth, Readiness, Runtime, Serving,
+};
 use skua_protocol::{Command, QueueId};
 use skua_proxy::ProxyNode;
 use skua_store::disk::{Crash, Faults, SimDisk, Stall};
@@ -73,6 +75,7 @@ pub fn port_of(role: Role) -> u16 {
 pub struct Running {
     pub broker: Arc<Broker>,
     pub store: Arc<Store>,
+    pub readiness: Readiness,
 }
 
 impl Running {
@@ -231,7 +234,7 @@ impl Machine {
         };
         let (node, server) = Node::start(runtime, options, open_ports).await?;
         let (broker, store) = (node.broker().clone(), node.store().clone());
-        self.running.replace(Some(Running { broker, store }));
+        self.running.replace(Some(Running { broker, store, readiness: node.readiness() }));
         let starts_again = tokio::select! {
             biased;
             () = self.until_terminated() => false,

@@ -39,6 +39,8 @@ struct Inner {
     power: RefCell<BTreeMap<IpAddr, (u32, bool)>>,
     pipes: RefCell<Vec<Weak<dyn Probe>>>,
     next_port: Cell<u16>,
+    /// The answers of DNS.
+    names: RefCell<BTreeMap<String, IpAddr>>,
 }
 
 /// One end of a connection, before it exists.
@@ -64,7 +66,21 @@ impl Network {
             power: RefCell::default(),
             pipes: RefCell::default(),
             next_port: Cell::new(20_000),
+            names: RefCell::default(),
         }))
+    }
+
+    pub fn set_name(&self, name: &str, host: IpAddr) {
+        self.0.names.borrow_mut().insert(name.to_owned(), host);
+    }
+
+    /// The address that `host:port` stands for.
+    pub fn lookup(&self, addr: &str) -> io::Result<SocketAddr> {
+        let by_name = || {
+            let (name, port) = addr.rsplit_once(':')?;
+            Some(SocketAddr::new(*self.0.names.borrow().get(name)?, port.parse().ok()?))
+        };
+        addr.parse().ok().or_else(by_name).ok_or(io::ErrorKind::NotFound.into())
     }
 
     /// Drops all packets in one direction for `ms` milliseconds.

@@ -408,8 +408,11 @@ impl Plan {
         };
         let acts = self.brokers == Brokers::ActingPair;
         let users = if self.tables.contains(&Table::Users) { USER_KEYS } else { "" };
+        // The modelled clients ask for routes every 3 s.
+        let refresh_ms = 3500 / self.pace;
         format!(
-            "flushDiskType={flush}\nenableSlaveActingMaster={acts}\n{users}{DELAY_LEVELS_KEY}{}",
+            "flushDiskType={flush}\nenableSlaveActingMaster={acts}\nclientRefreshMillis={refresh_ms}\n\
+             {users}{DELAY_LEVELS_KEY}{}",
             self.conf
         )
     }

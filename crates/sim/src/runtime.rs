@@ -187,14 +187,11 @@ impl Executor for Shared {
     }
 }
 
-fn parse(addr: &str) -> io::Result<SocketAddr> {
-    addr.parse().map_err(|_| io::ErrorKind::NotFound.into())
-}
-
 impl Network for Shared {
     fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> Borrowing<'a, Connected> {
         local(async move {
-            let (to, from) = (parse(addr).map_err(DialError::Lookup)?, self.endpoint(true));
+            let (to, from) =
+                (self.ports.network.lookup(addr).map_err(DialError::Lookup)?, self.endpoint(true));
             let connected = self.world().within(millis(limit), self.ports.connect(&from, to)).await;
             let socket = connected.ok_or(DialError::Late)?.map_err(DialError::Connect)?;
             Ok((Box::new(ByteStream::new(socket)) as _, to))
@@ -210,7 +207,7 @@ impl Network for Shared {
     }
 
     fn lookup<'a>(&'a self, addr: &'a str) -> Borrowing<'a, io::Result<Vec<SocketAddr>>> {
-        Box::pin(std::future::ready(parse(addr).map(|addr| vec![addr])))
+        Box::pin(std::future::ready(self.ports.network.lookup(addr).map(|addr| vec![addr])))
     }
 
     fn http_get<'a>(
@@ -281,7 +278,10 @@ impl Calls {
     }
 
     async fn call(&self, addr: &str, request: Command, ms: i64) -> Result<Command, NoAnswer> {
-        let (to, world) = (parse(addr).map_err(|_| NoAnswer::Refused)?, self.shared.world());
+        let (to, world) = (
+            self.shared.ports.network.lookup(addr).map_err(|_| NoAnswer::Refused)?,
+            self.shared.world(),
+        );
         if self.shared.is_blocked.get() {
             return self.pool.call_at_once(to, request).ok_or(NoAnswer::Unreachable);
         }
@@ -344,7 +344,13 @@ impl Caller for SimCaller {
         request: Command,
     ) -> Borrowing<'a, Result<(), CallError>> {
         local(async move {
-            let to = parse(addr).map_err(|_| call_error(addr, 0, NoAnswer::Refused))?;
+            let to = self
+                .0
+                .shared
+                .ports
+                .network
+                .lookup(addr)
+                .map_err(|_| call_error(addr, 0, NoAnswer::Refused))?;
             let connection = self.0.connection(to, 3000).await;
             connection.map(|open| open.tell(request)).map_err(|why| call_error(addr, 3000, why))
         })

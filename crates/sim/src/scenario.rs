@@ -22,6 +22,7 @@ mod logs;
 mod proxy;
 mod raft;
 mod requests;
+mod scale;
 mod server;
 
 use std::cell::{Cell, RefCell};
@@ -273,6 +274,11 @@ impl Scenario {
     /// Changes all later answers of all servers.
     pub fn forge_answers(&self, forge: fn(&mut Command)) {
         self.0.site.ports.forge.set(Some(forge));
+    }
+
+    /// Lets DNS answer this name with the host that has this number. The first server has the number 1.
+    pub fn set_name(&self, name: &str, host: u8) {
+        self.0.site.ports.network.set_name(name, ip(host));
     }
 
     pub fn heal_network(&self) {

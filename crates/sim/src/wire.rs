@@ -124,7 +124,8 @@ impl Ports {
         }
         let id = ConnectionId(process.world().new_owner().0);
         let (socket, remote) = (SendWrapper::new(Weak::new()), SocketAddr::new(from.host, 1));
-        let peer: Arc<dyn Peer> = Arc::new(SimPeer { id, socket, local: to, remote });
+        let peer: Arc<dyn Peer> =
+            Arc::new(SimPeer { id, socket, local: to, remote, counter: <_>::default() });
         let mut outcome = service.clone().serve(&peer, request, process.host.now());
         let answer = loop {
             match outcome {
@@ -145,6 +146,7 @@ impl Ports {
 
 /// A client as a server sees it.
 struct SimPeer {
+    counter: std::sync::OnceLock<Arc<()>>,
     id: ConnectionId,
     socket: SendWrapper<Weak<Socket<Frame>>>,
     local: SocketAddr,
@@ -158,6 +160,10 @@ impl Peer for SimPeer {
 
     fn remote_addr(&self) -> SocketAddr {
         self.remote
+    }
+
+    fn count_in(&self, counter: &Arc<()>) {
+        self.counter.get_or_init(|| counter.clone());
     }
 
     fn local_addr(&self) -> SocketAddr {
@@ -208,6 +214,7 @@ impl Server {
         self.process.spawn(async move {
             let (host, world) = (&process.host, process.world());
             let peer: Arc<dyn Peer> = Arc::new(SimPeer {
+                counter: <_>::default(),
                 id: ConnectionId(world.new_owner().0),
                 socket: SendWrapper::new(Rc::downgrade(&socket)),
                 local: socket.local,

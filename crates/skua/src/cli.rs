@@ -63,7 +63,7 @@ pub enum Program {
     Console(Console),
     /// Pack logs, settings without secrets, metrics and findings into one archive
     SupportBundle(bundle::Args),
-    /// Print files for Grafana, Prometheus, systemd and Kubernetes
+    /// Print files for Grafana, Prometheus and systemd
     #[command(subcommand)]
     Generate(generate::What),
     /// Print a script that completes commands, options, topics and groups in a shell
@@ -73,6 +73,9 @@ pub enum Program {
     },
     /// Show, check, repair and copy the directory of a store
     Store(skua_storetool::Args),
+    /// Wait until a Service of Kubernetes has a load balancer, and print its host; for the Helm chart
+    #[command(hide = true)]
+    LoadBalancerHost { service: String },
     /// Print the version
     Version {
         /// Print JSON for scripts
@@ -118,6 +121,8 @@ pub enum ClusterOf {
     Status(skua_admin::verbs::cluster::Status),
     /// Move the clients of a broker to the other brokers, and wait until it can be switched off
     Drain(skua_admin::verbs::Single<skua_admin::verbs::drain::Args>),
+    /// Make the cluster have these brokers and members: drain, fill, add and remove
+    Scale(skua_admin::verbs::Single<skua_admin::verbs::scale::Args>),
     /// Stop waiting for a broker that will not return
     Forget(skua_admin::verbs::Single<skua_admin::verbs::cluster::Forget>),
     /// Move a master's role to its slave; no send fails meanwhile
@@ -134,13 +139,17 @@ pub enum Migrate {
     Wait(skua_admin::migrate::wait::Args),
 }
 
+/// The address of the console, and the variable by which the image changes it.
+pub const CONSOLE_LISTEN: &str = "127.0.0.1:8088";
+pub const CONSOLE_VARIABLE: &str = "SKUA_CONSOLE_LISTEN";
+
 #[derive(Args)]
 pub struct Console {
     #[command(flatten)]
     pub namesrv: skua_admin::client::NameServers,
     /// Where to listen. On a network address, everybody who reaches it sees the console, unless the
     /// cluster checks users
-    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:8088")]
+    #[arg(long, value_name = "IP:PORT", env = CONSOLE_VARIABLE, default_value = CONSOLE_LISTEN)]
     pub listen: std::net::SocketAddr,
     /// Name under which browsers reach the console, if it is neither an address nor localhost; can
     /// be repeated
@@ -166,9 +175,10 @@ pub struct Standalone {
     /// grpcServerPort, or 8081]
     #[arg(long, value_name = "PORT", allow_negative_numbers = true)]
     pub grpc_port: Option<i32>,
-    /// Also serve the web console, only for this machine unless an address is given
-    #[arg(long, value_name = "IP:PORT", num_args = 0..=1, default_missing_value = "127.0.0.1:8088")]
-    pub console: Option<std::net::SocketAddr>,
+    /// Also serve the web console, only for this machine unless an address is given here or in
+    /// SKUA_CONSOLE_LISTEN
+    #[arg(long, value_name = "IP:PORT")]
+    pub console: Option<Option<std::net::SocketAddr>>,
     /// Name under which browsers reach the console, if it is neither an address nor localhost; can
     /// be repeated
     #[arg(long = "console-name", value_name = "HOST")]
@@ -176,6 +186,12 @@ pub struct Standalone {
     /// Address for clients, if they cannot reach the address that Skua finds itself (brokerIP1)
     #[arg(long, value_name = "IP")]
     pub advertise: Option<IpAddr>,
+    /// A second port of the name server, for clients in another network (externalListenPort)
+    #[arg(long, value_name = "PORT")]
+    pub external_port: Option<u16>,
+    /// The broker's address for the clients of that port (externalAddr)
+    #[arg(long, value_name = "HOST:PORT", requires = "external_port")]
+    pub external_addr: Option<String>,
     /// A broker.conf with more keys
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     pub config: Option<PathBuf>,

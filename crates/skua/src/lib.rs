@@ -26,6 +26,7 @@ mod server;
 mod signals;
 mod tools;
 
+use std::os::unix::fs::MetadataExt;
 use std::process::ExitCode;
 
 use clap::CommandFactory;
@@ -97,6 +98,7 @@ pub fn main() -> ExitCode {
             skua_admin::say(generate::text(&what));
             Ok(())
         }
+        Program::LoadBalancerHost { service } => tools::load_balancer::print_host(&service),
         Program::Version { json } => {
             let version = env!("CARGO_PKG_VERSION");
             let value = serde_json::json!({ "version": version });
@@ -111,6 +113,7 @@ pub fn main() -> ExitCode {
             return match cluster.what {
                 ClusterOf::Status(args) => skua_admin::verbs::cluster::status(&args),
                 ClusterOf::Drain(args) => skua_admin::verbs::drain::run(&args),
+                ClusterOf::Scale(args) => skua_admin::verbs::scale::run(&args),
                 ClusterOf::Forget(args) => skua_admin::verbs::cluster::forget(&args),
                 ClusterOf::Switch(args) => skua_admin::switch::run(&args),
             };
@@ -133,8 +136,17 @@ pub fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("skua: {}", with_causes(&error));
+            let text = with_causes(&error);
+            eprintln!("skua: {text}{}", advice_on_rights(&text).unwrap_or_default());
             ExitCode::FAILURE
         }
     }
+}
+
+/// Names the user of this process if a file was denied, because in a container that user is not obvious.
+fn advice_on_rights(error: &str) -> Option<String> {
+    const EACCES: i32 = 13;
+    let is_denied = error.ends_with(&std::io::Error::from_raw_os_error(EACCES).to_string());
+    let user = std::fs::metadata("/proc/self").ok().filter(|_| is_denied)?.uid();
+    Some(format!(". This process runs as user {user}; `chown -R {user} PATH` gives it the rights"))
 }

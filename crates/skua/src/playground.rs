@@ -243,7 +243,7 @@ impl Cluster {
             let addr = format!("127.0.0.1:{port}");
             let folder = dir.join(&name);
             let text = format!(
-                "bindAddress=127.0.0.1\nlistenPort={port}\nhttpPort={}\nkvConfigPath={}/kvConfig.json\n",
+                "bindAddress=127.0.0.1\nlistenPort={port}\nhttpPort={}\nwaitSecondsForService=0\nkvConfigPath={}/kvConfig.json\n",
                 port + PORT_STEP,
                 folder.display()
             );

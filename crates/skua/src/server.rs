@@ -14,7 +14,10 @@ use skua_store::StoreOptions;
 use self::warnings::{
     check_local_proxy, check_options, check_words, warn_of_openness, warn_of_readers,
 };
-use crate::cli::{Broker, Common, Console, NameServer, Proxy, RaftRestore, Standalone};
+use crate::cli::{
+    Broker, CONSOLE_LISTEN, CONSOLE_VARIABLE, Common, Console, NameServer, Proxy, RaftRestore,
+    Standalone,
+};
 use crate::environment::{self, Advertised};
 use crate::http::{self, Health, Http};
 use crate::logging::LogArgs;
@@ -275,8 +278,15 @@ fn check_usual_broker_file(given: Option<&Path>, broker: &Settings) -> anyhow::R
 }
 
 pub fn standalone(args: Standalone) -> anyhow::Result<()> {
-    let (env, advertised) = surroundings(args.advertise, &args.log)?;
+    let (mut env, advertised) = surroundings(args.advertise, &args.log)?;
     let data = args.data.canonicalize().or_else(|_| std::path::absolute(&args.data))?;
+    // Queues and offsets of clients have the broker's name, and each container has another host name.
+    let name_file = data.join("brokerName");
+    let saved_name = std::fs::read_to_string(&name_file).unwrap_or_default().trim().to_owned();
+    if !saved_name.is_empty() {
+        env.host_name.clone_from(&saved_name);
+    }
+    let console = args.console.map(|given| given.map_or_else(default_console, Ok)).transpose()?;
     let path = |name: &str| data.join(name).to_string_lossy().into_owned();
     let port = args.namesrv_port.to_string();
     let (kv, stored) = (path("namesrv/kvConfig.json"), path("namesrv/namesrv.properties"));
@@ -288,6 +298,7 @@ pub fn standalone(args: Standalone) -> anyhow::Result<()> {
     let grpc = args.grpc_port.map(|port| port.to_string());
     overrides.extend(grpc.iter().map(|port| ("grpcServerPort", port.as_str())));
     overrides.extend(advertise.iter().map(|ip| ("brokerIP1", ip.as_str())));
+    overrides.extend(args.external_addr.iter().map(|addr| ("externalAddr", addr.as_str())));
     let mut settings = load(Role::Broker, args.config.as_deref(), &overrides, &env)?;
     // A server that listens on one address can be reached only there.
     let bound = settings.server.bind_address.clone();
@@ -298,8 +309,12 @@ pub fn standalone(args: Standalone) -> anyhow::Result<()> {
         }
     }
     let addr = settings.broker.namesrv_addr.clone();
+    let external_port = args.external_port.unwrap_or(0).to_string();
     let mut name_server = vec![
         ("listenPort", port.as_str()),
+        ("externalListenPort", &external_port),
+        // The process is ready when its only broker has registered.
+        ("waitSecondsForService", "0"),
         ("kvConfigPath", &kv),
         ("configStorePath", &stored),
         // Both servers use the broker's file.
@@ -329,7 +344,13 @@ pub fn standalone(args: Standalone) -> anyhow::Result<()> {
             known = wait_for_own_name(&settings, &tls, &health) => known?,
             _ = signals.next() => return Ok(false),
         }
+        let name = settings.broker.broker_name.clone();
         let broker = BrokerRole::start(settings, args.config, &tls).await?;
+        if name != saved_name
+            && let Err(cause) = std::fs::write(&name_file, name + "\n")
+        {
+            tracing::warn!(%cause, file = %name_file.display(), "the broker's name is not saved");
+        }
         health.watch(name_server.watched());
         health.watch(broker.watched());
         health.all_started();
@@ -344,7 +365,7 @@ pub fn standalone(args: Standalone) -> anyhow::Result<()> {
         if let Some(http) = &http {
             tell!("  health         http://{}/health, /ready and /metrics", http.addr());
         }
-        if let Some(listen) = args.console {
+        if let Some(listen) = console {
             let at = http::console::start(
                 listen,
                 args.console_names,
@@ -366,6 +387,11 @@ pub fn standalone(args: Standalone) -> anyhow::Result<()> {
     })
     .or_else(wants_restart)
     .and_then(start_again_if)
+}
+
+fn default_console() -> anyhow::Result<std::net::SocketAddr> {
+    let text = std::env::var(CONSOLE_VARIABLE).unwrap_or_else(|_| CONSOLE_LISTEN.to_owned());
+    text.parse().with_context(|| format!("{CONSOLE_VARIABLE}={text}: accepted is IP:PORT"))
 }
 
 pub fn console(args: Console) -> anyhow::Result<()> {

@@ -9,7 +9,9 @@ import java.util.Collections;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.locks.LockSupport;
 import java.util.zip.CRC32;
 import org.apache.rocketmq.client.apis.ClientConfiguration;
 import org.apache.rocketmq.client.apis.ClientServiceProvider;
@@ -31,6 +33,7 @@ public class Driver {
     static final Map<String, AutoCloseable> CLIENTS = new HashMap<>();
     /** What the broker gives for delayed messages, by the message's body. */
     static final Map<String, String> RECALL_HANDLES = new HashMap<>();
+    static final Map<String, Thread> FLOODS = new ConcurrentHashMap<>();
     static final CompletableFuture<Void> RELEASED = new CompletableFuture<>();
 
     static synchronized void tell(String line) {
@@ -46,7 +49,7 @@ public class Driver {
         return builder
             .setEndpoints(values.get("namesrv"))
             // The usual 3 s are too few for the first call of a JVM on a busy machine.
-            .setRequestTimeout(Duration.ofSeconds(15))
+            .setRequestTimeout(Duration.ofMillis(Long.parseLong(values.getOrDefault("timeout", "15000"))))
             .enableSsl(values.containsKey("tls"))
             .setNamespace(values.getOrDefault("ns", ""))
             .build();
@@ -132,6 +135,26 @@ public class Driver {
         }
     }
 
+    /** Sends until `halt`, and tells each failed send as `lost`. */
+    static void flood(String name, Map<String, String> values) {
+        Producer producer = (Producer) CLIENTS.get(name);
+        String topic = values.get("topic");
+        Thread thread = new Thread(() -> {
+            for (int i = 0; FLOODS.containsKey(name); i++) {
+                byte[] body = (values.get("prefix") + "-" + i).getBytes(StandardCharsets.UTF_8);
+                try {
+                    producer.send(PROVIDER.newMessageBuilder().setTopic(topic).setBody(body).build());
+                    tell("sent by=" + name + " topic=" + topic + " " + shown(body) + " tag=");
+                } catch (Exception e) {
+                    tell("lost by=" + name + " " + shown(body) + " why=" + String.valueOf(e).replaceAll("\\s", "_"));
+                }
+                LockSupport.parkNanos(Long.parseLong(values.get("pause")) * 1_000_000);
+            }
+        });
+        FLOODS.put(name, thread);
+        thread.start();
+    }
+
     static void recall(String name, Map<String, String> values) throws Exception {
         String handle = RECALL_HANDLES.get(values.get("body"));
         tell("recalled by=" + name + " id="
@@ -190,7 +213,7 @@ public class Driver {
                     }
                 } catch (Exception e) {
                     e.printStackTrace();
-                    java.util.concurrent.locks.LockSupport.parkNanos(50_000_000);
+                    LockSupport.parkNanos(50_000_000);
                 }
             }
         });
@@ -204,7 +227,7 @@ public class Driver {
         tell("ready");
         BufferedReader lines = new BufferedReader(new InputStreamReader(System.in));
         for (String line = lines.readLine(); line != null; line = lines.readLine()) {
-            String[] words = line.split(" ");
+            String[] words = line.split(" +");
             Map<String, String> values = new HashMap<>();
             for (int i = 3; i < words.length; i++) {
                 String[] pair = words[i].split("=", 2);
@@ -214,6 +237,8 @@ public class Driver {
                 switch (words[1]) {
                     case "producer": CLIENTS.put(words[2], producer(values)); break;
                     case "send": send(words[2], values); break;
+                    case "flood": flood(words[2], values); break;
+                    case "halt": FLOODS.remove(words[2]).join(); break;
                     case "recall": recall(words[2], values); break;
                     case "consumer": CLIENTS.put(words[2], consumer(words[2], values)); break;
                     case "release": RELEASED.complete(null); break;

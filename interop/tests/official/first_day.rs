@@ -1,16 +1,14 @@
-//! The first hours with Skua: usual mistakes, RocketMQ's ways to start, and the packages.
+//! The first hours with Skua: usual mistakes, and RocketMQ's ways to start.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::json;
 use skua_interop::{
-    Broker, Host, Kind, Namesrv, Process, Relay, Scene, Tuning, free_port, skua, unavailable,
-    wait_until, wire,
+    Broker, Host, Kind, Namesrv, Process, Relay, Scene, Tuning, free_port, skua, wait_until, wire,
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -44,10 +42,6 @@ fn server(scene: &Scene, program: &str, port: u16, keys: &str) -> Command {
     let mut command = skua();
     command.args([program, "-c"]).arg(file).env("HOME", scene.path()).current_dir(scene.path());
     command
-}
-
-fn in_repository(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
 #[test]
@@ -288,22 +282,4 @@ fn a_broker_gets_its_name_servers_from_an_address_server() {
         let (answer, _) = wire::call(&namesrv.addr, 105, json!({ "topic": "later" }), &[])?;
         (answer["code"] == 0).then_some(())
     });
-}
-
-#[test]
-fn compose_files_and_charts_start_with_only_the_name_of_the_image_changed() {
-    let mut probe = Command::new("unshare");
-    probe.args(["--pid", "--fork", "--mount-proc", "--net", "sh", "-c"]);
-    probe.arg("busybox true && ip link add type veth && ip link add type bridge");
-    if !probe.stderr(Stdio::null()).status().is_ok_and(|end| end.success()) {
-        unavailable("busybox, iproute2, and the right to make namespaces");
-    }
-    let scene = Scene::new();
-    let mut make = Command::new(in_repository("packaging/image"));
-    said(make.arg(skua_interop::skua_binary()).arg(scene.path()), true);
-    let files = ["compose", "standalone", "chart", "operator"];
-    let files = files.map(|name| in_repository(&format!("interop/containers/files/{name}.yml")));
-    let mut run = Command::new(in_repository("interop/containers/run"));
-    run.arg(scene.path()).arg("--again").args(files);
-    said(run.arg(in_repository("packaging/k8s/skua.yaml")), true);
 }

@@ -5,11 +5,13 @@
 mod access;
 mod acting_master;
 mod after_loss;
+mod arm64;
 #[path = "../../../crates/remoting/tests/remoting/common/authority.rs"]
 mod authority;
 mod clients;
 mod cluster;
 mod console;
+mod containers;
 mod controller_mode;
 mod controllers;
 mod crash;
@@ -72,3 +74,4 @@ mod timers;
 mod tls;
 mod trace;
 mod transactions;
+mod upgrade;

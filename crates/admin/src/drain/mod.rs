@@ -5,13 +5,14 @@
 //! change of the master. It reaches the servers only through a [`Runtime`], so the simulation runs it, too.
 //!
 //! `plan` copies and closes topics, and `order` hands ordered topics over. `backlog` finds the messages
-//! that wait, and `record` keeps the facts for an undo.
+//! that wait, and `record` keeps the facts for an undo. [`scale`] uses drains to change the size of a cluster.
 
 mod backlog;
 mod order;
 mod plan;
 mod readers;
 mod record;
+pub mod scale;
 mod scan;
 mod servers;
 mod users;

@@ -64,6 +64,72 @@ async fn request_modes(
     answer.map(|answer| answer.json()).transpose()
 }
 
+fn has_message_groups(broker: &Broker, topic: &TopicConfig, progress: &Progress) -> bool {
+    let is_set = |group: &String| broker.group(group).is_some_and(|it| it.consume_message_orderly);
+    ["FIFO", "LITE"].contains(&message_type(topic))
+        || progress.readers(&topic.topic_name).any(is_set)
+}
+
+/// Whether the topic, its groups or its consumers say that they need the order.
+fn shows_order(
+    broker: &Broker,
+    topic: &TopicConfig,
+    progress: &Progress,
+    readers: &Readers,
+) -> bool {
+    topic.order
+        || has_message_groups(broker, topic, progress)
+        || progress.readers(&topic.topic_name).any(|group| readers.is_orderly(group))
+}
+
+/// Gives a new broker the topics, groups and users of `source` that it lacks. Returns the topics that
+/// are left out, because they are ordered or have broadcast consumers.
+pub async fn fill(
+    servers: Servers<'_>,
+    source: &Broker,
+    broker: Broker,
+) -> Result<Vec<String>, Failure> {
+    let mut readers = Readers::default();
+    readers.refresh(servers, source).await?;
+    readers.ask_order(servers, source).await;
+    let progress = readers.progress(servers, source).await?;
+    let (mut target, mut left_out) = (Target::read(servers, broker).await?, Vec::new());
+    if let Some(users) = Users::read(servers, source, &source.addr).await?
+        && let Some(there) = Users::read(servers, &target.broker, &target.broker.addr).await?
+    {
+        let (missing, hidden) = users.missing_in(&there);
+        if !hidden.is_empty() {
+            return Err(Failure::other(lacks_users(&target.broker.name, &hidden, source)));
+        }
+        target.users.push((target.broker.addr.clone(), missing));
+    }
+    target.add_groups(source);
+    for topic in source.producer_topics().filter(|topic| topic.perm != 0) {
+        let name = &topic.topic_name;
+        if target.topic(name).is_some() {
+            continue;
+        }
+        let is_broadcast = progress.readers(name).any(|group| progress.is_broadcast(name, group));
+        if is_broadcast || shows_order(source, topic, &progress, &readers) {
+            left_out.push(name.clone());
+        } else {
+            target.add(topic, topic.perm);
+        }
+    }
+    let modes = request_modes(servers, source).await?;
+    target.apply(servers, source, (&progress, modes.as_ref())).await?;
+    Ok(left_out)
+}
+
+fn lacks_users(target: &str, users: &[String], source: &Broker) -> String {
+    format!(
+        "{target} lacks the users {}, and {} does not show their passwords. Create them with `skua \
+         user create`",
+        listed(users),
+        source.name
+    )
+}
+
 /// Another master, with the things that it lacks.
 struct Target {
     broker: Broker,
@@ -76,6 +142,12 @@ struct Target {
 }
 
 impl Target {
+    async fn read(servers: Servers<'_>, broker: Broker) -> Result<Self, Failure> {
+        let offsets = readers::committed(servers, &broker.addr).await?;
+        let (groups, topics, users) = Default::default();
+        Ok(Self { broker, offsets, groups, topics, users })
+    }
+
     /// The topic as it will be. A topic without any permission is a copy that is not finished.
     fn topic(&self, name: &str) -> Option<&TopicConfig> {
         self.topics.get(name).or_else(|| self.broker.topic(name).filter(|it| it.perm != 0))
@@ -317,17 +389,11 @@ impl<'a> Plan<'a> {
             } else if !topic.is_writable() {
                 self.add_closed(topic, record);
             } else {
-                let is_set = |group: &String| {
-                    source.group(group).is_some_and(|it| it.consume_message_orderly)
-                };
-                let has_message_groups = ["FIFO", "LITE"].contains(&message_type(topic))
-                    || self.progress.readers(name).any(is_set);
-                let is_ordered = has_message_groups
-                    || topic.order
+                let has_message_groups = has_message_groups(source, topic, &self.progress);
+                let is_ordered = shows_order(source, topic, &self.progress, readers)
                     || self.order_lists.contains_key(name)
                     || self.options.ordered.iter().any(|it| it == name)
-                    || record.ordered.contains(name)
-                    || self.progress.readers(name).any(|it| readers.is_orderly(it));
+                    || record.ordered.contains(name);
                 if !is_ordered {
                     self.add_plain(topic, readers, record);
                     continue;
@@ -509,12 +575,7 @@ impl<'a> Plan<'a> {
                 };
                 let (missing, hidden) = users.missing_in(&there);
                 target.users.push((addr.clone(), missing));
-                let text = format!(
-                    "{name} at {addr} lacks the users {}, and {} does not show their passwords. \
-                     Create them with `skua user create`",
-                    listed(&hidden),
-                    source.name
-                );
+                let text = lacks_users(&format!("{name} at {addr}"), &hidden, source);
                 let wait = Wait { needs_action: true, ..Wait::new(Kind::Users, text) };
                 if !hidden.is_empty() && !wait.is_left(&self.options.leave) {
                     self.refusals.push(wait);
@@ -714,9 +775,7 @@ async fn targets(
             closed.push(name.clone());
             continue;
         }
-        let offsets = readers::committed(servers, &broker.addr).await?;
-        let (groups, topics, users) = Default::default();
-        targets.push(Target { broker, offsets, groups, topics, users });
+        targets.push(Target::read(servers, broker).await?);
     }
     if targets.is_empty() {
         let closed = Some(listed(&closed)).filter(|names| !names.is_empty());

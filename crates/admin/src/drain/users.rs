@@ -1,11 +1,14 @@
 //! Gives other brokers the users and rules of the drained broker (RocketMQ's ACL 2.0).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use skua_protocol::body::{AclInfo, UserInfo};
 use skua_protocol::json;
-use skua_protocol::request::{AuthCreateAcl, AuthCreateUser, AuthListAcl, AuthListUser, Request};
+use skua_protocol::request::{
+    AuthCreateAcl, AuthCreateUser, AuthDeleteAcl, AuthDeleteUser, AuthListAcl, AuthListUser,
+    Request,
+};
 
 use super::servers::{Broker, Servers};
 use crate::failure::Failure;
@@ -85,6 +88,28 @@ impl Users {
     pub fn counts(&self) -> (usize, usize) {
         let policies = self.rules.iter().flat_map(|acl| &acl.policies);
         (self.users.len(), policies.map(|policy| policy.entries.len()).sum())
+    }
+
+    /// Deletes those users and rules at their broker that `other` lacks or has in another form.
+    pub async fn delete_unless_in(
+        &self,
+        other: &Self,
+        servers: Servers<'_>,
+        addr: &str,
+    ) -> Result<(), Failure> {
+        let rules = BTreeMap::from_iter(other.rules.iter().map(|acl| (&acl.subject, acl)));
+        for acl in self.rules.iter().filter(|acl| rules.get(&acl.subject) != Some(acl)) {
+            let subject = acl.subject.as_deref().map(Into::into);
+            servers
+                .ask(addr, &AuthDeleteAcl { subject, policy_type: None, resource: None })
+                .await?;
+        }
+        let users = BTreeMap::from_iter(other.users.iter().map(|user| (&user.username, user)));
+        for user in self.users.iter().filter(|user| users.get(&user.username) != Some(user)) {
+            let username = user.username.as_deref().map(Into::into);
+            servers.ask(addr, &AuthDeleteUser { username }).await?;
+        }
+        Ok(())
     }
 
     pub async fn create(&self, servers: Servers<'_>, addr: &str) -> Result<(), Failure> {

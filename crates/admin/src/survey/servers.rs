@@ -301,7 +301,10 @@ fn metrics(page: &str) -> BTreeMap<String, f64> {
 fn reasons(page: &str) -> Vec<String> {
     let value: serde_json::Value = serde_json::from_str(page).unwrap_or_default();
     let reasons = value["reasons"].as_array().into_iter().flatten();
-    reasons.filter_map(|reason| reason.as_str().map(str::to_owned)).collect()
+    // Other findings say why a replica does not catch up.
+    let reasons =
+        reasons.filter_map(|reason| reason.as_str()).filter(|it| *it != names::CATCHES_UP);
+    reasons.map(str::to_owned).collect()
 }
 
 #[cfg(test)]

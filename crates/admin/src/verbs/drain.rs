@@ -31,29 +31,78 @@ pub struct Args {
     /// Open the broker again
     #[arg(long)]
     undo: bool,
-    /// Do not wait for these: group:NAME, topic:NAME, dead-letters, unread, delayed, timers,
-    /// transactions, pops, users or grpc-clients
-    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
-    leave: Vec<Leave>,
     /// Keep the order of these topics, too
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', conflicts_with = "undo")]
     ordered: Vec<String>,
     /// Go on if the order of a topic cannot be kept
     #[arg(long)]
     accept_reordering: bool,
+    #[command(flatten)]
+    limits: Limits,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+// The options that `skua cluster scale` has, too.
+#[derive(Debug, clap::Args)]
+pub(super) struct Limits {
+    /// Do not wait for these: group:NAME, topic:NAME, dead-letters, unread, delayed, timers,
+    /// transactions, pops, users or grpc-clients
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    leave: Vec<Leave>,
     /// Stop with exit status 1 after this time, for example 30m
     #[arg(long, value_name = "TIME", value_parser = duration)]
     max_wait: Option<Duration>,
     #[command(flatten)]
     client_refresh: ClientRefresh,
-    #[command(flatten)]
-    consent: Consent,
 }
 
-struct RealRuntime<'a> {
+impl Limits {
+    pub fn options(&self) -> Options {
+        Options {
+            client_refresh_ms: millis(self.client_refresh.duration()),
+            leave: self.leave.clone(),
+            limit_ms: self.max_wait.map(millis),
+            ..Options::default()
+        }
+    }
+}
+
+/// Prints what a drain waits for, but not after each round.
+pub(super) struct Reporter<'a> {
+    tool: &'a Tool,
+    last: Option<(Instant, Status)>,
+}
+
+impl<'a> Reporter<'a> {
+    pub fn new(tool: &'a Tool) -> Self {
+        Self { tool, last: None }
+    }
+
+    pub fn report(&mut self, name: &str, status: &Status) {
+        let is_due = self.last.as_ref().is_none_or(|(at, shown)| {
+            shown.stage != status.stage
+                || at.elapsed() >= REPORT_EVERY[usize::from(shown == status)]
+        });
+        if is_due {
+            let (now, stage) = (time::to_second(time::now()), status.stage.text());
+            let title = format!("{now} {name}, {stage}, waits for:");
+            self.tool.print(&value(name, status), &list(&title, &status.waits));
+            self.last = Some((Instant::now(), status.clone()));
+        }
+    }
+}
+
+pub(super) struct RealRuntime<'a> {
     cluster: &'a Cluster,
     name_servers: &'a [String],
     start: Instant,
+}
+
+impl<'a> RealRuntime<'a> {
+    pub fn new(cluster: &'a Cluster) -> Result<Self, Failure> {
+        Ok(Self { cluster, name_servers: cluster.name_servers()?, start: Instant::now() })
+    }
 }
 
 fn millis(duration: Duration) -> i64 {
@@ -91,18 +140,14 @@ pub fn run(given: &Single<Args>) -> ExitCode {
 }
 
 async fn drain(tool: &Tool, args: &Args) -> Result<(), Failure> {
-    let (cluster, name) = (&tool.cluster, &*args.broker);
-    let runtime =
-        RealRuntime { cluster, name_servers: cluster.name_servers()?, start: Instant::now() };
+    let (runtime, name) = (RealRuntime::new(&tool.cluster)?, &*args.broker);
     let options = Options {
         broker: args.broker.clone(),
         to: args.to.clone(),
         is_undo: args.undo,
-        client_refresh_ms: millis(args.client_refresh.duration()),
-        leave: args.leave.clone(),
         ordered: args.ordered.clone(),
         accepts_reordering: args.accept_reordering,
-        limit_ms: args.max_wait.map(millis),
+        ..args.limits.options()
     };
     let mut drain = Drain::new(&runtime, &options);
     let unchanged = |it: Failure| Failure::other(format!("nothing was changed: {}", it.plain()));
@@ -122,23 +167,8 @@ async fn drain(tool: &Tool, args: &Args) -> Result<(), Failure> {
         return Ok(());
     }
 
-    let mut last: Option<(Instant, Status)> = None;
-    let status = drain.run(|status| {
-        let is_due = last.as_ref().is_none_or(|(at, shown)| {
-            shown.stage != status.stage
-                || at.elapsed() >= REPORT_EVERY[usize::from(shown == status)]
-        });
-        if is_due {
-            let title = format!(
-                "{} {name}, {}, waits for:",
-                time::to_second(time::now()),
-                status.stage.text()
-            );
-            tool.print(&value(name, status), &list(&title, &status.waits));
-            last = Some((Instant::now(), status.clone()));
-        }
-    });
-    let status = status.await?;
+    let mut reporter = Reporter::new(tool);
+    let status = drain.run(|status| reporter.report(name, status)).await?;
     let end = if args.undo {
         format!("The drain is undone. {name} takes messages again.\n")
     } else {

@@ -14,6 +14,7 @@ mod group;
 mod lookup;
 mod message;
 mod produce;
+pub mod scale;
 mod top;
 mod topic;
 mod user;

@@ -30,6 +30,7 @@ use crate::identity::Identity;
 use crate::replica_set::{Quorum, ReplicaSetRules};
 use crate::role::{LeadError, Role, RoleState};
 use crate::runtime::TimedWork;
+use crate::settings::LiveSettings;
 use crate::table_change::{Change, FORMAT, Head, LoggedTable, Snapshot};
 use crate::tables::log::{Draft, Lens, Source, Step, TableLog};
 use crate::tables::pause::Counter;
@@ -106,6 +107,7 @@ pub(crate) struct Agreement<'a> {
     pub(super) delay: &'a DelayLevels,
     pub(super) identity: &'a Identity,
     pub(super) role: &'a RoleState,
+    pub(super) settings: &'a LiveSettings,
     pub(super) replica_set: ReplicaSetRules,
     pub(super) clock: &'a Clock,
     pub(super) queues: TopicQueues<'a>,
@@ -223,7 +225,8 @@ impl Agreement<'_> {
         }
         let mut is_first = true;
         while std::mem::take(&mut is_first) || self.tables.has_changes() {
-            let mut change = self.tables.take_changes(log.next());
+            let format = self.tables.format(&self.settings.load());
+            let mut change = self.tables.take_changes(log.next(), format);
             change.snapshot = log.snapshot_for_record(!self.tables.has_changes());
             // A follower corrects its own commits when it reads of a pause.
             let sets_back = change.offsets.sets_back() || change.pause.is_some();
@@ -605,6 +608,7 @@ impl Agreement<'_> {
                     return ((message.queue_offset as u64).max(from), true);
                 }
                 let Some(mut change) = change else { continue };
+                self.tables.log_format.fetch_max(format, Ordering::SeqCst);
                 change.note_deletions(message.physical_offset as u64);
                 parsed += 1;
                 if change.at as i64 == message.queue_offset {
@@ -676,10 +680,7 @@ impl Agreement<'_> {
         let mut log = lock(&self.tables.log);
         if log.next() < records_in(self.store) || log.source == Source::Unchecked && log.next() > 0
         {
-            return Err(match self.tables.unknown_format.load(Ordering::SeqCst) {
-                0 => LeadError::Tables,
-                format => LeadError::Format(format),
-            });
+            return Err(self.tables.unknown_format().unwrap_or(LeadError::Tables));
         }
         open();
         let epoch = if self.replica_set.quorum == Quorum::Majority { epoch } else { self.epoch() };

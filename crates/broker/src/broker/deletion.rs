@@ -209,7 +209,7 @@ impl Deleter<'_> {
     }
 
     fn log_deletion(&self, logged: Logged, now: Millis) -> Result<Receipt, RequestError> {
-        let logged = &Logged { format: FORMAT, ..logged };
+        let logged = &Logged { format: self.tables.format(&self.settings.load()), ..logged };
         self.check_may_delete()?;
         let record = NewRecord::own(TABLES_TOPIC, QUEUE, self.identity.store_host, now);
         Ok(self.store.append(&NewRecord { body: &json::to_vec(logged), ..record }, now)?)

@@ -107,6 +107,7 @@ impl Broker {
     #[inline]
     pub(crate) fn agreement(&self) -> Agreement<'_> {
         Agreement {
+            settings: &self.settings,
             tables: &self.tables,
             store: &self.store,
             delay: &self.delay,

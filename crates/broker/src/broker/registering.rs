@@ -53,6 +53,8 @@ impl Broker {
             None => self.whole_registration.get(source, &self.tables),
         };
         let mut registration = self.identity.registration(leadership.role.id(), version, body);
+        let external = settings.broker.external_addr.as_deref().filter(|addr| !addr.is_empty());
+        registration.header.external_addr = external.map(Into::into);
         if leadership.takeover.is_some() {
             registration.header.broker_id = MASTER_ID;
             // Other slaves go on copying from the real master.

@@ -5,7 +5,6 @@
 //! The new master calls [`Broker::lead`] when it has the whole log. The name servers get the new
 //! role at once, before any step that may wait for the disk.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 
 use skua_config::BrokerRole;
@@ -57,13 +56,9 @@ impl Broker {
         self.role.publish(|next| next.forwards_to_master = true);
     }
 
-    pub fn note_forwarded(&self, now: Millis) {
-        self.role.forwarded_at.store(self.clock.monotonic(now).0, Ordering::Relaxed);
-    }
-
-    /// When a client with an old route last sent a request for the master, on the monotonic clock.
-    pub fn last_forwarded_at(&self) -> Millis {
-        Millis(self.role.forwarded_at.load(Ordering::Relaxed))
+    /// Whether a connection is open on which a client has sent or consumed messages.
+    pub fn has_clients(&self) -> bool {
+        Arc::strong_count(&self.role.clients) > 1
     }
 
     /// Changes the master that a slave follows and forwards to. `epoch` is that master's, if the

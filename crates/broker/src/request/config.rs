@@ -26,7 +26,7 @@ pub fn update(call: &Call<'_>, request: Command) -> Answer {
     for warning in changes.iter().filter_map(|entry| settings.warning_of_update(&entry.key)) {
         tracing::warn!("{warning}");
     }
-    if changes.get("brokerPermission").is_some() {
+    if ["brokerPermission", "externalAddr"].iter().any(|key| changes.get(key).is_some()) {
         broker.tables.topics.bump_version(now);
         broker.tables.topics.mark_all_unregistered();
     }

@@ -59,7 +59,6 @@ pub(super) fn serve(call: &Call<'_>, request: Command) -> Outcome {
         answer.fields.push(NOT_TAKEN, "true");
         return Outcome::Reply(answer);
     }
-    call.broker.note_forwarded(call.now);
     // A request without a client's address would get this broker's signature.
     let mut request = match forwarded::client(&request) {
         Some(_) => request,

@@ -117,6 +117,11 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
     let Some((code, row)) = found else {
         return Outcome::Reply(not_served(broker, request.code));
     };
+    // A replica that forwards a request learns of a new master without a route.
+    let is_of_client = row.share == Share::Consumes || code == RequestCode::HeartBeat;
+    if (is_of_client || is_send(&request)) && !forwarded::is_forwarded(&request) {
+        peer.count_in(&broker.role.clients);
+    }
     if row.share != Share::Vital {
         let most = broker.settings().broker.max_requests_per_second_of_connection;
         if let Err(exceeded) = broker.limits.request(peer.id(), most, now) {

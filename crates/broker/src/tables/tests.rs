@@ -11,7 +11,7 @@ use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::request::{
     AckMessage, DeleteTopicInBroker, PopMessage, QueryConsumerOffset, UpdateConsumerOffset,
 };
-use skua_protocol::{Command, RequestCode, ResponseCode};
+use skua_protocol::{Command, RequestCode, ResponseCode, names};
 use skua_store::Store;
 
 use super::simulation::make_topic;
@@ -520,4 +520,25 @@ fn a_slave_that_becomes_master_goes_on_with_locks_and_ordered_pops() {
     assert!(!takes_lock(&slave, "two"));
     assert!(takes_lock(&slave, "one"));
     assert_ne!(slave.call(pop_in_order()).code, 0, "it is hidden");
+}
+
+#[test]
+fn the_next_release_writes_its_new_format_only_after_the_operator_has_asked() {
+    let formats_after_change = |test: &TestBroker, topic: &str| {
+        let before = test.stored(names::TABLES_TOPIC, 0).len();
+        assert_eq!(test.call(make_topic(topic, 1)).code, 0);
+        test.settle_tables();
+        let records = test.stored(names::TABLES_TOPIC, 0).split_off(before);
+        let format = |it: &Message| json::from_trusted::<Change>(&it.body).expect("JSON").format;
+        std::collections::BTreeSet::from_iter(records.iter().map(format))
+    };
+    let test = TestBroker::new();
+    assert_eq!(formats_after_change(&test, "A"), [1].into());
+
+    let mut settings = (**test.broker.settings()).clone();
+    settings.broker.format_version = crate::table_change::FORMAT;
+    test.broker.settings.set(settings);
+    assert_eq!(formats_after_change(&test, "B"), [2].into());
+    // The file of this start still has the old value.
+    assert_eq!(formats_after_change(&test.restart(), "C"), [2].into());
 }

@@ -1,7 +1,7 @@
 //! Keys of the broker.
 
 use super::config_table;
-use crate::check::{addresses, host, key_names, request_mode, table_format};
+use crate::check::{address, addresses, host, key_names, request_mode, table_format};
 use crate::value::INT_MAX;
 use crate::value::MetricsExporterType;
 
@@ -86,6 +86,8 @@ config_table! {
     needless open "clientManagerThreadPoolQueueCapacity": i32 = 1_000_000;
     /// Threads for client requests.
     needless open "clientManageThreadPoolNums": i32 = 32;
+    /// Not a key of RocketMQ: milliseconds for which a client can keep an old route: its pollNameServerInterval, and 5 s more. A broker that stops forwards requests until this time after it was last master, while clients are connected.
+    live open client_refresh_millis "clientRefreshMillis": u32 = 35_000, in 0..=600_000;
     /// Creates a topic with the cluster's name at the start.
     restart open cluster_topic_enable "clusterTopicEnable": bool = true;
     /// Slows down groups that read cold data.
@@ -202,6 +204,8 @@ config_table! {
     inert open "estimateAccumulation": bool = true;
     /// Expected consumers per topic, which decides the size of filter bit maps.
     restart open expect_consumer_num_use_filter "expectConsumerNumUseFilter": i32 = 32, in 1..=1 << 20;
+    /// Not a key of RocketMQ: a second address of this broker, as `host:port`. Clients get it if they ask a name server at its externalListenPort.
+    live guarded external_addr "externalAddr": Option<String> = None, checked address;
     /// Takes every address of the names in controllerAddr for a controller.
     restart guarded fetch_controller_addr_by_dns_lookup "fetchControllerAddrByDnsLookup": bool = false;
     /// Gets the name servers from an HTTP address server, if namesrvAddr is empty.
@@ -220,6 +224,8 @@ config_table! {
     live open flush_consumer_offset_interval "flushConsumerOffsetInterval": i32 = 5000, in 1..=INT_MAX;
     /// Always registers all topics. Otherwise the broker registers only where a name server has an older version.
     restart open force_register "forceRegister": bool = true;
+    /// Not a key of RocketMQ: the format of the table changes that a master writes to the commit log. Raise it only when all brokers of this name know the new format. Older releases cannot use the store afterwards, and a lower value then has no effect.
+    live guarded format_version "formatVersion": u32 = 1, in 1..=i64::from(crate::FORMAT_VERSION_MAX);
     /// Time limit for forwarding a request to another broker, in milliseconds.
     live open forward_timeout "forwardTimeout": i64 = 3000;
     /// Bytes of cold data that all groups together may read in a period.

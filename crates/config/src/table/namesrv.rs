@@ -31,6 +31,8 @@ config_table! {
     restart file enable_controller "enableControllerInNamesrv": bool = false;
     /// Answers requests for the topics of a cluster or of a kind.
     live open enable_topic_list "enableTopicList": bool = true;
+    /// Not a key of RocketMQ: a second port. Clients that ask there get the externalAddr of each broker. 0 means no such port.
+    restart guarded external_listen_port "externalListenPort": u16 = 0;
     /// File of the key-value configuration.
     restart file @important kv_config_path "kvConfigPath": String = env.under_home("namesrv/kvConfig.json"), in 1..=4096, shown "${user.home}/namesrv/kvConfig.json";
     /// Refuses route requests for waitSecondsForService after the start, until brokers have registered.
@@ -51,6 +53,6 @@ config_table! {
     live open support_acting_master "supportActingMaster": bool = false;
     /// Brokers that may wait until they are unregistered.
     needless open "unRegisterBrokerQueueCapacity": i32 = 3000;
-    /// Seconds for which needWaitForService refuses route requests.
+    /// Seconds after the start in which brokers register. /ready answers 503 meanwhile, and needWaitForService refuses route requests.
     live open wait_seconds_for_service "waitSecondsForService": i32 = 45, in 0..=INT_MAX;
 }

@@ -126,6 +126,8 @@ config_table! {
     restart guarded @important dleger_peers "dLegerPeers": Option<String> = None, checked peers;
     /// This member's id in dLegerPeers.
     restart guarded @important dleger_self_id "dLegerSelfId": Option<String> = None;
+    /// Not a key of RocketMQ: a new Raft group begins only when all members of dLegerPeers have answered. If false, a majority with empty stores begins after 10 s. Set it before you add a majority of new members at once.
+    restart guarded dleger_wait_for_all "dLegerWaitForAllPeers": bool = false;
     /// Lets a second process copy the log.
     inert open "duplicationEnable": bool = false;
     /// Recovers from a later point of the log.

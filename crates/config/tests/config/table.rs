@@ -7,11 +7,16 @@ use skua_config::{Effect, Environment, Key, Properties, Role, Settings, docs};
 
 /// Keys of the table that are in no class of RocketMQ: two that its start script reads, five from
 /// its examples, and Skua's own keys.
-const IN_NO_CLASS: [&str; 32] = [
+const IN_NO_CLASS: [&str; 37] = [
     "abortFile",
     "advertisedPort",
     "boundSignaturesOnly",
+    "clientRefreshMillis",
+    "dLegerWaitForAllPeers",
     "enableMasterLease",
+    "externalAddr",
+    "externalListenPort",
+    "formatVersion",
     "grpcEndpoints",
     "grpcServerPort",
     "guardedKeysByRequest",
@@ -137,7 +142,10 @@ fn listings_have_the_keys_that_javas_have() {
         extra(Role::Broker, &given, listing),
         [
             "advertisedPort",
+            "clientRefreshMillis",
+            "dLegerWaitForAllPeers",
             "enableMasterLease",
+            "formatVersion",
             "grpcEndpoints",
             "grpcServerPort",
             "guardedKeysByRequest",
@@ -164,7 +172,7 @@ fn listings_have_the_keys_that_javas_have() {
     let listing = include_str!("../fixtures/namesrv-listing-keys.txt");
     assert_eq!(
         extra(Role::NameServer, &[], listing),
-        ["guardedKeysByRequest", "httpPort", "logLevel", "memoryLimitMiB"]
+        ["externalListenPort", "guardedKeysByRequest", "httpPort", "logLevel", "memoryLimitMiB"]
     );
 }
 
@@ -219,7 +227,9 @@ fn every_key_changes_a_field_or_is_refused_or_is_warned_of() {
             let Some(value) =
                 values.split(' ').filter(is_new).find(|value| row.check(value).is_ok())
             else {
-                let is_fixed = row.effect == Effect::NotServed;
+                let has_one_value =
+                    row.name == "formatVersion" && skua_config::FORMAT_VERSION_MAX == 1;
+                let is_fixed = row.effect == Effect::NotServed || has_one_value;
                 assert!(is_fixed || same().count() > 1, "add a value for {}", row.name);
                 continue;
             };

@@ -18,7 +18,7 @@ use crate::Namesrv;
 use crate::error::RequestError;
 use crate::kv::ORDER_TOPIC_CONFIG;
 use crate::namesrv::State;
-use crate::route::{Refused, Registered, Registration};
+use crate::route::{Network, Refused, Registered, Registration};
 
 /// Java's ordinal of `V3_0_11`.
 const VERSION_WITH_REGISTER_BODY: i32 = 39;
@@ -63,6 +63,7 @@ fn read_registration(
         cluster: header.cluster_name.to_string(),
         broker_name: header.broker_name.to_string(),
         broker_addr: header.broker_addr.to_string(),
+        external_addr: header.external_addr.map(|addr| addr.to_string()),
         broker_id: header.broker_id,
         ha_server_addr: header.ha_server_addr.to_string(),
         zone_name: header.zone_name.map(|zone| zone.to_string()),
@@ -111,6 +112,7 @@ fn take(
     let returns_order_conf = namesrv.settings().namesrv.return_order_topic_config_to_broker;
     let (name, id) = (registration.broker_name.clone(), registration.broker_id);
     let addr = registration.broker_addr.clone();
+    let lacks_external = namesrv.external_port().is_some() && registration.external_addr.is_none();
 
     let State { routes, message_groups, lost, .. } = &mut *state;
     let with_groups = registration.topics.values().filter(|config| message_groups.is_for(config));
@@ -128,6 +130,12 @@ fn take(
         Ok(Registered::Accepted { new, duplicate, master, notice }) => {
             if new {
                 tracing::info!(broker = %name, id, %addr, "broker registered");
+            }
+            if new && lacks_external {
+                tracing::warn!(
+                    broker = %name, id, %addr,
+                    "clients at externalListenPort get this address until the broker has an externalAddr"
+                );
             }
             if let Some(other) = duplicate {
                 tracing::warn!(
@@ -219,9 +227,12 @@ pub fn heartbeat(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
     Ok(Command::success())
 }
 
-pub fn member_group(namesrv: &Namesrv, request: &Command) -> Answer {
+pub fn member_group(network: Network, namesrv: &Namesrv, request: &Command) -> Answer {
     let GetBrokerMemberGroup { cluster_name, broker_name } = request.header()?;
-    let broker_member_group = namesrv.state().routes.member_group(&cluster_name, &broker_name)?;
+    let state = namesrv.state();
+    let mut broker_member_group = state.routes.member_group(&cluster_name, &broker_name)?;
+    state.routes.translate(network, &broker_name, &mut broker_member_group.broker_addrs);
+    drop(state);
     Ok(Command::success()
         .with_body(json::to_vec(&BrokerMemberGroupResponse { broker_member_group })))
 }

@@ -14,7 +14,7 @@ use skua_protocol::{Command, Millis, RequestCode, served};
 
 use crate::Namesrv;
 use crate::error::RequestError;
-use crate::route::UnitTopics;
+use crate::route::{Network, UnitTopics};
 
 /// Longer bodies are read on another thread, so that other connections do not wait. This length is
 /// about 400 topics and takes a millisecond.
@@ -30,12 +30,23 @@ struct Call {
     now: Millis,
 }
 
+impl Call {
+    fn network(&self) -> Network {
+        let external = self.namesrv.external_port();
+        if external == Some(self.peer.local_addr().port()) {
+            Network::External
+        } else {
+            Network::Internal
+        }
+    }
+}
+
 served! {
     /// The handler of each request that a name server serves.
     NameServer: fn handler -> fn(Call) -> Outcome;
 
-    GetRouteInfoByTopic => |call| route::query(call.namesrv, &call.request, call.now),
-    GetBrokerClusterInfo => |call| reply(route::cluster_info(&call.namesrv, &call.request)),
+    GetRouteInfoByTopic => |call| route::query(call.network(), call.namesrv, &call.request, call.now),
+    GetBrokerClusterInfo => |call| reply(route::cluster_info(call.network(), &call.namesrv, &call.request)),
 
     RegisterBroker => |call| broker::register(call.namesrv, call.peer, call.request, call.now),
     UnregisterBroker => |call| reply(broker::unregister(&call.namesrv, &call.request, call.now)),
@@ -43,7 +54,7 @@ served! {
         |call| reply(broker::query_data_version(&call.namesrv, &call.request, call.now))
     },
     BrokerHeartbeat => |call| reply(broker::heartbeat(&call.namesrv, &call.request, call.now)),
-    GetBrokerMemberGroup => |call| reply(broker::member_group(&call.namesrv, &call.request)),
+    GetBrokerMemberGroup => |call| reply(broker::member_group(call.network(), &call.namesrv, &call.request)),
     GetKnownBrokers => |call| reply(broker::known(&call.namesrv, call.now)),
     ForgetBroker => |call| {
         let answer = broker::forget(&call.namesrv, &call.request);
@@ -52,7 +63,7 @@ served! {
 
     GetAllTopicListFromNameServer => |call| reply(topic::all(&call.namesrv)),
     GetTopicsByCluster => |call| reply(topic::by_cluster(&call.namesrv, &call.request)),
-    GetSystemTopicListFromNs => |call| reply(topic::system(&call.namesrv)),
+    GetSystemTopicListFromNs => |call| reply(topic::system(call.network(), &call.namesrv)),
     GetUnitTopicList => |call| reply(topic::unit(&call.namesrv, UnitTopics::Unit)),
     GetHasUnitSubTopicList => |call| reply(topic::unit(&call.namesrv, UnitTopics::HasUnitSub)),
     GetHasUnitSubUnunitTopicList => {

@@ -13,7 +13,7 @@ use crate::Namesrv;
 use crate::error::RequestError;
 use crate::kv::ORDER_TOPIC_CONFIG;
 use crate::namesrv::State;
-use crate::route::{Rules, ZoneFilter};
+use crate::route::{Network, Rules, ZoneFilter};
 
 /// Fields that a client in zone mode adds (Java: `MixAll.ZONE_MODE`, `MixAll.ZONE_NAME`).
 const ZONE_MODE: &str = "__ZONE_MODE";
@@ -21,8 +21,8 @@ const ZONE_NAME: &str = "__ZONE_NAME";
 /// `skua doctor` adds this field to request 106. The answer then lists the displaced brokers in it.
 const DISPLACED: &str = "displacedBrokers";
 
-pub fn query(namesrv: Arc<Namesrv>, request: &Command, now: Millis) -> Outcome {
-    let mut answer = command(route(&namesrv, request, now));
+pub fn query(network: Network, namesrv: Arc<Namesrv>, request: &Command, now: Millis) -> Outcome {
+    let mut answer = command(route(network, &namesrv, request, now));
     let Some(wanted) = request.fields.get(MESSAGE_GROUP_QUEUES) else {
         return Outcome::Reply(answer);
     };
@@ -43,7 +43,7 @@ pub fn query(namesrv: Arc<Namesrv>, request: &Command, now: Millis) -> Outcome {
 
 /// Java answers with unquoted numeric keys unless the client is 4.9.4 or later, or asks for
 /// standard JSON. All clients can read quoted keys, so Skua always sends them.
-fn route(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
+fn route(network: Network, namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
     let GetRouteInfoByTopic { topic, .. } = request.header()?;
     let mut state = namesrv.state();
     let state = &mut *state;
@@ -61,11 +61,16 @@ fn route(namesrv: &Namesrv, request: &Command, now: Millis) -> Answer {
         let wanted = config.order_message_enable;
         wanted.then(|| state.kv.get(ORDER_TOPIC_CONFIG, topic)).flatten().map(str::to_owned)
     };
-    let body = match zone_filter(request) {
-        None => state.routes.encoded_route(&topic, &rules, || order_conf(&topic))?,
-        Some(zone) => state.routes.route(&topic, &rules)?.map(|mut route| {
+    let body = match (zone_filter(request), network) {
+        (None, Network::Internal) => {
+            state.routes.encoded_route(&topic, &rules, || order_conf(&topic))?
+        }
+        (zone, _) => state.routes.route(&topic, &rules)?.map(|mut route| {
             route.order_topic_conf = order_conf(&topic);
-            zone.apply(&mut route);
+            zone.iter().for_each(|zone| zone.apply(&mut route));
+            for data in &mut route.broker_datas {
+                state.routes.translate(network, &data.broker_name, &mut data.broker_addrs);
+            }
             Bytes::from(json::to_vec(&route))
         }),
     };
@@ -81,10 +86,13 @@ fn zone_filter(request: &Command) -> Option<ZoneFilter> {
     Some(ZoneFilter(zone.to_owned()))
 }
 
-pub fn cluster_info(namesrv: &Namesrv, request: &Command) -> Answer {
+pub fn cluster_info(network: Network, namesrv: &Namesrv, request: &Command) -> Answer {
     let mut answer = Command::success();
     let state = namesrv.state();
-    let info = state.routes.cluster_info()?;
+    let mut info = state.routes.cluster_info()?;
+    for (name, data) in &mut info.broker_addr_table {
+        state.routes.translate(network, name, &mut data.broker_addrs);
+    }
     if request.fields.get(DISPLACED).is_some() {
         answer.fields.push(DISPLACED, json::to_string(&state.routes.displaced()));
     }

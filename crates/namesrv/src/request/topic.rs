@@ -14,7 +14,7 @@ use super::{Answer, INLINE_BODY_LEN_MAX, one_at_a_time, reply};
 use crate::Namesrv;
 use crate::error::RequestError;
 use crate::namesrv::State;
-use crate::route::{Refused, UnitTopics, WritePerm};
+use crate::route::{Network, Refused, UnitTopics, WritePerm};
 
 pub fn all(namesrv: &Namesrv) -> Answer {
     if !namesrv.settings().namesrv.enable_all_topic_list {
@@ -31,8 +31,8 @@ pub fn by_cluster(namesrv: &Namesrv, request: &Command) -> Answer {
     list(names.sorted()?)
 }
 
-pub fn system(namesrv: &Namesrv) -> Answer {
-    let topics = namesrv.state().routes.system_topics()?;
+pub fn system(network: Network, namesrv: &Namesrv) -> Answer {
+    let topics = namesrv.state().routes.system_topics(network)?;
     list(topics)
 }
 

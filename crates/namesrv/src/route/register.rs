@@ -11,13 +11,15 @@ use super::{
     BROKER_TIMEOUT_MS, Broker, MASTER_ID, Member, MinBrokerIdChange, RouteTable, Row, Rules, Topic,
     estimate,
 };
-use crate::memory::Full;
+use crate::memory::{Full, text_bytes};
 
 /// A broker's registration (request code 103): its header and body.
 pub struct Registration {
     pub cluster: String,
     pub broker_name: String,
     pub broker_addr: String,
+    /// The address for clients that ask at the external port.
+    pub external_addr: Option<String>,
     pub broker_id: i64,
     pub ha_server_addr: String,
     pub zone_name: Option<String>,
@@ -36,6 +38,7 @@ impl Registration {
     fn member(&self, now: Millis) -> Member {
         Member {
             addr: self.broker_addr.clone(),
+            external_addr: self.external_addr.clone(),
             ha_server_addr: self.ha_server_addr.clone(),
             filter_servers: self.filter_servers.clone(),
             data_version: self.data_version,
@@ -48,6 +51,7 @@ impl Registration {
 
     pub(super) fn member_bytes(&self) -> usize {
         estimate::of_member(&self.broker_addr, &self.ha_server_addr, &self.filter_servers)
+            + self.external_addr.as_deref().map_or(0, text_bytes)
     }
 
     /// Only the master registers topics. From 5.0 on, the smallest slave does so if there is no

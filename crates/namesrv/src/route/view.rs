@@ -10,7 +10,7 @@ use skua_protocol::body::{
 use skua_protocol::json;
 use skua_protocol::names::SYNC_BROKER_MEMBER_PREFIX;
 
-use super::{Broker, MASTER_ID, RouteTable, Row, Rules, Topic, estimate};
+use super::{Broker, MASTER_ID, Member, RouteTable, Row, Rules, Topic, estimate};
 use crate::memory::{AnswerLimit, AnswerTooLong, text_bytes};
 
 /// Topic system flag bits (Java: `TopicSysFlag`).
@@ -29,7 +29,30 @@ pub enum UnitTopics {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ZoneFilter(pub String);
 
+/// The network through which a client asks. The client gets the addresses of that network, as in Kafka
+/// (KIP-103).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Network {
+    Internal,
+    /// The client has connected to `externalListenPort`.
+    External,
+}
+
 impl RouteTable {
+    /// Replaces the addresses of a broker's members by those for this network. A member without an
+    /// external address keeps its only one.
+    pub fn translate(&self, network: Network, name: &str, addrs: &mut BTreeMap<i64, String>) {
+        if let Some(broker) = self.brokers.get(name).filter(|_| network == Network::External) {
+            for (id, addr) in addrs {
+                // Only a slave that acts as the master is listed under another id.
+                let mut members = broker.members.get(id).into_iter().chain(broker.members.values());
+                if let Some(member) = members.find(|member| member.addr == *addr) {
+                    member.addr_in(network).clone_into(addr);
+                }
+            }
+        }
+    }
+
     /// Returns the encoded route of a topic. Calls `order_conf` only if the route must be encoded
     /// again.
     pub fn encoded_route(
@@ -165,13 +188,13 @@ impl RouteTable {
 
     /// Returns the names of clusters and brokers, which are also names of topics, and the address
     /// of a broker that has more system topics.
-    pub fn system_topics(&self) -> Result<TopicList, AnswerTooLong> {
+    pub fn system_topics(&self, network: Network) -> Result<TopicList, AnswerTooLong> {
         self.admit_all_brokers()?;
         let mut names: BTreeSet<&str> = self.brokers.keys().map(AsRef::as_ref).collect();
         names.extend(self.brokers.values().map(|broker| broker.cluster.as_str()));
         let first = self.brokers.values().find_map(|broker| broker.members.values().next());
         Ok(TopicList {
-            broker_addr: first.map(|member| member.addr.clone()),
+            broker_addr: first.map(|member| member.addr_in(network).to_owned()),
             topic_list: names.into_iter().map(str::to_owned).collect(),
         })
     }
@@ -179,6 +202,12 @@ impl RouteTable {
     fn topics_where(&self, keep: impl Fn(&Topic) -> bool) -> TopicNames {
         let kept = self.topics.iter().filter(|(_, topic)| keep(topic));
         TopicNames(kept.map(|(name, _)| name.clone()).collect(), self.answer_limit)
+    }
+}
+
+impl Member {
+    fn addr_in(&self, network: Network) -> &str {
+        self.external_addr.as_ref().filter(|_| network == Network::External).unwrap_or(&self.addr)
     }
 }
 

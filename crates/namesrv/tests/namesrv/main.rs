@@ -6,6 +6,7 @@ mod hostile;
 mod liveness;
 mod memory;
 mod message_groups;
+mod networks;
 mod registration;
 mod requests;
 mod sequences;

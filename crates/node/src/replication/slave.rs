@@ -385,6 +385,11 @@ impl Slave {
             if link.is_accepted() {
                 // Not earlier, because a slave that is refused connects again and again.
                 (self.view.error, self.view.diverged) = (None, false);
+                // A master of RocketMQ does not tell the end of its log.
+                let has_all = link.master_log().is_none_or(|log| held.0 >= log.end);
+                if has_all && shared.epoch_log.is_none() && !self.is_master {
+                    shared.role.note_ready();
+                }
                 self.news.send_if_modified(|news| {
                     news.is_java = !link.is_skua();
                     !std::mem::replace(&mut news.follows, true)

@@ -32,6 +32,8 @@ headers! {
         body_crc32: Option<i32>,
         #[serde(rename = "__ZONE_NAME")]
         zone_name: Option<ByteString>,
+        /// Only Skua has this: the address for clients in another network.
+        external_addr: Option<ByteString>,
     }
 
     /// Java: `RegisterBrokerResponseHeader`.

@@ -56,6 +56,7 @@ fn bodies() -> Vec<Body> {
         Body::Removed { at: 7 },
         Body::AskLastIncarnation,
         Body::LacksSpace,
+        Body::Leaves,
         Body::LastIncarnation(LastIncarnation {
             asked: 5,
             known: 4,

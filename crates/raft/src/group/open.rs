@@ -175,6 +175,8 @@ impl Group {
             copying: None,
             outgoing: BTreeMap::new(),
             target: None,
+            has_caught_up: false,
+            is_leaving: false,
             is_in_doubt: false,
             doubtful_term: 0,
             lost_store_check: LostStoreCheck::after(previous),

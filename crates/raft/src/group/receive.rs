@@ -23,6 +23,8 @@ pub(super) struct PeerContact {
     pub incarnation: u64,
     pub previous_incarnation: u64,
     pub lacks_space_until: Millis,
+    /// It has been told to stop in this life.
+    pub is_leaving: bool,
     /// The last tick in which it answered a heartbeat, and the number of answers in that tick.
     heartbeat_answers: (u64, u32),
     /// True if the other member knows of no committed entry.
@@ -38,7 +40,10 @@ pub(super) struct PeerContact {
 pub enum Sender {
     /// The frame is not of this group. The owner must not use anything that the sender has said.
     Stranger,
+    /// The sender has not shown the group's origin, for example because its store is empty.
     Peer,
+    /// The sender has the group's origin.
+    Member,
     /// The sender is the leader that this member follows.
     Leader,
 }
@@ -56,23 +61,27 @@ impl Group {
             Ok(frame) => frame,
             Err(cause) => {
                 self.error(from.0, cause.to_string());
-                return Ok(Sender::Stranger);
+                // The connection to a later release must go on.
+                let is_later = matches!(cause, FrameError::UnknownKind(_));
+                return Ok(if is_later { Sender::Peer } else { Sender::Stranger });
             }
         };
+        let has_origin = self.settled_origin() == Some(head.origin);
+        let sender = if has_origin { Sender::Member } else { Sender::Peer };
         let is_hello = matches!(body, Body::Hello(_));
         let is_harmless =
             is_hello || matches!(body, Body::AskLastIncarnation | Body::LastIncarnation(_));
         if !is_harmless && !self.trusts_origin(&head) {
-            return Ok(Sender::Peer);
+            return Ok(sender);
         }
         let is_heard = self.note_contact(&head, &body)?;
         // A stranger with an empty store may have used the sender's id and a later life.
         if body == Body::AskLastIncarnation || (is_hello && !is_heard) {
             self.tell_last_incarnation(&head);
-            return Ok(Sender::Peer);
+            return Ok(sender);
         }
         if !is_heard || self.pending.is_some() {
-            return Ok(Sender::Peer);
+            return Ok(sender);
         }
         match body {
             Body::Hello(hello) => self.take_hello(&head, &hello)?,
@@ -87,12 +96,13 @@ impl Group {
             Body::Removed { at } => self.take_removed(head.from, at),
             Body::AskLastIncarnation => {}
             Body::LacksSpace => self.take_lacks_space(head.from),
+            Body::Leaves => {}
             Body::LastIncarnation(answer) => self.take_last_incarnation(&head, answer)?,
         }
         self.advance()?;
         let leads =
             self.node.raft.leader_id == from.0 && head.origin == self.log.lock().state.origin;
-        Ok(if leads { Sender::Leader } else { Sender::Peer })
+        Ok(if leads { Sender::Leader } else { sender })
     }
 
     pub(super) fn error(&mut self, of: u64, what: String) {
@@ -137,6 +147,7 @@ impl Group {
                 incarnation,
                 previous_incarnation,
                 lacks_space_until,
+                is_leaving: false,
                 heartbeat_answers,
                 is_blank,
                 has_begun,
@@ -148,6 +159,7 @@ impl Group {
         }
         if head.incarnation > heard.incarnation {
             (heard.incarnation, heard.previous_incarnation) = (head.incarnation, heard.incarnation);
+            heard.is_leaving = false;
             // The peer may have lost entries since its answer, so it is asked again.
             self.lost_store_check.forget(head.from);
             // Saved because the peer asks for this after its next start, and this member may
@@ -159,6 +171,7 @@ impl Group {
             log.save(true)?;
         }
         heard.at = self.now;
+        heard.is_leaving |= *body == Body::Leaves;
         heard.is_blank = head.origin == NO_ORIGIN;
         if let Body::Hello(hello) = body {
             heard.has_begun = !hello.first_members.is_empty();
@@ -239,7 +252,7 @@ impl Group {
         let heard: Vec<_> = heard.filter(|heard| heard.peers != 0 || !heard.is_blank).collect();
         let all_new = heard.iter().all(|heard| heard.is_blank && heard.peers == own);
         let count = self.options.peers.len();
-        let is_late = self.now.since(self.opened) >= self.options.hold_ms as i64;
+        let is_late = !self.options.waits_for_all && self.is_long_ago(self.opened);
         let enough = heard.len() + 1 == count || (is_late && heard.len() + 1 > count / 2);
         if all_new && enough {
             self.begin(Members::of(&self.options.peers))?;

@@ -1,4 +1,4 @@
-//! Keeps members without disk space from leading while others can lead.
+//! Keeps members that lack disk space or are about to stop from leading while others can lead.
 //!
 //! A member tells the others while it lacks space, and then has a lower priority in elections.
 //! Members that could lead themselves and whose log is as long do not vote for it. If a leader
@@ -24,30 +24,43 @@ const LAG_MAX: u64 = 1 << 20;
 /// Priorities in an election.
 pub(super) const NOT_SAID: i64 = i64::MIN;
 const CANNOT_LEAD: i64 = -2;
-const LACKS_SPACE: i64 = -1;
+const SHOULD_NOT_LEAD: i64 = -1;
 const CAN_LEAD: i64 = 0;
 
 impl Group {
     pub(super) fn set_priority(&mut self) {
-        let priority = match (self.may_campaign(), self.store.lacks_space()) {
+        let priority = match (self.may_campaign(), self.store.lacks_space() || self.is_leaving) {
             // In term 0 the library cannot send a refusal, so nobody may have a lower priority.
             _ if self.node.raft.term == 0 => NOT_SAID,
             (false, _) => CANNOT_LEAD,
-            (true, true) => LACKS_SPACE,
+            (true, true) => SHOULD_NOT_LEAD,
             (true, false) => CAN_LEAD,
         };
         self.node.raft.set_priority(priority);
     }
 
-    /// Tells all members if this disk lacks space.
-    pub(super) fn tell_space(&mut self) {
-        if self.store.lacks_space() || self.pending.is_some() {
+    /// From now on, the others do not choose this member as their leader if they can avoid it.
+    pub fn leave(&mut self) {
+        self.is_leaving = true;
+        self.tell_limits();
+    }
+
+    /// Tells all members if this one lacks space or is about to stop.
+    pub(super) fn tell_limits(&mut self) {
+        let lacks_space = self.store.lacks_space() || self.pending.is_some();
+        let limits =
+            [lacks_space.then_some(Body::LacksSpace), self.is_leaving.then_some(Body::Leaves)];
+        for body in limits.iter().flatten() {
             let own = self.options.id.0;
             let members: Vec<u64> = self.log.lock().state.members.ids().collect();
             for id in members.into_iter().filter(|id| *id != own) {
-                self.send(id, &Body::LacksSpace);
+                self.send(id, body);
             }
         }
+    }
+
+    pub(super) fn is_leaving(&self, id: u64) -> bool {
+        self.heard.get(&id).is_some_and(|heard| heard.is_leaving)
     }
 
     pub(super) fn take_lacks_space(&mut self, from: u64) {
@@ -79,7 +92,8 @@ impl Group {
         let is_heard =
             |id: u64| self.heard.get(&id).is_some_and(|heard| self.now.since(heard.at) < HEARD_MS);
         let others = log.state.members.voters.iter().filter(|id| **id != self.options.id.0);
-        let can_lead = others.filter(|id| is_heard(**id) && !self.lacks_space(**id));
+        let can_lead =
+            others.filter(|id| is_heard(**id) && !self.lacks_space(**id) && !self.is_leaving(**id));
         let near = can_lead.filter_map(|id| Some((lag(*id)?, *id)));
         near.filter(|(lag, _)| *lag <= LAG_MAX).min().map(|(_, id)| PeerId(id))
     }

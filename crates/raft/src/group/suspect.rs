@@ -12,11 +12,12 @@ use skua_protocol::Millis;
 use super::Group;
 use crate::error::GroupError;
 use crate::frame::Body;
+use crate::status::Role;
 
 /// Milliseconds between two questions.
 const ASK_MS: i64 = 200;
 
-/// The entry that the log must reach before the member votes again.
+/// The entry that the log must reach before the member has caught up, or votes again.
 #[derive(Debug)]
 pub(super) struct Target {
     leader: u64,
@@ -34,7 +35,7 @@ impl Group {
 
     /// Asks the leader for its last entry, unless it has answered already.
     pub(super) fn ask_last_entry(&mut self, leader: u64, term: u64) {
-        if !self.log.lock().state.suspect {
+        if self.has_caught_up && !self.log.lock().state.suspect {
             return;
         }
         let now = self.now;
@@ -83,22 +84,37 @@ impl Group {
         self.is_long_ago(self.leader_heard.max(self.opened)) && !self.log.lock().state.store_is_lost
     }
 
+    /// Whether the log has all entries that the leader had when this member asked.
+    fn is_filled(&self) -> bool {
+        let target = self.target.as_ref().filter(|target| target.term == self.node.raft.term);
+        target.and_then(|target| target.last).is_some_and(|last| self.log.lock().applied >= last)
+    }
+
+    /// Notes the first time in this run that this member leads, or has what its leader had.
+    pub(super) fn note_caught_up(&mut self) {
+        let is_current = matches!(self.role, Role::Leader { .. }) || self.is_filled();
+        if !self.has_caught_up && is_current && self.log.lock().is_whole() {
+            self.has_caught_up = true;
+            // A later suspicion needs a later answer.
+            self.target = None;
+        }
+    }
+
     /// Lets the member vote again if it has everything.
     pub(super) fn end_suspicion(&mut self) -> Result<(), GroupError> {
-        let (has_begun, suspect, copying, applied, durable) = {
+        let (has_begun, suspect, copying, durable) = {
             let log = self.log.lock();
             let (state, persisted) = (&log.state, self.node.raft.raft_log.persisted);
             let durable = (log.index.term(persisted)?.unwrap_or(0), persisted);
             let has_begun = !state.members.is_empty();
-            (has_begun, state.suspect, state.copying, log.applied, durable)
+            (has_begun, state.suspect, state.copying, durable)
         };
         if !suspect || copying || !has_begun {
             return Ok(());
         }
         let term = self.node.raft.term;
         let target = self.target.as_ref().filter(|target| target.term == term);
-        let is_filled =
-            target.is_some_and(|target| target.last.is_some_and(|last| applied >= last));
+        let is_filled = self.is_filled();
         if !is_filled && self.longest_log().is_none_or(|longest| durable < longest) {
             return Ok(());
         }

@@ -40,6 +40,18 @@ impl Scenario {
     /// `route_ms` milliseconds; the official clients do that every 30 s.
     #[track_caller]
     pub fn producer(&self, master: &Server, topic: &str, route_ms: i64) -> Rc<Producer> {
+        self.slow_producer(master, topic, route_ms, 0)
+    }
+
+    /// Like [`producer`](Self::producer), with this many more milliseconds between the sends to a queue.
+    #[track_caller]
+    pub fn slow_producer(
+        &self,
+        master: &Server,
+        topic: &str,
+        route_ms: i64,
+        pause_ms: i64,
+    ) -> Rc<Producer> {
         master.create_topic(topic, QUEUES);
         let producer = Rc::new(Producer {
             sim: self.clone(),
@@ -51,7 +63,7 @@ impl Scenario {
             senders: Cell::new(QUEUES),
         });
         self.spawn(producer.clone().follow_master(self.first_name_server().addr(), route_ms));
-        (0..QUEUES).for_each(|queue| self.spawn(producer.clone().send_to(queue)));
+        (0..QUEUES).for_each(|queue| self.spawn(producer.clone().send_to(queue, pause_ms)));
         producer.wait_sent(20);
         producer
     }
@@ -70,7 +82,7 @@ impl Producer {
         }
     }
 
-    async fn send_to(self: Rc<Self>, queue: i32) {
+    async fn send_to(self: Rc<Self>, queue: i32, pause_ms: i64) {
         let (world, pool) = (self.sim.world(), self.sim.pool(drop));
         for nth in (0..).take_while(|_| !self.is_halted.get()) {
             let body = format!("{:x<300}", format!("{queue}-{nth}"));
@@ -94,7 +106,7 @@ impl Producer {
                     pool.retire_all();
                 }
             }
-            world.sleep(world.between(0, 100)).await;
+            world.sleep(pause_ms + world.between(0, 100)).await;
         }
         self.senders.set(self.senders.get() - 1);
     }

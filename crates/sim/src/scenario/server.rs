@@ -49,6 +49,11 @@ impl Server {
         self.machine.running().expect("the broker runs")
     }
 
+    /// True if `/ready` would answer 200.
+    pub fn is_ready(&self) -> bool {
+        self.machine.running().is_some_and(|running| running.readiness.why_not_ready().is_empty())
+    }
+
     /// Changes keys for the next start. They are written as `one=1 other=2`. A word without `=`
     /// belongs to the value before it.
     pub fn set(&self, keys: &str) {

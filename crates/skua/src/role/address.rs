@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use skua_config::{BrokerConfig, Settings};
+use skua_config::{BrokerConfig, BrokerRole, Settings};
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::{Command, Millis, ResponseCode};
 use skua_remoting::Server;
@@ -50,7 +50,8 @@ impl Given {
 }
 
 /// Waits until `brokerIP1` has an address, because message ids contain it. Meanwhile the process
-/// listens and is ready, because Kubernetes publishes the name of a pod only when the pod is ready.
+/// listens. A master without elections is also ready, because Kubernetes by default publishes the name
+/// of a pod only when the pod is ready. All other brokers must catch up first.
 pub async fn wait_for_own_name(
     settings: &Settings,
     tls: &Tls,
@@ -73,7 +74,13 @@ pub async fn wait_for_own_name(
         }
         stop_servers(vec![server]).await;
     };
-    health.ready_during(waiting).await;
+    let is_replica = skua_broker::ReplicaSetRules::of(settings).has_elections
+        || settings.store.broker_role == BrokerRole::Slave;
+    if is_replica {
+        waiting.await
+    } else {
+        health.ready_during(waiting).await
+    }
     Ok(())
 }
 

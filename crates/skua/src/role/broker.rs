@@ -102,6 +102,7 @@ impl BrokerRole {
             tls: self.tls.clone(),
             ports: ["broker", "fast"].into_iter().zip(of_servers).collect(),
             reached: self.node.registered_at(),
+            readiness: self.node.readiness(),
             authorizer: broker.authorizer().clone(),
             group: self.node.group(),
             grpc: self.ports.grpc.as_ref().map(|grpc| {

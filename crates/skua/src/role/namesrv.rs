@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use skua_config::Settings;
@@ -26,7 +26,9 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 pub struct NameServer {
     namesrv: Arc<Namesrv>,
-    server: Server,
+    /// The server at `listenPort`, and the one at `externalListenPort`.
+    servers: Vec<Server>,
+    ready_at: Instant,
     tls: Arc<ServerTls>,
     due: JoinHandle<()>,
     /// The task that reads renewed certificates.
@@ -37,12 +39,13 @@ impl NameServer {
     pub fn start(settings: Settings, tls: &Tls) -> anyhow::Result<Self> {
         let (bind, options) = server_options(&settings.server, tls);
         let following = tls.follow();
-        let listener = listen(
-            "listenPort",
-            &settings.server.bind_address,
-            settings.server.listen_port,
-            &bind,
-        )?;
+        let (host, keys) = (&settings.server.bind_address, &settings.namesrv);
+        let mut listeners = vec![listen("listenPort", host, settings.server.listen_port, &bind)?];
+        if keys.external_listen_port != 0 {
+            listeners.push(listen("externalListenPort", host, keys.external_listen_port, &bind)?);
+        }
+        let ready_at = Instant::now()
+            + Duration::from_secs(keys.wait_seconds_for_service.unsigned_abs().into());
         let to_brokers = ClientOptions { hook: None, ..tls.signed_calls() };
         let to_brokers = Client::new(to_brokers);
         let accounts = Accounts::of(&settings)?;
@@ -55,8 +58,11 @@ impl NameServer {
         })?);
         let serves = |code: RequestCode| code.server() == request_code::Server::NameServer;
         let service = guarded(namesrv.clone(), serves, accounts, to_brokers)?;
-        let server = Server::start(listener, service, options)
-            .context("cannot start the name server's listener")?;
+        // Both ports have the same guard, because it learns the brokers' account from registrations.
+        let servers =
+            listeners.into_iter().map(|it| Server::start(it, service.clone(), options.clone()));
+        let servers =
+            servers.collect::<Result<_, _>>().context("cannot start the name server's listener")?;
         let (watched, server_tls) = (namesrv.clone(), tls.server.clone());
         let due = tokio::spawn(async move {
             let mut levels = namesrv.settings().server.log_level.clone();
@@ -73,23 +79,28 @@ impl NameServer {
                 tokio::time::sleep(next.min(SLEEP_MAX)).await;
             }
         });
-        Ok(Self { namesrv: watched, server, tls: tls.server.clone(), due, following })
+        Ok(Self { namesrv: watched, servers, ready_at, tls: tls.server.clone(), due, following })
     }
 
     pub fn local_addr(&self) -> SocketAddr {
-        self.server.local_addr()
+        self.servers[0].local_addr()
     }
 
     /// The health and the metrics of this name server, for the HTTP port.
     pub fn watched(&self) -> Arc<dyn Watched> {
-        let ports = vec![("namesrv", self.server.metrics().clone())];
-        Arc::new(WatchedNameServer { namesrv: self.namesrv.clone(), tls: self.tls.clone(), ports })
+        let of_servers = self.servers.iter().map(|server| server.metrics().clone());
+        Arc::new(WatchedNameServer {
+            ready_at: self.ready_at,
+            namesrv: self.namesrv.clone(),
+            tls: self.tls.clone(),
+            ports: ["namesrv", "external"].into_iter().zip(of_servers).collect(),
+        })
     }
 
     pub async fn stop(self) {
         self.due.abort();
         self.following.abort();
-        stop_servers(vec![self.server]).await;
+        stop_servers(self.servers).await;
     }
 }
 

@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
 
 use skua_acl::Authorizer;
 use skua_broker::{Broker, BrokerMetrics, Conditions, HandedOut, Lag, Sent, TopicMetric};
 use skua_namesrv::Namesrv;
-use skua_node::{Control, RegisteredAt};
+use skua_node::{Control, Readiness, RegisteredAt};
 use skua_protocol::sync::lock;
 use skua_protocol::times::Times;
 use skua_protocol::{Millis, QueueId, QueueOffset, RequestCode, ResponseCode, names};
@@ -39,6 +40,7 @@ pub struct WatchedBroker {
     pub tls: Arc<ServerTls>,
     pub ports: Ports,
     pub reached: Arc<RegisteredAt>,
+    pub readiness: Readiness,
     pub authorizer: Arc<Authorizer>,
     /// The group that elects its master, if there is one.
     pub group: Option<Arc<Control>>,
@@ -48,29 +50,11 @@ pub struct WatchedBroker {
 
 impl Watched for WatchedBroker {
     fn why_not_ready(&self) -> Vec<String> {
-        let mut reasons = Conditions(&self.broker).why_not_ready();
-        reasons.extend(self.reached.why_unknown_to_clients());
-        reasons
+        self.readiness.why_not_ready()
     }
 
-    /// These faults do not make a broker unready. A slave without a master still serves consumers, and
-    /// Kubernetes hides the name of an unready pod from the brokers that must reach it.
     fn warnings(&self) -> Vec<String> {
-        let conditions = Conditions(&self.broker);
-        let cause = conditions.not_following();
-        let mut warnings =
-            Vec::from_iter(cause.map(|it| format!("this slave does not follow: {it}")));
-        let in_sync = self.broker.slaves().0.iter().filter(|slave| slave.in_sync).count();
-        let needed = conditions.slaves_needed();
-        if in_sync < needed {
-            warnings.push(format!(
-                "sends do not get SEND_OK: slaves in sync: {in_sync}, needed: {needed}"
-            ));
-        }
-        if self.group.as_ref().is_some_and(|group| group.status().leader.is_none()) {
-            warnings.push("this member knows no leader of its Raft group".to_owned());
-        }
-        warnings
+        self.readiness.warnings()
     }
 
     fn metrics(&self) -> Vec<Family> {
@@ -601,6 +585,8 @@ impl WatchedBroker {
 }
 
 pub struct WatchedNameServer {
+    /// Until then, routes may lack brokers that have not registered again.
+    pub ready_at: Instant,
     pub namesrv: Arc<Namesrv>,
     pub tls: Arc<ServerTls>,
     pub ports: Ports,
@@ -608,7 +594,14 @@ pub struct WatchedNameServer {
 
 impl Watched for WatchedNameServer {
     fn why_not_ready(&self) -> Vec<String> {
-        Vec::new()
+        let left = self.ready_at.saturating_duration_since(Instant::now());
+        let reason = || {
+            format!(
+                "brokers have {} s more to register (waitSecondsForService)",
+                left.as_secs() + 1
+            )
+        };
+        Vec::from_iter((!left.is_zero()).then(reason))
     }
 
     fn metrics(&self) -> Vec<Family> {

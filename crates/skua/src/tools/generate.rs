@@ -15,10 +15,6 @@ pub enum What {
         #[arg(value_enum, default_value = "broker")]
         server: Server,
     },
-    /// Kubernetes objects for two name servers and three brokers that elect their master
-    K8s,
-    /// A PodMonitor for the pods of `k8s`, if you use the Prometheus Operator
-    Podmonitor,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -44,7 +40,5 @@ pub fn text(what: &What) -> &'static str {
         What::Systemd { server: Server::Controller } => {
             packaged!("systemd/skua-controller.service")
         }
-        What::K8s => packaged!("k8s/skua.yaml"),
-        What::Podmonitor => packaged!("k8s/podmonitor.yaml"),
     }
 }

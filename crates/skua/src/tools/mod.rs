@@ -3,4 +3,5 @@
 pub mod bundle;
 pub mod completion;
 pub mod generate;
+pub mod load_balancer;
 pub mod prepare;

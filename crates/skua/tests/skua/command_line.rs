@@ -461,17 +461,8 @@ fn some_commands_need_no_server() {
         ("grafana", "panels"),
         ("alerts", "expr:"),
         ("scrape", "job_name"),
-        ("podmonitor", "kind: PodMonitor"),
         ("systemd namesrv", "skua namesrv"),
     ] {
         desk.says(&format!("generate {what}"), word);
-    }
-    let objects = desk.says("generate k8s", "StatefulSet");
-    let keys: Vec<_> = objects.split(' ').filter(|word| word.contains('=')).collect();
-    desk.write("pod.conf", &keys.join("\n"));
-    let mut pod = desk.command("broker -p -c pod.conf");
-    let (_, settings) = output(pod.env("POD_INDEX", "1").env("POD_IP", "10.0.0.7"));
-    for setting in ["dLegerSelfId=n1", "brokerIP1=10.0.0.7"] {
-        assert!(settings.contains(setting), "{settings}");
     }
 }

@@ -38,7 +38,7 @@ incidents! {
     OLD_WAITS = "a message has waited for 20 minutes", "group-without-consumer", ["SkuaGroupLags late"];
     CLOCK = "a clock is wrong", "clock-apart", ["SkuaClockWrong"];
     NAME_SERVER = "the name server is down", "name-server-dead", ["SkuaDown", "SkuaNotRegistered", "SkuaSurveyFails"],
-        ready: Some((503, "not registered"));
+        ready: Some((200, "not registered"));
     STORE_FAILED = "the store cannot write a file", "not-ready", ["SkuaStoreFailed"], ready: Some((503, "commitlog"));
     DISK_FILLS = "a producer fills the disk", "disk-fills", ["SkuaDiskFills", "SkuaDiskFillsSoon"];
     WILL_LOSE = "a group does not read while the disk fills", "group-without-consumer", ["SkuaUnreadLossSoon"];

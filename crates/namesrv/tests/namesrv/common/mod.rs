@@ -27,14 +27,20 @@ pub const CONFIG_PATH: &str = "/kv/namesrv.properties";
 /// The client's end of a connection.
 pub struct TestPeer {
     id: ConnectionId,
+    port: u16,
     pub closed: AtomicBool,
 }
 
 impl TestPeer {
     pub fn new() -> Arc<Self> {
+        Self::at(9876)
+    }
+
+    /// A connection to this port of the name server.
+    pub fn at(port: u16) -> Arc<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let id = ConnectionId(NEXT.fetch_add(1, Ordering::Relaxed));
-        Arc::new(Self { id, closed: AtomicBool::new(false) })
+        Arc::new(Self { id, port, closed: AtomicBool::new(false) })
     }
 
     pub fn is_closed(&self) -> bool {
@@ -52,7 +58,7 @@ impl Peer for TestPeer {
     }
 
     fn local_addr(&self) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, 1], 9876))
+        SocketAddr::from(([127, 0, 0, 1], self.port))
     }
 
     fn notify(&self, _request: Command) -> bool {

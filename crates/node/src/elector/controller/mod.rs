@@ -89,17 +89,12 @@ impl Member {
         Elections { shared: Arc::downgrade(&self.shared), roles: Arc::downgrade(&self.roles) }
     }
 
-    /// Hands the role of master to another member of the sync-state set if possible. Then forwards
-    /// requests that clients still send here, until they use the new route.
+    /// Hands the role of master to another member of the sync-state set if possible.
     pub async fn leave(&self) {
         if let Err(error) = self.roles.lock().await.hand_over().await {
             let error = crate::text::with_causes(&error);
             tracing::warn!(error, "the role of master was not handed over");
-            return;
         }
-        let broker = &self.shared.parts.broker;
-        let follows = || !broker.is_master() && broker.master_address().is_some();
-        self.shared.parts.role.forward_late_requests(follows).await;
     }
 }
 

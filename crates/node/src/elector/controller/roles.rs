@@ -21,7 +21,7 @@ use crate::runtime::{Instant, Task};
 
 /// The time limit for each step of a change of roles. Clients give up after 3 s.
 const STEP: Duration = Duration::from_secs(1);
-/// How long a master that stops waits until its successor serves.
+/// How long a master that stops waits for the controllers, and then until its successor serves.
 const SUCCESSOR: Duration = Duration::from_secs(5);
 
 pub(super) struct Roles {
@@ -195,6 +195,9 @@ impl Roles {
         }
         let Some((_, address)) = view.master else { return Ok(false) };
         if !broker.lacks_master() {
+            if log.is_complete() && (!may_lead || view.set.sync_state_set.contains(&id)) {
+                role.note_ready();
+            }
             return Ok(true);
         }
         let ask = Command::request(&ExchangeBrokerHaInfo::default());
@@ -234,13 +237,28 @@ impl Roles {
         let Parts { broker, log, .. } = &shared.parts;
         let has_slaves = log.with_set(|set, _| set.members().len() > 1) == Some(true);
         let Some(id) = self.id.filter(|_| has_slaves) else { return Ok(()) };
-        self.elect_successor(&shared.others(self.epoch.0).await?).await?;
+        // The controllers may be restarting at the same time, for example in a Helm upgrade.
+        let began = runtime.instant();
+        let others = loop {
+            match shared.others(self.epoch.0).await {
+                Err(_) if runtime.elapsed(began) < SUCCESSOR => runtime.sleep(PAUSE_MIN).await,
+                others => break others?,
+            }
+            if self.step().await.is_ok() && !broker.is_master() {
+                return Ok(());
+            }
+        };
+        match self.elect_successor(&others).await {
+            Ok(_) => self.end_role(id).await,
+            Err(error) if broker.is_master() => return Err(error),
+            // The log is closed, and the election may still take effect.
+            Err(_) => self.resign(id).await,
+        }
         self.is_leaving = true;
-        shared.parts.role.expect_late_requests();
-        self.end_role(id).await;
         let began = runtime.instant();
         while broker.master_address().is_none() && runtime.elapsed(began) < SUCCESSOR {
-            self.step().await?;
+            // An error only delays the news of the successor.
+            let _ = self.step().await;
             runtime.sleep(PAUSE_MIN).await;
         }
         Ok(())

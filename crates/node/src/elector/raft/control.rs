@@ -25,6 +25,8 @@ const SPACE_CHECK: Duration = Duration::from_millis(250);
 /// this.
 const HEARD_MS: u64 = 3000;
 const NEAR: u64 = 1 << 20;
+/// How often a leader checks whether a new member has caught up.
+const LEARNER_CHECK: Duration = Duration::from_millis(250);
 /// The time limit for a new member to catch up. It gets its vote afterwards.
 const CATCH_UP: Duration = Duration::from_secs(600);
 
@@ -79,19 +81,26 @@ impl Control {
         match &*asked.action {
             "status" => {}
             "transfer" => self.transfer(id()?).await?,
-            "add" => {
+            action @ ("add" | "add-learner") => {
                 let address = asked.address.as_deref().unwrap_or_default();
                 if !skua_config::addresses::is_valid(address) {
                     return Err(format!("`{address}` is not host:port"));
                 }
-                self.add(Peer { id: id()?, address: address.to_owned() }).await?;
+                self.add_learner(Peer { id: id()?, address: address.to_owned() }).await?;
+                if action == "add" {
+                    self.wait_for_vote(id()?).await?;
+                }
             }
             "remove" => {
                 let _busy = self.busy.lock().await;
                 self.handle.change(Change::Remove(id()?)).await?;
                 self.wait_member(id()?, |member| member.is_none()).await?;
             }
-            other => return Err(format!("`{other}` is not one of status, transfer, add, remove")),
+            other => {
+                return Err(format!(
+                    "`{other}` is not one of status, transfer, add, add-learner, remove"
+                ));
+            }
         }
         serde_json::to_vec(&show(&self.status())).map_err(|error| error.to_string())
     }
@@ -144,24 +153,47 @@ impl Control {
         }
     }
 
-    async fn add(&self, peer: Peer) -> Result<(), String> {
-        let runtime = &self.runtime;
+    /// Adds a member without a vote. It need not run yet.
+    async fn add_learner(&self, peer: Peer) -> Result<(), String> {
         let _busy = self.busy.lock().await;
         let id = peer.id;
         let learns = self.status().peers.iter().any(|known| known.id == id && !known.votes);
         if !learns {
             self.handle.change(Change::AddLearner(peer)).await?;
         }
-        // A member that votes before it has caught up would weaken the group.
-        let began = runtime.instant();
+        self.wait_member(id, |member| member.is_some()).await
+    }
+
+    async fn wait_for_vote(&self, id: PeerId) -> Result<(), String> {
+        let began = self.runtime.instant();
         loop {
-            match self.handle.change(Change::Promote(id)).await {
-                Ok(()) => break,
-                Err(cause) if runtime.elapsed(began) > CATCH_UP => return Err(cause),
-                Err(_) => runtime.sleep(Duration::from_millis(100)).await,
+            match self.status().peers.iter().find(|peer| peer.id == id) {
+                None => return Err(format!("{id} was removed meanwhile")),
+                Some(peer) if peer.votes => return Ok(()),
+                Some(_) if self.runtime.elapsed(began) > CATCH_UP => {
+                    return Err(format!("{id} has not caught up yet. It votes as soon as it has"));
+                }
+                Some(_) => self.runtime.sleep(LEARNER_CHECK).await,
             }
         }
-        self.wait_member(id, |member| member == Some(true)).await
+    }
+
+    /// Gives the vote to each new member that has caught up, while this member leads. A member that
+    /// voted earlier would weaken the group.
+    pub async fn promote_learners(self: Arc<Self>) {
+        loop {
+            self.runtime.sleep(LEARNER_CHECK).await;
+            let status = self.status();
+            let is_heard = |peer: &&PeerStatus| peer.heard_ms.is_some_and(|ms| ms < HEARD_MS);
+            let learners = status.peers.iter().filter(|peer| !peer.votes && peer.lag.is_some());
+            for id in Vec::from_iter(learners.filter(is_heard).map(|peer| peer.id)) {
+                let _busy = self.busy.lock().await;
+                // The group refuses this while the member lags.
+                if self.handle.change(Change::Promote(id)).await.is_ok() {
+                    let _ = self.wait_member(id, |member| member != Some(false)).await;
+                }
+            }
+        }
     }
 
     /// Waits until `wanted` returns true. It gets true for a voter, false for a learner, and `None`
@@ -191,8 +223,8 @@ impl Control {
     /// The member that could take the leadership over now.
     fn successor(status: &Status) -> Option<PeerId> {
         let others = status.peers.iter().filter(|peer| peer.id != status.id && can_lead(peer));
-        // A member without disk space is still better than none.
-        others.min_by_key(|peer| (peer.lacks_space, peer.lag)).map(|peer| peer.id)
+        // A member that stops or has no disk space is still better than none.
+        others.min_by_key(|peer| (peer.lacks_space, peer.is_leaving, peer.lag)).map(|peer| peer.id)
     }
 
     /// Hands the leadership over while this member leads and has no disk space.
@@ -221,19 +253,14 @@ impl Control {
         }
     }
 
-    /// Hands the leadership to another member, if this member leads. A broker then forwards the
-    /// requests of clients that do not know the new leader yet, until no more come.
+    /// Tells the others that this member stops. Hands the leadership to one of them, if this member leads.
     pub async fn leave(&self) {
-        let (status, role) = (self.status(), self.role.as_ref().and_then(Weak::upgrade));
-        if let (Role::Leader { .. }, Some(to)) = (status.role, Self::successor(&status)) {
-            match self.transfer(to).await {
-                Ok(()) => role.iter().for_each(|role| role.expect_late_requests()),
-                Err(cause) => tracing::warn!(cause, "the leadership could not be handed over"),
-            }
-        }
-        if let Some(role) = role {
-            let follows = || matches!(self.status().role, Role::Follower { leader: Some(_) });
-            role.forward_late_requests(follows).await;
+        self.handle.leave();
+        let status = self.status();
+        if let (Role::Leader { .. }, Some(to)) = (status.role, Self::successor(&status))
+            && let Err(cause) = self.transfer(to).await
+        {
+            tracing::warn!(cause, "the leadership could not be handed over");
         }
     }
 
@@ -252,7 +279,7 @@ impl Control {
             let better = self.preferred.iter().take_while(|id| **id != status.id);
             let can = |id: &&PeerId| {
                 let is_it = |peer: &PeerStatus| peer.id == **id && can_lead(peer);
-                status.peers.iter().any(|peer| is_it(peer) && !peer.lacks_space)
+                status.peers.iter().any(|peer| is_it(peer) && !peer.lacks_space && !peer.is_leaving)
             };
             if let Some(to) = better.copied().collect::<Vec<_>>().iter().find(can)
                 && let Err(cause) = self.transfer(*to).await

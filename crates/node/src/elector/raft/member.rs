@@ -37,6 +37,7 @@ enum Event {
     Transfer(PeerId, oneshot::Sender<Result<(), ChangeError>>),
     Change(Change, oneshot::Sender<Result<(), ChangeError>>),
     EndDoubt,
+    Leave,
     Stop,
 }
 
@@ -121,6 +122,11 @@ impl Handle {
     /// See [`Group::set_doubt`].
     pub fn end_doubt(&self) {
         let _ = self.0.events.send(Event::EndDoubt);
+    }
+
+    /// See [`Group::leave`].
+    pub fn leave(&self) {
+        let _ = self.0.events.send(Event::Leave);
     }
 
     pub async fn transfer(&self, to: PeerId) -> Result<(), String> {
@@ -324,6 +330,7 @@ impl Inner {
                 let _ = done.send(core.group.propose_change(&change));
             }
             Event::EndDoubt => core.group.set_doubt(false),
+            Event::Leave => core.group.leave(),
             Event::Stop => {}
         }
         Ok(())

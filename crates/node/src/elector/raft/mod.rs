@@ -115,6 +115,7 @@ impl Raft {
             Arc::new(Control::new(runtime.clone(), Some(role), handle.clone(), preferred));
         tasks.push(runtime.spawn(control.clone().move_to_preferred()));
         tasks.push(runtime.spawn(control.clone().hand_over_without_space()));
+        tasks.push(runtime.spawn(control.clone().promote_learners()));
         let restart = Arc::<Notify>::default();
         let replacing = diverged::replace_store(
             runtime.clone(),
@@ -142,7 +143,10 @@ impl Raft {
             open_member(runtime, options, store, settings, String::new(), auth, false).await?;
         let handle = member.handle();
         let control = Arc::new(Control::new(runtime.clone(), None, handle.clone(), Vec::new()));
-        let tasks = vec![runtime.spawn(control.clone().hand_over_without_space())];
+        let tasks = vec![
+            runtime.spawn(control.clone().hand_over_without_space()),
+            runtime.spawn(control.clone().promote_learners()),
+        ];
         let (runtime, thread) = (runtime.clone(), member.start()?);
         Ok(Self { runtime, net, handle, control, restart: Arc::default(), tasks, thread })
     }
@@ -179,8 +183,7 @@ impl Raft {
         self.control.clone()
     }
 
-    /// Hands the leadership to another member if possible. Then forwards requests that clients
-    /// still send here, until they use the new route.
+    /// Hands the leadership to another member if possible.
     pub async fn leave(&self) {
         self.control.leave().await;
     }

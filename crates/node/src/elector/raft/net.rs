@@ -17,6 +17,9 @@
 //! the members from the log, which it gets from a member that it does not know yet. Such a broker
 //! is answered at the address that it names, while it stays connected.
 //!
+//! DNS can keep the old address of a member that has moved. So a member that has shown the group's
+//! origin is also called at the host from which it has connected.
+//!
 //! Another installation can have the same names. So nothing that a connection says is used before
 //! the group has accepted a frame of it ([`PeerNetwork::note_sender`]).
 
@@ -33,7 +36,7 @@ use skua_remoting::canonical;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
 
 use super::entry::{self, Listening};
-use super::keepalive::{AckReader, PING};
+use super::keepalive::{ACK_TIMEOUT, AckReader, PING};
 use super::peer_queue::{PeerQueue, send_all};
 use crate::peer_auth::PeerAuth;
 use crate::peer_connections::{PeerConnections, PeerPermit};
@@ -90,6 +93,10 @@ pub struct Connection {
     address: String,
     client_address: String,
     has_ended: AtomicBool,
+    /// The group has refused a frame of it.
+    is_stranger: AtomicBool,
+    /// It has shown the group's origin.
+    is_member: AtomicBool,
 }
 
 pub struct PeerNetwork {
@@ -281,10 +288,25 @@ impl PeerNetwork {
             Some(guest) => !Arc::ptr_eq(guest, connection),
             None => guests.len() < GUESTS_MAX,
         };
-        if is_new && sender != Sender::Stranger && !connection.has_ended.load(Ordering::SeqCst) {
+        let has_ended = connection.has_ended.load(Ordering::SeqCst);
+        let enters = is_new && !has_ended && sender != Sender::Stranger;
+        if enters {
             guests.insert(from, connection.clone());
-            drop(guests);
+        }
+        drop(guests);
+        if enters {
             self.connect_all();
+        }
+        match sender {
+            Sender::Stranger => connection.is_stranger.store(true, Ordering::Relaxed),
+            Sender::Peer => {}
+            Sender::Member | Sender::Leader => {
+                if !connection.is_member.swap(true, Ordering::Relaxed)
+                    && let Some(peer) = lock(&self.peers).get(&from)
+                {
+                    peer.queue.seen_at.send_replace(Some(connection.host));
+                }
+            }
         }
     }
 
@@ -349,6 +371,11 @@ impl PeerNetwork {
         let mut head = [0; FRAME_HEAD];
         loop {
             stream.read_exact(&mut head[..4]).await?;
+            if connection.is_stranger.load(Ordering::Relaxed) {
+                // Without acknowledgements, the sender gives up and looks its peer's name up again.
+                runtime.sleep(ACK_TIMEOUT).await;
+                return Ok(());
+            }
             if &head[..4] == PING {
                 continue;
             }
@@ -397,7 +424,8 @@ impl PeerNetwork {
         if guests.len() >= GUESTS_MAX && !guests.contains_key(&from) {
             return Err(io::Error::other("too many brokers are connected"));
         }
-        Ok(Connection { from, host, address, client_address, has_ended: AtomicBool::new(false) })
+        let [has_ended, is_stranger, is_member] = Default::default();
+        Ok(Connection { from, host, address, client_address, has_ended, is_stranger, is_member })
     }
 }
 
@@ -405,8 +433,8 @@ impl PeerNetwork {
 /// member's configuration, and `announced` from the other member's connection.
 ///
 /// The configuration wins, because no leader can change the log after all machines have moved. But a
-/// member that was removed and added again may say that the log is right. A third address is never
-/// used, because a stranger with an empty store could name it.
+/// member that was removed and added again may say that the log is right. An announced third address
+/// is never used, because a stranger with an empty store could name it.
 fn choose_address<'a>(
     logged: &'a str,
     configured: Option<&'a str>,

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker, ready};
@@ -13,7 +14,7 @@ use std::time::Duration;
 use skua_protocol::sync::lock;
 use skua_remoting::DialError;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::entry::{self, Listening};
 use super::keepalive::{ACK_TIMEOUT, PING, TICK};
@@ -33,6 +34,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 pub struct PeerQueue {
     out: Mutex<Out>,
     wake: Notify,
+    /// The host from which the member has connected last.
+    pub seen_at: watch::Sender<Option<IpAddr>>,
 }
 
 #[derive(Default)]
@@ -152,7 +155,16 @@ impl PeerQueue {
     }
 }
 
+/// The port of `address` at this host. `None` if `address` needs no DNS.
+fn at_host(address: &str, host: IpAddr) -> Option<String> {
+    let (_, port) = address.rsplit_once(':').filter(|_| address.parse::<SocketAddr>().is_err())?;
+    Some(SocketAddr::new(host, port.parse().ok()?).to_string())
+}
+
 /// Keeps a connection to the member. Never returns.
+///
+/// When the member connects from a host, the next attempt goes there. All other attempts use its
+/// name, because the host may be only a gateway.
 pub async fn send_all(
     runtime: Runtime,
     to: Listening,
@@ -163,8 +175,33 @@ pub async fn send_all(
 ) {
     let mut pause = PAUSE_MIN;
     let mut was_there = None;
+    let mut seen_at = queue.seen_at.subscribe();
+    seen_at.mark_changed();
+    let mut seen = async || loop {
+        // The queue keeps the sender.
+        let _ = seen_at.changed().await;
+        if let Some(found) = seen_at.borrow_and_update().and_then(|host| at_host(&address, host)) {
+            return found;
+        }
+    };
+    let (mut wait, mut next_source) = (Duration::ZERO, None);
     loop {
-        let error = match runtime.network().connect(&address, CONNECT).await {
+        let source: Option<String> = next_source.take();
+        let dial = async {
+            if source.is_none() {
+                runtime.sleep(wait).await;
+            }
+            runtime.network().connect(source.as_ref().unwrap_or(&address), CONNECT).await
+        };
+        let connected = tokio::select! {
+            biased;
+            found = seen() => {
+                next_source = Some(found);
+                continue;
+            }
+            connected = dial => connected,
+        };
+        let error = match connected {
             Ok((mut stream, _)) => {
                 let began = runtime.instant();
                 let sent = async {
@@ -193,7 +230,6 @@ pub async fn send_all(
         }
         // The waiting frames would be out of date on the next connection.
         *queue.out() = Out::default();
-        runtime.sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        (wait, pause) = (pause, (pause * 2).min(PAUSE_MAX));
     }
 }

@@ -47,6 +47,7 @@ pub fn group_options(settings: &Settings) -> anyhow::Result<Option<GroupOptions>
     );
     let mut options = GroupOptions::new(&store.store_path_root_dir, &group, id, peers);
     options.sync = store.flush_disk_type == FlushDiskType::SyncFlush;
+    options.waits_for_all = store.dleger_wait_for_all;
     options.flush_ms = u64::try_from(store.flush_interval_commit_log).unwrap_or(0);
     Ok(Some(options))
 }

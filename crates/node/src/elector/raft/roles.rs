@@ -98,7 +98,7 @@ impl Applier {
     }
 }
 
-/// Sends commits to the leader, and notes when this member has what it may have lost.
+/// Sends commits to the leader. Notes when this member is ready, and when it has what it may have lost.
 async fn as_follower(runtime: Runtime, role: Arc<RoleChanger>, member: Handle) {
     let broker = &role.broker;
     loop {
@@ -106,9 +106,12 @@ async fn as_follower(runtime: Runtime, role: Arc<RoleChanger>, member: Handle) {
         let Some(leader) = broker.master_address().filter(|_| !broker.is_master()) else {
             continue;
         };
+        let status = member.status();
+        if status.has_caught_up && status.peers.iter().any(|it| it.id == status.id && it.votes) {
+            role.note_ready();
+        }
         if role.last_run.may_lack_records() {
             // The leader's first record begins the pause, if one is needed.
-            let status = member.status();
             if status.whole && MasterCalls::has_tables_of(broker, status.term) {
                 role.note_caught_up().await;
                 member.end_doubt();

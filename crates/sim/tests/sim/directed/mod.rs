@@ -12,6 +12,8 @@ mod pair;
 mod proxy;
 mod raft;
 mod raft_state;
+mod rollout;
+mod scale;
 mod silence;
 mod switch;
 mod waiting;

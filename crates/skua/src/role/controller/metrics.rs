@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use skua_node::{Calls, ControllerService, Counters};
+use skua_protocol::names;
 use skua_protocol::sync::lock;
 use skua_raft::Role;
 use skua_remoting::tls::ServerTls;
@@ -36,13 +37,14 @@ impl WatchedController {
 }
 
 impl Watched for WatchedController {
-    /// A controller without a leader is ready, because the others must reach it to elect one, and
-    /// because its name server must stay in service.
+    /// A controller stays ready when it loses its leader, because its name server must stay in service.
     fn why_not_ready(&self) -> Vec<String> {
         let diverged =
             "the other controllers have another log; start this one with an empty folder";
-        let diverged = self.service.group.status().diverged.then(|| diverged.to_owned());
-        self.service.failure().into_iter().chain(diverged).collect()
+        let status = self.service.group.status();
+        let reasons = [(status.diverged, diverged), (!status.has_caught_up, names::CATCHES_UP)];
+        let reasons = reasons.into_iter().filter(|(holds, _)| *holds).map(|(_, it)| it.to_owned());
+        self.service.failure().into_iter().chain(reasons).collect()
     }
 
     fn metrics(&self) -> Vec<Family> {

@@ -1,0 +1,86 @@
+# Publishes the binaries, the packages, the images and the Helm chart for a tag such as v1.2.3.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: write
+  packages: write
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  release:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    steps:
+      # The build runs the code of other crates, so it must not find a token.
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+
+      - name: Check that the tag is the version
+        run: |
+          version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
+          if [ "$GITHUB_REF_NAME" != "v$version" ]; then
+            echo "::error::the tag is $GITHUB_REF_NAME, but Cargo.toml has the version $version"
+            exit 1
+          fi
+          grep -x "version: $version" packaging/helm/skua/Chart.yaml
+          grep -x "appVersion: $version" packaging/helm/skua/Chart.yaml
+          printf '%s\n' "VERSION=$version" "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV"
+
+      - name: Make the published image the default of the chart and the compose file
+        run: |
+          sed -i "s|localhost/skua|$IMAGE|" packaging/helm/skua/values.yaml packaging/compose.yml
+          grep -F "repository: $IMAGE" packaging/helm/skua/values.yaml
+          grep -F "$IMAGE:$VERSION" packaging/compose.yml
+
+      # Debian has no package of Helm, and the runner's program is static.
+      - name: Give Helm to the build
+        run: install -D "$(command -v helm)" target/helm
+
+      - uses: ./.github/debian
+        with:
+          command: >-
+            bash -ec 'install target/helm /usr/local/bin/;
+            apt-get update -qq;
+            apt-get install -y -qq busybox-static python3 rpm tzdata gcc-aarch64-linux-gnu libc6-dev-arm64-cross;
+            rustup target add aarch64-unknown-linux-gnu;
+            packaging/release'
+
+      - name: Log in to the registry
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+
+      - name: Publish the images
+        run: |
+          for suffix in '' -operator; do
+            image=$IMAGE$suffix:$VERSION
+            for architecture in amd64 arm64; do
+              docker load --input "target/packages/skua$suffix-image-$VERSION-$architecture.tar"
+              docker tag "localhost/skua$suffix:$VERSION" "$image-$architecture"
+              docker push "$image-$architecture"
+            done
+            docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
+          done
+
+      - name: Publish the chart
+        run: helm push "target/packages/skua-chart-$VERSION.tgz" "oci://$IMAGE/charts"
+
+      # This step is the last, so that a release never names an image that is missing.
+      - name: Publish the files
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          gh release create "$GITHUB_REF_NAME" target/packages/* --verify-tag --title "Skua $VERSION" --notes "
+          - Image for amd64 and arm64: \`$IMAGE:$VERSION\`
+          - Helm chart: \`helm install skua oci://$IMAGE/charts/skua --version $VERSION\`
+          - [Changes]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md)"

@@ -1,0 +1,56 @@
+//! Tells whether a broker can do its work, for `/ready`.
+//!
+//! Kubernetes stops the next broker as soon as this one is ready. So a broker is ready only when it could
+//! take over. It stays ready when other servers fail later, because it still serves what it can.
+
+use std::sync::Arc;
+
+use skua_broker::Conditions;
+
+use crate::elector::raft::Control;
+use crate::registration::RegisteredAt;
+use crate::role::RoleChanger;
+
+#[derive(Clone)]
+pub struct Readiness {
+    pub(crate) role: Arc<RoleChanger>,
+    pub(crate) registered_at: Arc<RegisteredAt>,
+    pub(crate) group: Option<Arc<Control>>,
+}
+
+impl Readiness {
+    /// Empty if the broker is ready.
+    pub fn why_not_ready(&self) -> Vec<String> {
+        let mut reasons = Conditions(&self.role.broker).why_not_ready();
+        if !self.role.has_been_ready() {
+            reasons.push(skua_protocol::names::CATCHES_UP.to_owned());
+        }
+        if !self.registered_at.has_registered() {
+            reasons.extend(self.registered_at.why_unknown_to_clients());
+        }
+        reasons
+    }
+
+    /// Faults of other servers.
+    pub fn warnings(&self) -> Vec<String> {
+        let broker = &self.role.broker;
+        let conditions = Conditions(broker);
+        let cause = conditions.not_following();
+        let mut warnings =
+            Vec::from_iter(cause.map(|it| format!("this slave does not follow: {it}")));
+        let in_sync = broker.slaves().0.iter().filter(|slave| slave.in_sync).count();
+        let needed = conditions.slaves_needed();
+        if in_sync < needed {
+            warnings.push(format!(
+                "sends do not get SEND_OK: slaves in sync: {in_sync}, needed: {needed}"
+            ));
+        }
+        if self.group.as_ref().is_some_and(|group| group.status().leader.is_none()) {
+            warnings.push("this member knows no leader of its Raft group".to_owned());
+        }
+        if self.registered_at.has_registered() {
+            warnings.extend(self.registered_at.why_unknown_to_clients());
+        }
+        warnings
+    }
+}

@@ -1,0 +1,76 @@
+//! Runs `skua cluster scale` in a scenario.
+
+use std::pin::Pin;
+
+use skua_admin::drain::scale::{Layout, Scale};
+use skua_admin::drain::{Options, Runtime};
+use skua_admin::failure::Failure;
+use skua_protocol::{Command, Millis};
+
+use super::{LIMIT_MS, Scenario, Server};
+
+struct Tool {
+    sim: Scenario,
+    name_servers: [String; 1],
+}
+
+impl Runtime for Tool {
+    fn name_servers(&self) -> &[String] {
+        &self.name_servers
+    }
+
+    fn call<'a>(
+        &'a self,
+        addr: &'a str,
+        request: Command,
+    ) -> Pin<Box<dyn Future<Output = Result<Command, Failure>> + 'a>> {
+        Box::pin(async move {
+            let to = addr.parse().expect("servers register their addresses");
+            let answer = self.sim.call(to, request, 5000).await;
+            answer.map_err(|why| Failure::Call { addr: addr.into(), cause: why.to_string() })
+        })
+    }
+
+    fn sleep(&self, ms: i64) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        Box::pin(self.sim.world().sleep(ms))
+    }
+
+    fn now(&self) -> Millis {
+        self.sim.now()
+    }
+
+    fn monotonic(&self) -> Millis {
+        self.sim.now()
+    }
+}
+
+impl Scenario {
+    /// Runs the command with `--prepare`. The groups are `broker-a`, `broker-b` and so on.
+    pub fn prepare_scale(&self, groups: &[&[Server]]) -> Result<(), String> {
+        self.scale(groups, async |scale| scale.prepare().await)
+    }
+
+    /// Like [`prepare_scale`](Self::prepare_scale), without `--prepare`.
+    pub fn finish_scale(&self, groups: &[&[Server]]) -> Result<(), String> {
+        self.scale(groups, async |scale| scale.finish().await)
+    }
+
+    fn scale(
+        &self,
+        groups: &[&[Server]],
+        step: impl AsyncFnOnce(&Scale<'_>) -> Result<(), Failure> + 'static,
+    ) -> Result<(), String> {
+        let hosts =
+            |members: &[Server]| members.iter().map(|it| it.addr().ip().to_string()).collect();
+        let named = ('a'..).zip(groups).map(|(letter, it)| (format!("broker-{letter}"), hosts(it)));
+        let layout = Layout::from_iter(named);
+        let name_servers = [self.first_name_server().addr().to_string()];
+        let tool = Tool { sim: self.clone(), name_servers };
+        let options =
+            Options { client_refresh_ms: 1000, limit_ms: Some(LIMIT_MS), ..Options::default() };
+        self.block_on(async move {
+            let scale = Scale::new(&tool, ("DefaultCluster", &layout), &options, &|_| {});
+            step(&scale).await.map_err(|failure| failure.plain())
+        })
+    }
+}

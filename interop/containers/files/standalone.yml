@@ -1,5 +1,0 @@
-# The image without a command.
-services:
-  alone:
-    image: localhost/skua
-    volumes: ["./data:/home/rocketmq/data"]
