@@ -425,6 +425,8 @@ fn the_schema_refuses_wrong_values_and_prometheus_accepts_the_rules() {
 mod long {
     use super::*;
 
+    type Step<'a> = &'a dyn Fn(&mut Release);
+
     #[test]
     #[ignore = "takes minutes; `./test containers_soak` runs it"]
     fn each_mode_installs_with_default_values() {
@@ -471,7 +473,7 @@ mod long {
     fn deleted_pods_and_volumes_lose_nothing() {
         let mut release = Release::new("deletions", Pace::Default).install(json!({}));
         let pod = |it: &Release| format!("skua-broker-a-{}", it.leader());
-        let steps: [(&str, &dyn Fn(&mut Release)); 3] = [
+        let steps: [(&str, Step<'_>); 3] = [
             ("the leader's pod is deleted", &|it| {
                 drop(it.kubectl(&format!("delete pod {}", pod(it))))
             }),
