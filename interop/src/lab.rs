@@ -14,9 +14,9 @@ pub const IMAGE: &str = concat!("localhost/skua:", env!("CARGO_PKG_VERSION"));
 /// The network in which a client runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Network {
-    /// That of the node. Clients see Services, pods and their names, and Docker's ports at 127.0.0.1.
+    /// The network of the node. Clients see Services, pods and their names, and Docker's ports at 127.0.0.1.
     Inside,
-    /// That of another host, which reaches only [`NODE`] and load balancers.
+    /// The network of another host, which reaches only [`NODE`] and load balancers.
     Outside,
 }
 
