@@ -49,7 +49,7 @@ jobs:
           command: >-
             bash -ec 'install target/helm /usr/local/bin/;
             apt-get update -qq;
-            apt-get install -y -qq busybox-static python3 rpm tzdata gcc-aarch64-linux-gnu libc6-dev-arm64-cross;
+            apt-get install -y -qq busybox-static ca-certificates python3 rpm tzdata gcc-aarch64-linux-gnu libc6-dev-arm64-cross;
             rustup target add aarch64-unknown-linux-gnu;
             packaging/release'
 

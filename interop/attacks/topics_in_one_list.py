@@ -15,7 +15,7 @@ told = [f"before: {Conn(user=ann).topic('ann-1').code} {route('ann-1')}"]
 N = int(os.environ.get("N", "60000"))
 for part in range(1):
     names = [f"Mine-{'x' * 111}{part:02}{i:06}" for i in range(30000)]
-    l = dict(topicConfigList=[dict(topicName=n, readQueueNums=1, writeQueueNums=1, perm=6, attributes={"+message.type": "TRANSACTION", "+queue.type": "SimpleCQ", "+cleanup.policy": "COMPACTION", "+reserve.time": "9223372036854775807", "+lite.topic.expiration": "43200"}) for n in names])
+    l = dict(topicConfigList=[dict(topicName=n, readQueueNums=1, writeQueueNums=1, perm=6, attributes={"+message.type": "TRANSACTION", "+queue.type": "SimpleCQ", "+cleanup.policy": "COMPACTION", "+reserve.time": "0000000000000000072", "+lite.topic.expiration": "43200"}) for n in names])
     t = time.time(); x = mal.call(18, {}, json.dumps(l).encode()); told.append(f"{len(names)} topics: {x} {time.time() - t:.1f} s")
 made = Conn(user=ann, timeout=60).topic("ann-2")
 after = route("ann-2"); told.append(f"a new topic: {made}, route {after}")

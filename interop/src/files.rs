@@ -98,6 +98,13 @@ pub fn java_server() -> PathBuf {
     interop().join("java-server")
 }
 
+/// MinIO: the program that `./test s3_server` has got, or else the one in `PATH`.
+pub fn minio() -> Option<PathBuf> {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let folders = [interop().join(".cache/programs/minio/bin")].into_iter();
+    folders.chain(env::split_paths(&path)).map(|it| it.join("minio")).find(|it| it.is_file())
+}
+
 pub fn logback() -> PathBuf {
     interop().join("java/logback.xml")
 }

@@ -10,6 +10,8 @@
 //! - [`Cluster`], [`Namesrv`], [`Broker`]: servers, which are killed when the value is dropped.
 //! - [`ControlledCluster`]: controllers and their brokers, with faults of the master.
 //! - [`Driver`]: an official client in its own process, which reads commands (`java/driver`, `go`).
+//! - [`RawClient`]: a producer, consumer and operator without an official client.
+//! - [`S3Server`]: a real S3 server. [`tiered`] has the steps that tests of object stores share.
 //! - [`Relay`]: a connection that can be stalled, cut and delayed.
 //! - [`Prometheus`]: a real Prometheus with the shipped alert rules.
 //! - [`Net`], [`Node`]: a network namespace for each server.
@@ -35,9 +37,12 @@ mod net;
 mod ports;
 mod process;
 mod prometheus;
+mod raw_client;
 mod relay;
+mod s3;
 mod scene;
 mod server;
+pub mod tiered;
 mod unavailable;
 mod volume;
 mod wait;
@@ -54,7 +59,9 @@ pub use net::{Host, Net, Node};
 pub use ports::free as free_port;
 pub use process::{Process, command as child_command};
 pub use prometheus::Prometheus;
+pub use raw_client::{Answer, RawClient, Stored};
 pub use relay::Relay;
+pub use s3::S3Server;
 pub use scene::Scene;
 pub use server::{
     Broker, Cluster, Kind, Namesrv, Proxy, Tuning, grpc_of, java_store_bench, log_files, mqadmin,

@@ -9,6 +9,7 @@ use crate::files;
 use crate::net::Host;
 use crate::ports;
 use crate::process::{self, Process};
+use crate::s3;
 use crate::scene::Scene;
 use crate::wait::wait_until;
 use crate::wire;
@@ -216,7 +217,7 @@ impl Broker {
                 }
                 let mut command = skua();
                 command.args(["broker", "-n", namesrv, "-c"]).arg(dir.join("broker.conf"));
-                command.current_dir(dir);
+                command.current_dir(dir).envs(s3::CREDENTIALS);
                 command
             }
         };
@@ -230,6 +231,11 @@ impl Broker {
     /// Its data folder (`storePathRootDir`).
     pub fn store(&self) -> PathBuf {
         self.dir.join("store")
+    }
+
+    /// The configuration file of a Skua broker.
+    pub fn config_file(&self) -> PathBuf {
+        self.dir.join("broker.conf")
     }
 
     pub fn wait_registered(&mut self) {

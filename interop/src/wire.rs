@@ -1,10 +1,14 @@
 //! A small client for RocketMQ's protocol that uses no code of Skua, for example to ask whether a
 //! server is ready.
 
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use ring::hmac;
 use serde_json::{Value, json};
 
 use crate::wait::wait_until;
@@ -25,6 +29,20 @@ pub fn frame(version: i32, code: i32, fields: Value, body: &[u8]) -> Vec<u8> {
     let header = header.to_string().into_bytes();
     let length = |n: usize| u32::try_from(n).expect("a small request").to_be_bytes();
     [&length(4 + header.len() + body.len()), &length(header.len()), &header[..], body].concat()
+}
+
+/// Signs fields and body like the official hook.
+pub fn signed(fields: Value, body: &[u8], (user, secret): (&str, &str)) -> Value {
+    let mut fields: BTreeMap<String, String> = serde_json::from_value(fields).expect("texts only");
+    fields.insert("AccessKey".into(), user.into());
+    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
+    let mut content = hmac::Context::with_key(&key);
+    for value in fields.values() {
+        content.update(value.as_bytes());
+    }
+    content.update(body);
+    fields.insert("Signature".into(), BASE64_STANDARD.encode(content.sign()));
+    json!(fields)
 }
 
 /// A connection for several requests, one after the other.

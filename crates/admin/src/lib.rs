@@ -33,7 +33,7 @@ pub mod switch;
 pub mod table;
 mod terminal;
 pub mod text;
-mod time;
+pub mod time;
 mod topics;
 pub mod verbs;
 

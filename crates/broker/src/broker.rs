@@ -13,6 +13,7 @@ pub mod durability;
 pub mod expiry;
 mod lite_topics;
 mod loss;
+pub mod messages;
 pub mod metrics;
 mod options;
 mod owners;
@@ -39,6 +40,7 @@ use skua_protocol::Millis;
 use skua_protocol::message_id::UniqueIdSource;
 use skua_protocol::names::{self, SystemTopics};
 use skua_store::Store;
+use skua_tiered::TieredStore;
 
 use crate::address_warnings::AddressWarnings;
 use crate::audit_log::AuditLog;
@@ -86,6 +88,7 @@ pub struct Broker {
     pub(crate) runtime: Arc<dyn BrokerRuntime>,
 
     pub(crate) store: Arc<Store>,
+    pub(crate) tiered: Option<Arc<TieredStore>>,
     pub(crate) role: Arc<RoleState>,
     pub(crate) replica_set: ReplicaSetRules,
     pub(crate) replicas: Arc<Replicas>,
@@ -123,6 +126,7 @@ impl Broker {
         let BrokerOptions {
             settings,
             store,
+            tiered,
             runtime,
             address,
             broker_addr,
@@ -217,6 +221,7 @@ impl Broker {
             runtime,
             audit_log: AuditLog::new(store.config_files()),
             store,
+            tiered,
             role: Arc::new(RoleState::new(role)),
             replica_set,
             replicas,

@@ -1,11 +1,14 @@
 //! The facts from which tools and alerts tell whether a broker and its consumer groups are healthy.
 //! Answers, `/ready` and the metrics all take them from here.
 
-use skua_protocol::body::{ConsumeType, DeadLetters, GroupSums, MessageModel, MessageQueue};
+use skua_protocol::body::{
+    ConsumeType, DeadLetters, GroupSums, MessageModel, MessageQueue, TieredState,
+};
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, names};
 
 use crate::broker::Broker;
+use crate::broker::messages::Messages;
 use crate::client::ConsumerGroup;
 use crate::replica_set::Quorum;
 use crate::topic_table::Topic;
@@ -57,6 +60,11 @@ impl Conditions<'_> {
             None => "the address of the master is not known yet".to_owned(),
         });
         (self.0.replica_set.quorum != Quorum::Majority).then_some(cause)
+    }
+
+    /// The state of the object store, if the broker has one.
+    pub fn tiered(self) -> Option<TieredState> {
+        self.0.tiered.as_ref().map(|tiered| tiered.state())
     }
 
     /// The slaves that must be in sync, so that a send gets `SEND_OK`.
@@ -176,7 +184,7 @@ impl Conditions<'_> {
     pub(crate) fn dead_letters(self, topic: &Topic) -> DeadLetters {
         let (store, queue) = (&self.0.store, QueueId(0));
         let end = store.ends_for_sums(&topic.name, [queue].into_iter()).next().unwrap_or(0) as i64;
-        let start = (store.start_for_sums(&topic.name, queue) as i64).min(end);
+        let start = (Messages::from(self.0).start_for_sums(&topic.name, queue) as i64).min(end);
         // A mark after the end is from other messages, for example from a copied configuration.
         let handled = topic.number(HANDLED_OFFSET).filter(|offset| *offset <= end).unwrap_or(0);
         DeadLetters {

@@ -17,6 +17,7 @@ use skua_protocol::record::RecordError;
 use skua_protocol::service::PeerError;
 use skua_protocol::{Command, Millis, ResponseCode};
 use skua_store::{AppendError, DiskError, ReadError};
+use skua_tiered::{Pending, TieredError};
 
 use crate::consumer_offsets::OffsetsFull;
 use crate::files::SaveError;
@@ -381,6 +382,16 @@ pub enum RequestError {
 
     #[error(transparent)]
     Read(#[from] ReadError),
+    #[error("old messages cannot be read now: {0}")]
+    Tiered(#[from] TieredError),
+    /// The request is served again after this fetch.
+    #[error("old messages are not fetched from the object store yet")]
+    NotFetched(Pending),
+    #[error(
+        "reserve.time={hours} is longer than fileReservedTime={limit}, and this broker has no object \
+         store. Set tieredStoreUrl, or raise fileReservedTime"
+    )]
+    ReserveTime { hours: i64, limit: i32 },
     #[error(transparent)]
     Disk(#[from] DiskError),
 
@@ -463,6 +474,12 @@ impl From<ChangeError> for RequestError {
 impl From<AclTableError> for RequestError {
     fn from(error: AclTableError) -> Self {
         Self::Users(error)
+    }
+}
+
+impl From<Pending> for RequestError {
+    fn from(pending: Pending) -> Self {
+        Self::NotFetched(pending)
     }
 }
 

@@ -92,7 +92,8 @@ impl<'a> Sample<'a> {
     ) -> Option<(Millis, Option<String>)> {
         *self.work += 1;
         let mut reads = MESSAGES_MAX as usize;
-        let Head::Found(_, bytes) = self.heads.find(self.topic, queue, from, filter, &mut reads)
+        let Ok(Head::Found(_, bytes)) =
+            self.heads.find(self.topic, queue, from, filter, &mut reads)
         else {
             return None;
         };

@@ -264,6 +264,7 @@ impl TestBroker {
                 succession: crate::Succession::Clean,
                 settings: Arc::new(settings),
                 store: store.clone(),
+                tiered: None,
                 runtime: asked.clone(),
                 replicas: skua_ha::Replicas::new(gap_max),
                 address: ([127, 0, 0, 1], 12_911).into(),

@@ -510,9 +510,6 @@ impl TopicTable {
 
     fn change(&self, changes: &mut Changes, config: TopicConfig, now: Millis) -> Arc<Topic> {
         tracing::info!(topic = %config.topic_name, config = %String::from_utf8_lossy(&skua_protocol::json::to_vec(&config)), "topic created or changed");
-        if config.attributes.contains_key("reserve.time") {
-            tracing::warn!(topic = %config.topic_name, "reserve.time has no effect, because the tiered store is not built yet");
-        }
         changes.version.bump(now);
         changes.count += 1;
         changes.unregistered.insert(config.topic_name.clone());

@@ -18,6 +18,25 @@ pub(crate) fn store_types(text: &str) -> Result<(), String> {
     require(addresses::split(text).all(is_known), "default or defaultRocksDB")
 }
 
+/// Secrets are refused, because listings and logs show the URL.
+pub(crate) fn object_store_url(text: &str) -> Result<(), String> {
+    let has_scheme = ["s3://", "gs://", "az://", "file:///"].iter().any(|it| text.starts_with(it));
+    require(
+        text.is_empty() || has_scheme,
+        "a URL that begins with s3://, gs://, az:// or file:///",
+    )?;
+    let (base, query) = text.split_once('?').unwrap_or((text, ""));
+    let mut options = query.split('&').filter_map(|option| option.split('=').next());
+    let is_secret =
+        |name: &str| ["key", "secret", "token", "sas"].iter().any(|it| name.contains(it));
+    let has_secret = options.any(|name| is_secret(name) && !name.contains("kms"))
+        || base.split('/').nth(2).is_some_and(|host| host.contains('@'));
+    require(
+        !has_secret,
+        "a URL without credentials; give them in variables such as AWS_ACCESS_KEY_ID",
+    )
+}
+
 pub(crate) fn memory_limit(text: &str) -> Result<(), String> {
     require(text.parse().is_ok_and(|mib: u32| mib == 0 || mib >= 64), "0, or at least 64")
 }

@@ -12,7 +12,7 @@ A variable that is not set prevents the start. So does an empty variable in a ke
 
 A server obeys every key that asks for protection, or it does not start. This includes such a key if it is misspelt, belongs to another role, or stands on the command line.
 
-A wrong value prevents the start. The message names the file, the line and what the key accepts. The log names unknown keys, and keys without effect whose value is not the default. A misspelt key that decides the role of a broker prevents the start, and so do the keys of the tiered store.
+A wrong value prevents the start. The message names the file, the line and what the key accepts. The log names unknown keys, and keys without effect whose value is not the default. A misspelt key that decides the role of a broker prevents the start, and so do the keys of RocketMQ's tiered store.
 
 The keys of a proxy are at the end of the page. Its file, `rmq-proxy.json`, is a JSON object.
 

@@ -31,6 +31,7 @@ mod routes;
 pub mod runtime;
 mod switch;
 mod text;
+mod tiered;
 
 pub use controller::{Calls, ControllerNode, ControllerService, Counters};
 pub use elector::raft::peers::{controller_options, group_options};
@@ -44,3 +45,4 @@ pub use readiness::Readiness;
 pub use registration::RegisteredAt;
 pub use runtime::Runtime;
 pub use text::{host_and_port, with_causes};
+pub use tiered::{missing_in_backup, open_backup, restore_target};

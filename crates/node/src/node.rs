@@ -38,6 +38,7 @@ use crate::routes::Routes;
 use crate::runtime::{CallerOptions, Runtime, Task, Thread};
 use crate::switch::{self, Switch};
 use crate::text::host_and_port;
+use crate::tiered::{self, Copying};
 
 /// Longest sleep of timed work, so that a clock that goes back delays it by no more than this.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
@@ -73,6 +74,7 @@ pub struct Node {
     replication: Option<Replication>,
     raft: Option<Raft>,
     member: Option<Member>,
+    copying: Option<Copying>,
     /// The scrub of the log, and the notices of deletions.
     tasks: Vec<Task>,
     ends_timed_work: Arc<AtomicBool>,
@@ -99,6 +101,17 @@ impl Node {
         let is_slave = settings.store.broker_role == BrokerRole::Slave && group.is_none();
         let OpenedStore { store, name_servers, copies, replica_set, may_be_javas } =
             open_store(runtime, &settings, group.as_ref(), &address).await?;
+
+        let tiered = match tiered::open(runtime, &settings, &store, &address).await {
+            Ok(tiered) => tiered,
+            Err(error) => {
+                // Otherwise the next start would take this one for a crash.
+                if !store.recovered().was_killed {
+                    let _ = store.close();
+                }
+                return Err(error);
+            }
+        };
 
         let rules = ReplicaSetRules::of(&settings);
         let was_killed = store.recovered().was_killed;
@@ -169,6 +182,7 @@ impl Node {
         let options = BrokerOptions {
             settings: settings.clone(),
             store: store.clone(),
+            tiered: tiered.clone(),
             runtime: outbound.clone(),
             replica_set: rules,
             takes_files,
@@ -243,6 +257,8 @@ impl Node {
             let step = timed_work(work, broker.clone(), outbound.clone(), ends_timed_work.clone());
             threads.push(runtime.spawn_thread(work.thread_name(), step)?);
         }
+
+        let copying = tiered.map(|tiered| Copying::start(runtime, tiered, &broker));
 
         let notices = DeletionNotices::new(
             runtime.clone(),
@@ -323,6 +339,7 @@ impl Node {
             replication,
             raft,
             member,
+            copying,
             tasks,
             ends_timed_work,
             threads,
@@ -407,6 +424,9 @@ impl Node {
         }
         // Save again, because some requests came meanwhile.
         self.broker.shutdown(runtime.now());
+        if let Some(copying) = self.copying {
+            copying.stop(runtime, &self.broker, &self.store).await;
+        }
         if let Some(raft) = self.raft {
             raft.stop().await;
         }

@@ -18,6 +18,7 @@ use skua_protocol::{Command, Millis};
 use skua_raft::GroupOptions;
 use skua_remoting::{CallError, DialError, Hook, ServerCheck, read_answer};
 use skua_store::{Disk, Step, Store, StoreOptions, Worker};
+use skua_tiered::{Bucket, Sizes};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 
@@ -127,6 +128,8 @@ pub trait Network: Send + Sync {
     ) -> Borrowing<'a, Option<String>>;
     /// A caller with connections of its own.
     fn caller(&self, options: CallerOptions) -> Arc<dyn Caller>;
+    /// The object store of a `tieredStoreUrl`. This makes no call yet.
+    fn bucket(&self, url: &str) -> anyhow::Result<Arc<dyn Bucket>>;
 }
 
 /// The operating system and the process.
@@ -156,6 +159,8 @@ pub trait System: Send + Sync {
     fn size_store(&self, options: &mut StoreOptions);
     /// Fits the sizes of a Raft member to this machine.
     fn size_group(&self, _options: &mut GroupOptions) {}
+    /// Fits the sizes of the objects in an object store to this machine.
+    fn size_objects(&self, sizes: Sizes) -> Sizes;
 }
 
 /// All that a node uses of its machine. Clones are cheap.

@@ -72,7 +72,7 @@ pub const OF_TOPICS: [Attribute; 9] = [
             MESSAGE_TYPE_PRIORITY,
         ]),
     },
-    Attribute { name: "reserve.time", changeable: true, values: Values::Number(-1, i64::MAX) },
+    Attribute { name: RESERVE_TIME, changeable: true, values: Values::Number(-1, i64::MAX) },
     Attribute {
         name: LITE_EXPIRATION,
         changeable: true,
@@ -106,6 +106,8 @@ pub const OF_GROUPS: [Attribute; 8] = [
     Attribute { name: LITE_WILDCARD, changeable: true, values: Values::Text },
 ];
 
+/// Hours for which a topic keeps its messages. With -1 or 0, the broker's keys decide.
+pub const RESERVE_TIME: &str = "reserve.time";
 /// Minutes after its last message when a lite topic expires.
 pub const LITE_EXPIRATION: &str = "lite.topic.expiration";
 const LITE_EXPIRATION_MAX_MINUTES: i64 = 30 * 24 * 60;

@@ -23,6 +23,8 @@ pub const AUTHORIZATION_ENABLED: &str = "authorizationEnabled";
 pub const RETENTION: &str = "retentionState";
 /// A key of a broker's runtime information: [`GivenUp`](crate::body::GivenUp).
 pub const GIVEN_UP: &str = "transactionsGivenUp";
+/// A key of a broker's runtime information: [`TieredState`](crate::body::TieredState).
+pub const TIERED: &str = "tieredState";
 /// The configuration key by which an operator acknowledges the losses up to a time.
 pub const LOSSES_ACKNOWLEDGED: &str = "lossesAcknowledgedUntil";
 /// Only in Skua: the topic attribute with the most messages per second that a broker accepts.

@@ -222,6 +222,7 @@ impl Cluster {
     /// Ends all lasting faults and starts everything that has stopped.
     pub fn heal(&self) {
         self.route.site.ports.network.heal();
+        self.route.site.ports.object_stores.heal();
         self.servers.all().iter().for_each(Machine::heal);
         self.members.borrow().iter().for_each(|member| member.start());
     }

@@ -20,10 +20,11 @@
 //! only reports the failure. [`planted`] lists mistakes that the simulation must find. When you add
 //! a new kind of check, add such a mistake, too.
 //!
-//! [`drain`] runs `skua cluster drain` under the same faults.
+//! [`drain`] runs `skua cluster drain` under the same faults, and [`tiered`] adds an object store.
 //!
 //! A [`scenario`] is a history that is written by hand. The tests in `tests/sim/directed/` use it.
 
+pub mod bucket;
 pub mod checker;
 pub mod client;
 pub mod cluster;
@@ -42,5 +43,6 @@ pub mod scenario;
 pub mod servers;
 pub mod shrink;
 pub mod threads;
+pub mod tiered;
 pub mod wire;
 pub mod world;

@@ -16,8 +16,9 @@ use skua_config::{Environment, Properties, Role, Settings};
 use skua_namesrv::{Files, Namesrv, NamesrvOptions, Outbound};
 use skua_node::{
     ControllerNode, MustRestart, Node, NodeOptions, PeerAuth, Readiness, Runtime, Serving,
+    open_backup, restore_target,
 };
-use skua_protocol::{Command, QueueId};
+use skua_protocol::{Command, Millis, QueueId};
 use skua_proxy::ProxyNode;
 use skua_store::disk::{Crash, Faults, SimDisk, Stall};
 use skua_store::{Disk, Store};
@@ -111,6 +112,8 @@ pub struct Machine {
     has_bad_disk: Cell<bool>,
     /// A file, an offset in it, and the byte there before and after a bit has flipped.
     flipped: RefCell<Option<(PathBuf, usize, [u8; 2])>>,
+    /// Why the last start was refused.
+    pub refusal: RefCell<Option<String>>,
 }
 
 impl Machine {
@@ -136,6 +139,7 @@ impl Machine {
             countdown: Cell::new((Crash::Process, 0)),
             has_bad_disk: Cell::new(false),
             flipped: RefCell::default(),
+            refusal: RefCell::default(),
         })
     }
 
@@ -307,8 +311,14 @@ impl Machine {
                 self.repair_flipped_bit();
                 self.start_after(1000);
             }
+            // The first start of a store needs its object store.
+            Exit::CannotStart(why) if why.contains("the object store fails to") => {
+                self.end(Crash::Process, Down::Killed);
+                self.start_after(1000);
+            }
             Exit::CannotStart(why) if !has_bad_disk => {
                 self.end(Crash::Process, Down::Killed);
+                self.refusal.replace(Some(why.clone()));
                 self.site.history.note(What::CannotStart { machine: self.name.clone(), why });
             }
             Exit::CannotStart(_) | Exit::Error => {
@@ -373,6 +383,40 @@ impl Machine {
         let synced = emptied.and_then(|files| files.map_or(Ok(()), |files| files.sync()));
         synced.expect("nothing fails on a disk that has just started");
         self.note(What::StoreLost { machine: self.name.clone() });
+    }
+
+    /// The runtime and the settings of a tool that gets this broker's configuration file.
+    fn tool(&self) -> (Runtime, Settings) {
+        let runtime =
+            Simulated::runtime(&Process::new(&self.host), &self.site.ports, &self.file, None);
+        (runtime, load_settings(self.role, self.file.text.borrow().clone()).expect("valid keys"))
+    }
+
+    /// Does what `skua backup verify` does. Returns the number of generations, and the faults.
+    pub async fn verify_backup(&self) -> (usize, Vec<String>) {
+        let (runtime, settings) = self.tool();
+        let backup = open_backup(&runtime, &settings).await.expect("the object store works");
+        let faults = backup.verify(|_, _| {}).await.expect("the object store works");
+        (backup.generations().len(), faults.iter().map(ToString::to_string).collect())
+    }
+
+    /// Does what `skua backup restore` does.
+    pub async fn restore_backup(
+        &self,
+        generation: Option<usize>,
+        time: Option<Millis>,
+    ) -> anyhow::Result<()> {
+        let (runtime, settings) = self.tool();
+        let backup = open_backup(&runtime, &settings).await?;
+        let plan = backup.plan(generation, time).await?;
+        Ok(backup.restore(&plan, restore_target(&runtime, &settings)?, |_, _| {}).await?)
+    }
+
+    /// Opens the store of a broker that does not run, without changing its log.
+    pub fn open_store(&self) -> Store {
+        let (runtime, settings) = self.tool();
+        let options = runtime.store_options(&settings).expect("valid keys");
+        Store::open(options, runtime.disk().clone(), runtime.now()).expect("an intact store")
     }
 
     /// Crashes the machine during one of the next calls to its disk, after `calls` other calls. The

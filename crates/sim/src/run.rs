@@ -1,5 +1,7 @@
 //! Runs a plan and checks the resulting history.
 
+use std::rc::Rc;
+
 use crate::checker::{Checker, Violation};
 use crate::cluster::Cluster;
 use crate::history::{History, What};
@@ -29,6 +31,15 @@ pub struct Outcome {
 
 /// Runs a plan from start to end.
 pub fn run(plan: &Plan) -> Outcome {
+    run_with(plan, |_| {}, |_| {})
+}
+
+/// Also calls `begin` before the first fault, and `end` after a history without broken promises.
+pub(crate) fn run_with(
+    plan: &Plan,
+    begin: impl FnOnce(&Rc<Cluster>),
+    end: impl FnOnce(&Rc<Cluster>),
+) -> Outcome {
     let world = World::new(plan.seed, plan.pace);
     let history = History::new(&world);
     let ports = Ports::new(Network::new(&world));
@@ -40,6 +51,7 @@ pub fn run(plan: &Plan) -> Outcome {
     world.spawn(OPERATOR, operator.clone().look_after_brokers());
     world.run_until(START.plus(20_000), || cluster.is_ready.get());
 
+    begin(&cluster);
     let faults = world.new_owner();
     if !plan.faults.is_empty() {
         world.spawn(faults, operator.clone().fail());
@@ -96,6 +108,9 @@ pub fn run(plan: &Plan) -> Outcome {
     checker.read(&history.events());
     let violations = checker.finish(&promises);
     let steps = world.polls();
+    if violations.is_empty() {
+        end(&cluster);
+    }
     cluster.servers.end();
     world.end();
     Outcome { history, violations, steps }

@@ -22,7 +22,9 @@ use skua_protocol::{Command, Millis, RequestCode};
 use skua_raft::GroupOptions;
 use skua_remoting::{CallError, DialError, SILENCE_LIMIT};
 use skua_store::{Step, StoreOptions, TimerOptions, Worker};
+use skua_tiered::{Bucket, Sizes};
 
+use crate::bucket::SimBucket;
 use crate::network::{ByteStream, Endpoint, Socket};
 use crate::planted::{Planted, PlantedDisk};
 use crate::process::{Exit, Process};
@@ -225,6 +227,11 @@ impl Network for Shared {
         let calls = Calls { shared: self.clone(), pool, options, registered: RefCell::default() };
         Arc::new(SimCaller(SendWrapper::new(calls)))
     }
+
+    fn bucket(&self, url: &str) -> anyhow::Result<Arc<dyn Bucket>> {
+        let store = self.ports.object_stores.at(url);
+        Ok(Arc::new(SimBucket(SendWrapper::new((self.world().clone(), store)))))
+    }
 }
 
 /// A port for a server that takes connections by a function.
@@ -405,6 +412,10 @@ impl System for Shared {
             options.commit_log_file_size = skua_store::FileSize::Exactly(1 << 17);
             options.consume_queue_file_size = skua_store::FileSize::Exactly(4000);
         }
+    }
+
+    fn size_objects(&self, _: Sizes) -> Sizes {
+        self.ports.object_stores.sizes_of_start(self.world())
     }
 
     fn size_group(&self, options: &mut GroupOptions) {

@@ -25,19 +25,20 @@ mod requests;
 mod scale;
 mod server;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 use skua_config::Role;
 use skua_protocol::{Command, Millis};
 
+use crate::bucket::ObjectStores;
 use crate::history::History;
 use crate::machine::{Machine, Site, ip, port_of};
 use crate::network::Network;
 use crate::process::Process;
 use crate::wire::{NoAnswer, Pool, Ports};
-use crate::world::{OPERATOR, World};
+use crate::world::World;
 pub use clients::{Producer, Transactor};
 pub use controllers::Controlled;
 pub use proxy::Proxy;
@@ -106,6 +107,10 @@ impl Scenario {
         &self.0.site.world
     }
 
+    pub fn object_stores(&self) -> &ObjectStores {
+        &self.0.site.ports.object_stores
+    }
+
     pub fn now(&self) -> Millis {
         self.world().now()
     }
@@ -148,14 +153,7 @@ impl Scenario {
 
     /// Lets time pass until the future is ready.
     fn block_on<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> T {
-        let (result, is_done) = (Rc::new(Cell::new(None)), Rc::new(Cell::new(false)));
-        let (own_result, own_is_done) = (result.clone(), is_done.clone());
-        self.world().spawn(OPERATOR, async move {
-            own_result.set(Some(future.await));
-            own_is_done.set(true);
-        });
-        self.world().run_until(self.now().plus(100 * LIMIT_MS), || is_done.get());
-        result.take().expect("each request has a time limit")
+        self.world().finish(100 * LIMIT_MS, future).expect("each request has a time limit")
     }
 
     fn pool(&self, notices: impl Fn(Command) + 'static) -> Pool {

@@ -131,6 +131,15 @@ impl Servers {
         Machine::new(&self.site, Role::Broker, "the successor", SUCCESSOR, conf)
     }
 
+    /// A machine for a restore of `broker-a`. It knows no other server.
+    pub fn spare(&self) -> Rc<Machine> {
+        let (own, shared) = (ip(SUCCESSOR), &self.shared_conf);
+        let conf = format!("brokerName=broker-a\nbrokerIP1={own}\nbrokerIP2={own}\n{shared}");
+        let machine = Machine::new(&self.site, Role::Broker, "the spare", SUCCESSOR, conf);
+        machine.set_keys(&[("namesrvAddr", "")]);
+        machine
+    }
+
     /// A new machine for a Raft group. Its file lists itself and the other members.
     pub fn add_member(&self) -> Rc<Machine> {
         let nth = (self.brokers.borrow().len() + self.removed.borrow().len()) as u8;

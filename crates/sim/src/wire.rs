@@ -18,6 +18,7 @@ use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, PeerError, Service};
 use tokio::sync::watch;
 
+use crate::bucket::ObjectStores;
 use crate::network::{Endpoint, Network, Socket};
 use crate::planted::Planted;
 use crate::process::Process;
@@ -29,6 +30,7 @@ type Frame = (Option<u64>, Command);
 /// Who listens at which address. All clones are the same.
 #[derive(Clone)]
 pub struct Ports {
+    pub object_stores: Rc<ObjectStores>,
     /// The senders and codes of requests that never arrive.
     pub dropped: Rc<RefCell<BTreeSet<(IpAddr, i32)>>>,
     /// Changes all answers on their way.
@@ -64,6 +66,7 @@ fn refused() -> io::Error {
 impl Ports {
     pub fn new(network: Network) -> Self {
         Self {
+            object_stores: Rc::default(),
             network,
             services: Rc::default(),
             streams: Rc::default(),

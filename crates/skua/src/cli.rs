@@ -55,6 +55,9 @@ pub enum Program {
     /// Move a RocketMQ cluster to Skua
     #[command(subcommand)]
     Migrate(Migrate),
+    /// List, verify and restore the copy of a broker in its object store
+    #[command(subcommand)]
+    Backup(crate::tools::backup::What),
     /// Measure a server, or the store on a disk
     Bench(skua_load::Args),
     /// Look for faults in a cluster, and say how to repair them

@@ -18,6 +18,7 @@ pub mod http;
 pub mod java_options;
 mod logging;
 mod memory;
+mod object_store;
 mod playground;
 mod role;
 mod runtime;
@@ -122,6 +123,9 @@ pub fn main() -> ExitCode {
         Program::Migrate(Migrate::Wait(args)) => return skua_admin::migrate::wait::run(&args),
         Program::Migrate(Migrate::Prepare(args)) => server::broker_settings(&args.config)
             .and_then(|settings| tools::prepare::run(&args, settings)),
+        Program::Backup(what) => {
+            return tools::backup::run(&what, server::broker_settings(what.config_file()));
+        }
         Program::Bench(args) => return skua_load::run(&args),
         Program::Doctor(args) => return skua_admin::doctor::run(&args),
         Program::Completion { shell } => {

@@ -22,6 +22,7 @@ use skua_remoting::{
     BindOptions, CallError, Client, ClientOptions, DialError, Limits, ProxiedFor, descriptors, dial,
 };
 use skua_store::{RealDisk, Step, StoreOptions, run_steps};
+use skua_tiered::{Bucket, Sizes};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
@@ -42,7 +43,7 @@ pub fn of_server(tls: &Tls, config_file: Option<PathBuf>) -> Runtime {
     )
 }
 
-/// The runtime of a tool. It can only [block on](Runtime::block_on) calls.
+/// The runtime of a tool. Outside of tokio, it can only [block on](Runtime::block_on) calls.
 pub fn of_tool(calls: ClientOptions) -> Runtime {
     new(Tcp { calls, peer_tls: None }, Linux { config_file: None, tls: None })
 }
@@ -173,6 +174,10 @@ impl Network for Tcp {
             None => Client::new(options),
         }))
     }
+
+    fn bucket(&self, url: &str) -> anyhow::Result<Arc<dyn Bucket>> {
+        crate::object_store::open(url)
+    }
 }
 
 struct PeerPort {
@@ -290,6 +295,13 @@ impl System for Linux {
         options.open_files = options.open_files.min(open_files_max.unwrap_or(usize::MAX)).max(16);
         options.block_cache_bytes = self.memory().block_cache();
         options.flush.checkpoint_entries = self.memory().queue_entries();
+    }
+
+    fn size_objects(&self, sizes: Sizes) -> Sizes {
+        // A master has three segments in memory: one as log, one to put, and one that it reads back.
+        let share = Memory::get().available / 32;
+        let cache = sizes.cache.min(2 * share as usize);
+        Sizes { segment: sizes.segment.min(share), cache, ..sizes }
     }
 
     fn size_group(&self, options: &mut GroupOptions) {

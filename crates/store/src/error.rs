@@ -43,7 +43,7 @@ pub enum OpenError {
     #[error("{} is not named by its first offset", .0.display())]
     FileName(PathBuf),
     #[error(
-        "{} shows that an import into this directory is not finished: \
+        "{} shows that an import or a restore into this directory is not finished: \
          run the same `skua store import-dledger` again, or empty the directory", .0.display()
     )]
     Unfinished(PathBuf),

@@ -75,6 +75,6 @@ pub use store::scrub::heal_log;
 pub use store::time::Boundary;
 pub use store::unchecked::UncheckedRecord;
 pub use store::watermark::EndedQueue;
-pub use store::{OnArrival, OnTimerDelivery, Store, Worker};
+pub use store::{OnArrival, OnTimerDelivery, QueueEntries, Store, Worker};
 pub use timer::{DueAction, TIMER_TOPIC, TimerCheckpoint, TimerState, copy_timer};
 pub use watermark::{Confirmed, Epoch, LeadershipCheck};

@@ -24,6 +24,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Context;
 use std::time::Duration;
 
+use skua_protocol::properties::INNER_NUM;
+use skua_protocol::record::{FLAG_INNER_BATCH, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, TopicQueue};
 
@@ -31,7 +33,7 @@ use crate::checkpoint::LastRun;
 use crate::checkpoint::{Checkpoint, CheckpointFile};
 use crate::commit_log::{AbortFile, CommitLog};
 use crate::config_files::ConfigFiles;
-use crate::consume_queue::{Queues, check_storable};
+use crate::consume_queue::{Queues, check_storable, gets_queue_entry, inner_messages};
 use crate::disk::{Disk, DiskError, DiskLock, DiskResult, Space, Wait};
 use crate::dispatch::{Arrival, BitMap, Dispatcher};
 use crate::error::{Failure, FlushError, OpenError, ReadError};
@@ -61,6 +63,14 @@ const FILES_INTERVAL_MS: u64 = 1000;
 pub type OnArrival = Box<dyn Fn(&[Arrival<'_>]) + Send + Sync>;
 /// Called for every delivered timer message with its topic, queue and record size in bytes.
 pub type OnTimerDelivery = Box<dyn Fn(&str, QueueId, u32) + Send + Sync>;
+
+/// The queue entries of one record.
+pub struct QueueEntries<'a> {
+    /// The number of queue offsets that it has in its own queue.
+    pub messages: u16,
+    /// Its other queues, each with its queue offset there.
+    pub further: Vec<(TopicQueue<&'a str>, u64)>,
+}
 
 /// The kinds of background work of a store. Each needs its own thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -432,6 +442,7 @@ impl Store {
     /// cannot be read.
     pub fn min_offset(&self, topic: &str, queue_id: QueueId) -> Option<QueueOffset> {
         let queue = self.queues.find(topic, queue_id).ok()?;
+        self.follow_deletions(&queue, Wait::ForDisk);
         (queue.max() > 0).then(|| QueueOffset(self.first_offset(&queue)))
     }
 
@@ -546,6 +557,22 @@ impl Store {
         if let Err(cause) = self.queues.make_batch_folder(topic) {
             tracing::warn!(topic, %cause, "the next start may have to read the whole commit log");
         }
+    }
+
+    /// The entries that dispatch makes of a record; `None` if it is in no queue.
+    pub fn queue_entries_of<'a>(&self, record: &Record<'a>) -> Option<QueueEntries<'a>> {
+        if !gets_queue_entry(record.sys_flag())
+            || record.queue_id() < 0
+            || record.queue_offset() < 0
+        {
+            return None;
+        }
+        let is_batch =
+            record.sys_flag() & FLAG_INNER_BATCH != 0 && self.queues.is_batch_record(record);
+        let told = is_batch.then(|| record.properties().get(INNER_NUM)).flatten();
+        let mut further = self.options.multi_dispatch.more_queues(record);
+        further.retain(|(queue, _)| crate::is_storable_topic(queue.topic));
+        Some(QueueEntries { messages: inner_messages(record.sys_flag(), told), further })
     }
 
     /// Returns the record at `offset`; `None` if no record begins there, or if it does not have

@@ -1,14 +1,11 @@
 //! Access control: Skua refuses the same requests as Java 5.5.0 with the same configuration and
 //! users, and with the same texts. Official clients with their own signing hooks are accepted.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
-use ring::hmac;
 use serde_json::{Value, json};
+pub(super) use skua_interop::wire::signed;
 use skua_interop::{
     Broker, Client, Driver, Encoding, Kind, Namesrv, Scene, Tuning, wait_until, wire,
 };
@@ -36,20 +33,6 @@ fn broker(
     let mut broker = Broker::start_tuned(scene, kind, folder, &namesrv.addr, tuning);
     broker.wait_registered();
     broker
-}
-
-/// Signs fields and body like the official hook.
-pub(super) fn signed(fields: Value, body: &[u8], (user, secret): (&str, &str)) -> Value {
-    let mut fields: BTreeMap<String, String> = serde_json::from_value(fields).expect("texts only");
-    fields.insert("AccessKey".into(), user.into());
-    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
-    let mut content = hmac::Context::with_key(&key);
-    for value in fields.values() {
-        content.update(value.as_bytes());
-    }
-    content.update(body);
-    fields.insert("Signature".into(), BASE64_STANDARD.encode(content.sign()));
-    json!(fields)
 }
 
 type Answer = (i64, String, String);

@@ -19,7 +19,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 use skua_interop::{
-    Broker, Client, Controllers, Driver, Kind, Process, Relay, free_port, grpc_of, skua,
+    Broker, Client, Controllers, Driver, Kind, Process, Relay, Volume, free_port, grpc_of, skua,
     unavailable, wait_until, wire,
 };
 
@@ -116,6 +116,8 @@ fn consumers_and_settings_of_a_single_broker() {
         fs::write(&certificate, params.self_signed(&key).expect("signed").pem()).expect("a file");
     };
     issue(365);
+    let bucket_disk = Volume::mount(&site.scene.folder("objects"), LARGE);
+    let bucket = site.scene.folder("objects/bucket");
     let broker = site.broker(
         "broker",
         &[
@@ -125,6 +127,8 @@ fn consumers_and_settings_of_a_single_broker() {
             "transactionCheckMax=1",
             "transactionCheckInterval=1000",
             "transactionTimeOut=1000",
+            &format!("tieredStoreUrl=file://{}", bucket.display()),
+            "tieredStoreCopyMillis=2000",
         ],
     );
     let addr = &*broker.addr;
@@ -142,6 +146,10 @@ fn consumers_and_settings_of_a_single_broker() {
     java.run("consumer eu group=regions topic=news kind=concurrent tags=eu");
     grpc.run("consumer new group=both topic=news kind=simple");
 
+    site.begin(&OBJECT_STORE, "broker-a:0", addr);
+    fs::write(bucket.with_file_name("ballast"), vec![b'b'; MIB]).expect("there is space");
+    bucket_disk.squeeze(0);
+    assert_eq!(send(addr, "pulse", 0, 500_000)["code"], 0);
     site.begin(&UNORDERED, "audit", addr);
     grpc.run("consumer audit group=audit topic=ledger kind=simple");
     site.begin(&STUCK, "billing", addr);
@@ -175,6 +183,8 @@ fn consumers_and_settings_of_a_single_broker() {
     site.undo(&DESCRIPTORS, "raise the limit");
     limit_files(8192);
     drop(idle);
+    site.undo(&OBJECT_STORE, "give it space");
+    bucket_disk.resize(LARGE);
     // The Java client commits only every 5 s, so the finding names the right offset only after that.
     wait_for(|| match site.finding(&STUCK)["command"].to_string() {
         command if command.contains("--offset 2") => Ok(()),

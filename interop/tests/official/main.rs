@@ -70,6 +70,8 @@ mod scale_figures;
 mod slow_master;
 mod static_topics;
 mod switch;
+mod tiered;
+mod tiered_figures;
 mod timers;
 mod tls;
 mod trace;

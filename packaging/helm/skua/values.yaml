@@ -21,6 +21,11 @@ broker:
   config: {}
   # Only for the mode master-slave: ASYNC_MASTER or SYNC_MASTER.
   masterRole: ASYNC_MASTER
+  # Each key of this Secret becomes a variable of the brokers, for example AWS_ACCESS_KEY_ID.
+  envSecretName: ""
+  # Gives the brokers a service account of their own, for the pod identity of a cloud.
+  # Annotations also create it.
+  serviceAccount: { create: false, annotations: {} }
   storage: { size: 100Gi, className: "" }
   # Skua sizes its buffers by the limit of memory. The page cache counts towards that limit.
   resources:

@@ -199,10 +199,6 @@ fn traps(topic: &TopicConfig) -> impl Iterator<Item = &'static str> {
         (write == 0, "-w is 0, so producers cannot send to this topic"),
         (is_closed, "-p allows neither sending nor consuming"),
         (read.max(write) > 1024, "more than 1024 queues make clients and tools slow"),
-        (
-            topic.attributes.contains_key("+reserve.time"),
-            "reserve.time has no effect without a tiered store; fileReservedTime counts",
-        ),
     ];
     traps.into_iter().filter_map(|(applies, text)| applies.then_some(text))
 }

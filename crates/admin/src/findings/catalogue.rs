@@ -722,8 +722,8 @@ catalogue! {
             "其磁盘已用 {used} %。超过 {refused} % 或放不下下一个文件时，发送会被拒绝。[最早的文件因含有{kept}而被保留。]",
         ],
         advice: [
-            "Add space, or keep messages for a shorter time.",
-            "请扩容，或缩短消息的保留时间。",
+            "Add space, or keep messages for a shorter time.[ A shorter time frees nothing until {broker} has copied the oldest file to the object store.]",
+            "请扩容，或缩短消息的保留时间。[在 {broker} 将最早的文件复制到对象存储之前，缩短保留时间不会释放空间。]",
         ],
         look: "skua topic list {n}",
         cure: "[skua mqadmin updateBrokerConfig {n} -b {address} -k protectWaitingMessages -v false]",
@@ -779,8 +779,8 @@ catalogue! {
             "{of} 约 {time}后将拒绝新消息",
         ],
         why: [
-            "Its disk is {used} % full and grows. Sends are refused above {refused} %.[ The topic {topic} receives the most data.][ It gets {speed} per second.]",
-            "其磁盘已用 {used} % 且在增长，超过 {refused} % 时发送会被拒绝。[写入最多的主题是 {topic}。][它每秒写入 {speed}。]",
+            "Its disk is {used} % full and grows. Sends are refused above {refused} %.[ The oldest file stays, because it has {kept}.][ The topic {topic} receives the most data.][ It gets {speed} per second.]",
+            "其磁盘已用 {used} % 且在增长，超过 {refused} % 时发送会被拒绝。[最早的文件因含有{kept}而被保留。][写入最多的主题是 {topic}。][它每秒写入 {speed}。]",
         ],
         advice: [
             "Add space, or limit the topic. With the limit of the command, the space lasts about two days, and faster producers get errors.",
@@ -806,6 +806,21 @@ catalogue! {
         look: "skua topic list {n}",
         help: "docs/help/disk-full.md",
         hidden_by: &[Same(&DISK_FILLS), Same(&DISK_WILL_REFUSE)],
+    }
+    DISK_HIGH_TIERED = "disk-full", Broker, [Warning] {
+        label: ["disk is nearly full, with an object store", "磁盘空间不足（已启用对象存储）"],
+        risk: ["The disk of {of} has little space left", "{of} 的磁盘剩余空间不多"],
+        why: [
+            "It is {used} % full. A file is deleted only when the object store has its copy, so no message is lost.[ The oldest file stays, because it has {kept}.] Above {refused} %, sends are refused.",
+            "磁盘已用 {used} %。文件只有在对象存储中已有副本时才会被删除，因此不会丢失消息。[最早的文件因含有{kept}而被保留。]超过 {refused} % 时发送会被拒绝。",
+        ],
+        advice: [
+            "Add space, or reduce fileReservedTime, so that the disk has room while the object store fails.",
+            "请扩容，或调小 fileReservedTime，使磁盘在对象存储故障期间仍有空间。",
+        ],
+        look: "skua topic list {n}",
+        help: "docs/help/disk-full.md",
+        hidden_by: &[Same(&DISK_WILL_REFUSE)],
     }
     LOG_DAMAGED = "log-damaged", Broker, [Critical] {
         label: ["commit log is damaged", "CommitLog 已损坏"],
@@ -928,6 +943,70 @@ catalogue! {
         ],
         help: "docs/run/sizing.md#memory-and-open-files",
         hidden_by: &[Equal],
+    }
+
+    // Object stores
+    OBJECT_STORE_FAILS = "object-store-fails", Broker, [Warning, Critical] {
+        label: ["object store fails", "对象存储故障"],
+        risk: ["{of} cannot use its object store", "{of} 无法使用其对象存储"],
+        why: [
+            "Its requests have failed for {time}. New messages get no backup, and consumers of old messages get errors. Files without a copy stay, so the disk can fill up.",
+            "其请求已持续失败 {time}。新消息没有备份，读取旧消息的消费者会收到错误。没有副本的文件会被保留，因此磁盘可能写满。",
+        ],
+        advice: [
+            "Check the object store, the network and the broker's credentials. The broker tries again by itself.",
+            "请检查对象存储、网络和该 Broker 的凭证。Broker 会自动重试。",
+        ],
+        help: "docs/run/object-store.md#when-something-fails",
+        hidden_by: &[Master],
+    }
+    OBJECT_STORE_BEHIND = "object-store-behind", Broker, [Warning, Critical] {
+        label: ["copy in the object store is behind", "对象存储中的副本落后"],
+        risk: ["The newest messages of {of} have no backup", "{of} 的最新消息没有备份"],
+        why: [
+            "The newest moment that can be restored is {time} old, but tieredStoreCopyMillis allows {limit}.[ The object store lacks {bytes}.]",
+            "可恢复到的最新时刻在 {time}前，而 tieredStoreCopyMillis 只允许 {limit}。[对象存储还缺少 {bytes}。]",
+        ],
+        advice: [
+            "Check whether the object store or the network is slower than the producers. The first copy of a large log needs time.",
+            "请检查对象存储或网络是否慢于生产者。首次复制较大的 CommitLog 需要一些时间。",
+        ],
+        help: "docs/run/object-store.md#when-something-fails",
+        hidden_by: &[Same(&OBJECT_STORE_FAILS)],
+    }
+    OBJECT_STORE_DAMAGED = "object-store-damaged", Broker, [Critical] {
+        label: ["objects are missing or damaged", "对象丢失或损坏"],
+        risk: [
+            "Some old messages of {of} cannot be read or restored",
+            "{of} 的部分旧消息无法读取或恢复",
+        ],
+        why: [
+            "Objects in its object store are missing or damaged. Consumers that need them get errors.",
+            "其对象存储中有对象丢失或损坏。需要这些对象的消费者会收到错误。",
+        ],
+        advice: [
+            "List them with `skua backup verify -c broker.conf`. Put them back from the versions of the bucket, or from another copy. Without a copy, reset the offsets of the groups to a later message.",
+            "请用 `skua backup verify -c broker.conf` 列出这些对象，并从存储桶的历史版本或其他副本中恢复它们。如果没有副本，请将消费组的位点重置到之后的消息。",
+        ],
+        help: "docs/run/object-store.md#when-something-fails",
+        hidden_by: &[Equal],
+    }
+    OBJECT_STORE_SHARED = "object-store-other-writer", Broker, [Warning] {
+        label: ["two masters write to one object store", "两个主节点写入同一对象存储"],
+        risk: [
+            "A restore of {of} can get the messages of another master",
+            "恢复 {of} 时可能得到另一个主节点的消息",
+        ],
+        why: [
+            "The master at {other} has the same cluster and broker name, and writes another log to the same URL. Both logs are kept, and nothing expires there meanwhile.",
+            "位于 {other} 的主节点具有相同的集群名称和 Broker 名称，并向同一 URL 写入另一份 CommitLog。两份数据都会保留，在此期间其中的数据不会过期。",
+        ],
+        advice: [
+            "Stop one of the masters, or give it another tieredStoreUrl. `skua backup list -c broker.conf` shows both logs.",
+            "请停止其中一个主节点，或为它设置另一个 tieredStoreUrl。`skua backup list -c broker.conf` 会列出这两份数据。",
+        ],
+        help: "docs/run/object-store.md#when-something-fails",
+        hidden_by: &[Peer(&BROKER_DUPLICATE)],
     }
 
     // Topics

@@ -17,7 +17,7 @@ use skua_protocol::names::{self, MASTER_ID};
 
 use super::Level::{Critical, Note, Warning};
 use super::catalogue::*;
-use super::template::Value;
+use super::template::{Language, Value};
 use super::{Bounds, Finding};
 use crate::survey::{
     Answer, Broker, BrokerKey, Check, Clock, ConfigFile, Controllers, Gap, Group, Registry,
@@ -40,6 +40,9 @@ const MEMBER_MS: u64 = 5000;
 const OTHER_ORIGIN: &str = "a member of another group uses this name";
 /// Sends still fail if the last one has failed within this time.
 const FAILING_MS: i64 = 10_000;
+/// An object store is reported if it fails for half of `tieredStoreCopyMillis`, within these limits.
+const OBJECT_STORE_MS_MIN: u64 = 5000;
+const OBJECT_STORE_MS_MAX: u64 = 30_000;
 /// A flush is reported if it is so much later than its settings allow.
 const FLUSH_LATE_MS: f64 = 30_000.0;
 /// A timer is reported if it is so many seconds behind.
@@ -398,6 +401,7 @@ impl<'a> Rules<'a> {
         }
         self.failed_sends(broker, answer);
         self.losses(broker, answer);
+        self.object_store(broker, answer);
         if let Some(places) = count("commitLogDamaged") {
             self.add_for(&LOG_DAMAGED, broker).with("places", Value::Count(places));
         }
@@ -441,6 +445,32 @@ impl<'a> Rules<'a> {
                 .level_if(ago > FAILING_MS, Note)
                 .with("ago", Value::Seconds(ago / 1000))
                 .with("reasons", Value::Words(found().map(|(_, words)| words).collect()));
+        }
+    }
+
+    fn object_store(&mut self, broker: &Broker, answer: &Answer) {
+        let Some(state) = answer.tiered() else { return };
+        let is_disk_filling = answer.retention().is_some_and(|it| waits_for_copy(&it));
+        let tolerated = (state.copy_millis / 2).clamp(OBJECT_STORE_MS_MIN, OBJECT_STORE_MS_MAX);
+        if state.error.is_some() && state.failing_millis >= tolerated {
+            self.add_for(&OBJECT_STORE_FAILS, broker)
+                .level_if(is_disk_filling, Critical)
+                .with("time", Value::seconds(state.failing_millis / 1000))
+                .detail(state.error.as_ref());
+        }
+        if let Some(ms) = state.behind_millis.filter(|ms| *ms > state.copy_millis) {
+            self.add_for(&OBJECT_STORE_BEHIND, broker)
+                .level_if(is_disk_filling, Critical)
+                .with("time", Value::seconds(ms.div_ceil(1000)))
+                .with("limit", Value::seconds(state.copy_millis / 1000))
+                .with("bytes", state.behind_bytes.map(|bytes| Value::Bytes(bytes as i64)));
+        }
+        if let Some(objects) = Value::names(&state.damaged) {
+            let detail = objects.text(Language::English);
+            self.add_for(&OBJECT_STORE_DAMAGED, broker).detail(Some(detail));
+        }
+        if let Some(other) = &state.other_writer {
+            self.add_for(&OBJECT_STORE_SHARED, broker).with("other", Value::plain(other));
         }
     }
 
@@ -577,18 +607,24 @@ impl<'a> Rules<'a> {
 
     fn disk(&mut self, broker: &Broker, answer: &Answer, state: &RetentionState) {
         let Some(used) = state.used_percent else { return };
-        let forecast = match state.early_above_percent {
+        // With an object store, early deletion loses nothing, but a file without a copy always stays.
+        let (is_tiered, lacks_copy) = (answer.tiered().is_some(), waits_for_copy(state));
+        let forecast = match state.early_above_percent.filter(|_| !lacks_copy) {
+            Some(_) if is_tiered => None,
             Some(_) => state.early_in_seconds.map(|seconds| (&DISK_FILLS, seconds)),
             None => state.refused_in_seconds.map(|seconds| (&DISK_WILL_REFUSE, seconds)),
         };
-        let forecast = forecast
-            .filter(|(_, seconds)| *seconds < DAY && !expires_in_time(answer, state, *seconds));
+        let forecast = forecast.filter(|(_, seconds)| {
+            *seconds < DAY && (lacks_copy || !expires_in_time(answer, state, *seconds))
+        });
+        let is_high = used >= state.expired_above_percent;
         let kinds = if state.refuses_sends {
             [Some(&DISK_REFUSES), None]
+        } else if is_tiered {
+            [forecast.map(|(kind, _)| kind), is_high.then_some(&DISK_HIGH_TIERED)]
         } else if state.deletes_early {
             [Some(&DISK_DELETES), None]
         } else {
-            let is_high = used >= state.expired_above_percent;
             [forecast.map(|(kind, _)| kind), is_high.then_some(&DISK_HIGH)]
         };
         for kind in kinds.into_iter().flatten() {
@@ -611,13 +647,15 @@ impl<'a> Rules<'a> {
             let loses = [DISK_FILLS.name, DISK_DELETES.name].contains(&kind.name);
             let loss = state.first_loss.as_ref().filter(|loss| loses && loss.is_early);
             let loss = loss.filter(|loss| self.is_behind(&loss.group));
+            let may_force = state.kept_for.is_some() && !lacks_copy;
             let finding = self.add_for(kind, broker);
             finding
                 .with("used", Value::count(used))
                 .with("early", state.early_above_percent.map(Value::count))
                 .with("refused", Value::count(state.refused_above_percent))
                 .with("kept", state.kept_for.map(|it| Value::Words(vec![kept_for(it)])))
-                .with("address", state.kept_for.map(|_| Value::plain(&broker.addr)))
+                .with("address", may_force.then(|| Value::plain(&broker.addr)))
+                .with("broker", lacks_copy.then(|| Value::plain(&broker.key.name)))
                 .with("group", loss.map(|loss| Value::plain(&loss.group)))
                 .with("unread", loss.map(|loss| Value::plain(&loss.topic)))
                 .with("loss", loss.map(|loss| Value::seconds(loss.in_seconds)))
@@ -1026,6 +1064,11 @@ fn expires_in_time(answer: &Answer, state: &RetentionState, seconds: u64) -> boo
     fits().unwrap_or(false)
 }
 
+/// True if the oldest file is due for deletion, but the object store has no copy of it.
+fn waits_for_copy(state: &RetentionState) -> bool {
+    state.kept_for == Some(KeptFor::TieredStore)
+}
+
 /// False if a slave says that it does not follow, or knows no master.
 fn follows(answer: &Answer) -> bool {
     let knows_none = |ha: &HaRuntimeInfo| {
@@ -1053,6 +1096,7 @@ fn kept_for(reason: KeptFor) -> Text {
         KeptFor::DelayedMessages => "延时消息或重试消息",
         KeptFor::PoppedMessages => "尚未确认的消息",
         KeptFor::OpenTransactions => "未完成的事务",
+        KeptFor::TieredStore => "尚未复制到对象存储的消息",
         _ => "仍在等待的消息",
     };
     [reason.text(), chinese]

@@ -6,7 +6,8 @@ use skua_protocol::Millis;
 use skua_protocol::body::{
     DeadLetters, ExpiredUnread, FilterMiss, FirstLoss, GivenUp, GroupSums, HaConnectionInfo,
     HaRuntimeInfo, KeptFor, LossCause, LostBroker, RaftMember, RaftStatus, Recent, ReplicasInfo,
-    RetentionState, Stranded, StuckQueue, SubscriptionSet, TopicFilter, TopicProgress, TopicSums,
+    RetentionState, Stranded, StuckQueue, SubscriptionSet, TieredState, TopicFilter, TopicProgress,
+    TopicSums,
 };
 use skua_protocol::names;
 
@@ -525,6 +526,66 @@ fn a_disk_does_not_fill_if_its_files_expire_as_fast_as_they_come() {
         told(&snapshot)
     };
     assert_eq!((with_age(72), with_age(5)), (vec![], vec![(Level::Warning, "disk-fills")]));
+}
+
+/// A cluster whose master has an object store in this state.
+fn with_object_store(change: impl FnOnce(&mut TieredState)) -> Snapshot {
+    let mut state = TieredState { copy_millis: 60_000, ..TieredState::default() };
+    change(&mut state);
+    let mut snapshot = healthy();
+    run(at(&mut snapshot, 0), names::TIERED, &skua_protocol::json::to_string(&state));
+    snapshot
+}
+
+#[test]
+fn an_object_store_that_fails_for_long_is_one_finding() {
+    let failing_for = |ms: u64| {
+        with_object_store(|it| {
+            it.error = Some("no route".into());
+            (it.failing_millis, it.behind_millis) = (ms, Some(ms));
+        })
+    };
+    assert_eq!(told(&failing_for(2000)), []);
+    let mut snapshot = failing_for(90_000);
+    let state = at(&mut snapshot, 0).runtime[names::TIERED].clone();
+    run(at(&mut snapshot, 1), names::TIERED, &state);
+    assert_eq!(told(&snapshot), [(Level::Warning, "object-store-fails")]);
+    let finding = one(&snapshot);
+    assert!(finding.of() == "a:0" && finding.what().ends_with("(no route)"), "{finding}");
+
+    retention(&mut snapshot, |it| {
+        (it.used_percent, it.kept_for) = (Some(10), Some(KeptFor::TieredStore));
+    });
+    assert_eq!(told(&snapshot), [(Level::Critical, "object-store-fails")]);
+}
+
+#[test]
+fn a_late_copy_damaged_objects_and_another_writer_are_reported() {
+    let behind = |ms: u64| told(&with_object_store(|it| it.behind_millis = Some(ms)));
+    assert_eq!(behind(60_000), []);
+    assert_eq!(behind(60_001), [(Level::Warning, "object-store-behind")]);
+    let damaged = with_object_store(|it| it.damaged.push("log/1 is missing".into()));
+    assert_eq!(told(&damaged), [(Level::Critical, "object-store-damaged")]);
+    assert!(one(&damaged).what().contains("log/1 is missing"));
+    let shared = with_object_store(|it| it.other_writer = Some("10.0.0.7:10911".into()));
+    assert_eq!(told(&shared), [(Level::Warning, "object-store-other-writer")]);
+    assert!(one(&shared).what().contains("10.0.0.7:10911"));
+}
+
+#[test]
+fn with_an_object_store_a_full_disk_loses_nothing_but_can_refuse_sends() {
+    let mut snapshot = with_object_store(|_| {});
+    retention(&mut snapshot, |it| (it.used_percent, it.early_in_seconds) = (Some(50), Some(300)));
+    assert_eq!(told(&snapshot), []);
+    retention(&mut snapshot, |it| (it.deletes_early, it.refused_in_seconds) = (true, Some(300)));
+    assert_eq!(told(&snapshot), [(Level::Warning, "disk-full")]);
+
+    let kept_for = Some(KeptFor::TieredStore);
+    retention(&mut snapshot, |it| (it.kept_for, it.refused_in_seconds) = (kept_for, Some(300)));
+    assert_eq!(one(&snapshot).kind.name, catalogue::DISK_WILL_REFUSE.name);
+    retention(&mut snapshot, |it| (it.kept_for, it.refuses_sends) = (kept_for, true));
+    let finding = one(&snapshot);
+    assert!(finding.cure().is_none() && finding.to_string().contains("frees nothing"), "{finding}");
 }
 
 #[test]

@@ -142,12 +142,15 @@ impl Findings {
         let Some(java) = set.java_members().next() else { return };
         let config = java.config();
         if !lost.is_empty() {
-            let text = format!(
+            let mut text = format!(
                 "Skua cannot take over {}. So the steps drain this broker into a new one, and its \
                  consumed messages stay behind",
                 lost.join(", and ")
             );
             let is_tiered = set.java_members().any(|it| it.config().has_tiered_store());
+            if is_tiered {
+                text.push_str(". Set tieredStoreUrl at the new broker for Skua's own object store");
+            }
             let verdict = if is_tiered { Verdict::WouldNotWork } else { Verdict::NeedsStep };
             return self.add(verdict, name, text);
         }

@@ -115,7 +115,7 @@ impl<'a> Config<'a> {
             || has_messages(cluster, addr, ROCKSDB_HALF_TOPIC).await?;
         let states = [
             (self.is_on("enableDLegerCommitLog"), "the log of DLedger (enableDLegerCommitLog)"),
-            (self.has_tiered_store(), "messages in the tiered store (messageStorePlugIn)"),
+            (self.has_tiered_store(), "messages in RocketMQ's tiered store (messageStorePlugIn)"),
             (
                 self.is_on("timerRocksDBEnable"),
                 "the progress of timers in RocksDB (timerRocksDBEnable)",

@@ -8,7 +8,8 @@ use skua_protocol::Millis;
 use skua_protocol::body::{
     Connection, ConsumeStats, ConsumerConnection, FilterMiss, GivenUp, GroupSums, HaRuntimeInfo,
     LostBroker, PERM_READ, PERM_WRITE, RaftStatus, Recent, ReplicasInfo, RetentionState,
-    StuckQueue, SubscriptionGroupConfig, SubscriptionSet, TopicConfig, TopicStats, TopicSums,
+    StuckQueue, SubscriptionGroupConfig, SubscriptionSet, TieredState, TopicConfig, TopicStats,
+    TopicSums,
 };
 use skua_protocol::names::{self, MASTER_ID};
 
@@ -310,6 +311,11 @@ impl Answer {
 
     pub fn given_up(&self) -> Option<GivenUp> {
         serde_json::from_str(self.runtime.get(names::GIVEN_UP)?).ok()
+    }
+
+    /// `None` if the broker has no object store.
+    pub fn tiered(&self) -> Option<TieredState> {
+        serde_json::from_str(self.runtime.get(names::TIERED)?).ok()
     }
 
     /// The use of the disk with its limits. If the broker does not tell them, they come from its

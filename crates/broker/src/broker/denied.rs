@@ -7,9 +7,10 @@ use bytes::Bytes;
 use skua_acl::{ACCESS_KEY, Authorizer, Refusal, forwarded};
 use skua_protocol::names::TABLES_TOPIC;
 use skua_protocol::service::Peer;
-use skua_protocol::{Command, Millis, RequestCode};
+use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode};
 use skua_store::{Store, UncheckedRecord};
 
+use super::messages::Messages;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::error::code::refusal_code;
@@ -64,6 +65,29 @@ pub(crate) fn open_record(
     if !store.has_written(&found)? {
         return Ok(None);
     }
+    open_written(authorizer, peer, request, found, now)
+}
+
+/// Like [`open_record`], for the message at an offset. It may be in the object store.
+pub(crate) fn open_message(
+    messages: Messages<'_>,
+    authorizer: &Authorizer,
+    peer: &dyn Peer,
+    request: &Command,
+    offset: PhysicalOffset,
+    now: Millis,
+) -> Result<Option<Bytes>, RequestError> {
+    let Some(found) = messages.record_at(offset)? else { return Ok(None) };
+    open_written(authorizer, peer, request, found, now)
+}
+
+fn open_written(
+    authorizer: &Authorizer,
+    peer: &dyn Peer,
+    request: &Command,
+    found: UncheckedRecord,
+    now: Millis,
+) -> Result<Option<Bytes>, RequestError> {
     let mut is_message = false;
     let bytes = found.for_sender(|record| {
         // Records of tables have encrypted passwords, which a client could try to guess.

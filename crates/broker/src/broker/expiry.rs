@@ -20,6 +20,7 @@ use skua_store::{Boundary, ReadLimits, Store};
 use smol_str::SmolStr;
 
 use super::clients::Clients;
+use super::messages::Messages;
 use super::revive::Pops;
 use super::transactions::Transactions;
 use crate::client::Consumers;
@@ -76,6 +77,7 @@ pub(crate) struct Expiry<'a> {
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
     pub(super) clock: &'a Clock,
+    pub(super) messages: Messages<'a>,
     pub(super) clients: Clients<'a>,
     pub(super) pops: Pops<'a>,
 }
@@ -104,6 +106,11 @@ impl Expiry<'_> {
             Some(_) => return Some(KeptFor::DelayedMessages),
             None => {}
         }
+        if self.messages.is_tiered() {
+            // The popped messages stay readable, so only their check points must stay.
+            let is_needed = self.pops.first_unsettled().is_some_and(|first| first < end);
+            return is_needed.then_some(KeptFor::PoppedMessages);
+        }
         // A check point comes after its messages in the log, so it stays with them.
         let mut popped = self.pops.first_in_flight();
         popped.retain(|key, first| {
@@ -117,6 +124,19 @@ impl Expiry<'_> {
         let is_free = popped.is_empty()
             || is_urgent && (!self.role.is_master() || self.pops.revive_before(&popped, end, now));
         (!is_free).then_some(KeptFor::PoppedMessages)
+    }
+
+    /// The first delayed message, half message or check point that still waits. Reads the disk.
+    pub(crate) fn first_waiting(&self) -> Option<PhysicalOffset> {
+        let position = |(topic, queue, next): (&str, QueueId, i64)| {
+            self.store.physical_offset(topic, queue, QueueOffset(next.max(0) as u64))
+        };
+        self.waiting_queues().filter_map(position).chain(self.pops.first_unsettled()).min()
+    }
+
+    /// Whether this broker counts the unread messages of deleted files. With an object store, none are lost.
+    fn counts_unread(&self) -> bool {
+        self.role.is_master() && !self.messages.is_tiered()
     }
 
     /// The queues of the delay levels and of the half messages, each with its first offset that waits.
@@ -148,7 +168,7 @@ impl Expiry<'_> {
                 messages,
             })
             .collect();
-        let counted_until = self.role.is_master().then_some(end);
+        let counted_until = self.counts_unread().then_some(end);
         if counted_until.is_some() {
             messages.extend(self.count(Some(from), end, now));
             self.table.begin_deletion(end);
@@ -166,7 +186,7 @@ impl Expiry<'_> {
     /// Counts the losses in files that this master deleted as a replica, or just before a crash.
     pub(super) fn catch_up(&self, now: Millis) {
         let min = self.store.min_physical_offset();
-        if self.role.is_master() && self.table.counted_until() < min {
+        if self.counts_unread() && self.table.counted_until() < min {
             let unread = self.count(None, min, now);
             self.table.add(unread, Counted::FromOffsets, Some(min), self.reported_after(now), now);
         }
@@ -261,7 +281,7 @@ impl Expiry<'_> {
             deleted_waiting: waiting.map(|(_, loss)| loss.messages).sum(),
             expired_unread: losses.iter().map(|(_, loss)| loss.messages).sum(),
             expired_unread_at: losses.iter().map(|(_, loss)| loss.at).max().unwrap_or(0),
-            first_loss: self.role.is_master().then(|| self.first_loss(now)).flatten(),
+            first_loss: self.counts_unread().then(|| self.first_loss(now)).flatten(),
             ..self.store.retention_state()
         }
     }

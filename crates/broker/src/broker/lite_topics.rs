@@ -7,6 +7,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId};
 use skua_store::Store;
 
+use super::messages::Messages;
 use super::scheduler::Scheduler;
 use crate::clock::{Clock, earlier, is_due};
 use crate::error::RequestError;
@@ -41,6 +42,7 @@ pub(crate) trait LiteDeleter {
 /// Gives the messages of lite topics to their subscribers, and finds expired lite topics.
 pub(crate) struct LiteTopics<'a> {
     pub(super) lite: &'a Lite,
+    pub(super) messages: Messages<'a>,
     pub(super) store: &'a Store,
     pub(super) tables: &'a Tables,
     pub(super) waiting: &'a Waiting,
@@ -234,7 +236,7 @@ impl LiteTopics<'_> {
     /// When the message at `offset` was stored.
     pub(crate) fn lite_store_time(&self, queue: &str, offset: i64) -> Option<Millis> {
         let offset = u64::try_from(offset).ok()?;
-        self.store.store_time(queue, QUEUE_ID, skua_protocol::QueueOffset(offset))
+        self.messages.store_time(queue, QUEUE_ID, offset).ok()?
     }
 
     /// Forgets the offsets, pops and subscriptions of a deleted lite topic.

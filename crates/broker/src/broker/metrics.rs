@@ -8,19 +8,21 @@ use skua_protocol::body::{ConsumeType, ExpiredUnread, RetentionState};
 use skua_protocol::names::{self, RETRY_PREFIX, SystemTopics};
 use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, QueueId, QueueOffset};
+use skua_protocol::{Millis, QueueId};
 use skua_store::Store;
+use skua_tiered::Pending;
 use smol_str::{SmolStr, StrExt};
 
 use super::Broker;
 use super::expiry::Expiry;
+use super::messages::Messages;
 use crate::client::{Consumers, Member, Producers};
 use crate::consumer_offsets::{GroupProgress, QueueProgress};
 use crate::group_queue::GroupQueue;
 use crate::pop::PopState;
 use crate::role::RoleState;
 use crate::stats::{DELAY_SECONDS, Distribution, MESSAGE_BYTES, SendFailure, TRANSACTION_SECONDS};
-use crate::topic_table::{Topic, TopicTable, queue_id};
+use crate::topic_table::{Topic, queue_id};
 
 /// Most lags whose age is looked up, the largest first. Each look-up reads the log.
 const AGES_MAX: usize = 100;
@@ -162,13 +164,14 @@ impl Broker {
         let progress =
             reports_lags.then(|| self.tables.offsets.all_progress()).into_iter().flatten();
         let lags = (progress.filter(|it| !names::is_system_group(&it.group)))
-            .filter_map(|it| lag(&self.store, &self.pop, &self.tables.topics, it));
+            .filter_map(|it| lag(self.into(), &self.pop, it));
         let mut lags = largest(lags, |lag| visit(TopicMetric::Lag(lag)));
         for lag in lags.iter_mut().take(AGES_MAX) {
             [lag.age_ms, lag.ready_age_ms] = [lag.oldest, lag.oldest_ready].map(|position| {
                 let (queue, offset) = position?;
-                let stored =
-                    self.store.store_time(&lag.topic, QueueId(queue), QueueOffset(offset))?;
+                let stored = Messages::from(self).store_time(&lag.topic, QueueId(queue), offset);
+                // The next scrape has the time of a message in the object store.
+                let stored = stored.map_err(Pending::start).ok()??;
                 Some(now.since(stored).max(0))
             });
         }
@@ -339,11 +342,11 @@ fn largest(lags: impl Iterator<Item = Lag>, mut rest: impl FnMut(Lag)) -> Vec<La
 
 /// Returns `None` if the topic no longer exists.
 fn lag(
-    store: &Store,
+    messages: Messages<'_>,
     pop: &PopState,
-    topics: &TopicTable,
     GroupProgress { topic, group, queues }: GroupProgress,
 ) -> Option<Lag> {
+    let Messages { store, topics, .. } = messages;
     let queues = queues.iter().filter(|it| it.queue >= 0);
     let loaded = store.loaded_offsets(&topic, queues.clone().map(|it| queue_id(it.queue)));
     // A topic's messages are deleted with it, so most topics need no look-up in the table.
@@ -377,6 +380,7 @@ fn lag(
             continue;
         }
         let min = loaded.map_or_else(|| store.start_for_sums(topic, QueueId(queue)), |it| it.start);
+        let min = messages.first_stored(topic, QueueId(queue), min);
         let wanted = u64::try_from(committed).unwrap_or(0).max(min);
         let behind = max.saturating_sub(wanted);
         lag.messages += behind;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use skua_config::Settings;
 use skua_ha::Replicas;
 use skua_store::{ConfigFiles, DiskError, Store};
+use skua_tiered::TieredStore;
 
 use crate::delay::DelayLevelError;
 use crate::files::{ConfigFile, Files, LoadError, SaveError};
@@ -23,6 +24,8 @@ use crate::users::{self, UsersError};
 pub struct BrokerOptions {
     pub settings: Arc<Settings>,
     pub store: Arc<Store>,
+    /// The object store, which has the older part of the log.
+    pub tiered: Option<Arc<TieredStore>>,
     pub runtime: Arc<dyn BrokerRuntime>,
     /// The address for clients, as in message ids.
     pub address: SocketAddr,

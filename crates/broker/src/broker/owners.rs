@@ -11,6 +11,7 @@ use super::durability::Durability;
 use super::expiry::Expiry;
 use super::lite_topics::LiteTopics;
 use super::loss::LossGuard;
+use super::messages::Messages;
 use super::queues::TopicQueues;
 use super::revive::Pops;
 use super::scheduler::Scheduler;
@@ -32,9 +33,18 @@ impl<'a> From<&'a Broker> for Expiry<'a> {
             role: &broker.role,
             settings: &broker.settings,
             clock: &broker.clock,
+            messages: broker.into(),
             clients: broker.clients(),
             pops: broker.pops(),
         }
+    }
+}
+
+impl<'a> From<&'a Broker> for Messages<'a> {
+    #[inline]
+    fn from(broker: &'a Broker) -> Self {
+        let Broker { store, tiered, tables, clock, .. } = broker;
+        Self { store, tiered: tiered.as_ref(), topics: &tables.topics, clock }
     }
 }
 
@@ -75,7 +85,12 @@ impl Broker {
 
     #[inline]
     pub(crate) fn queues(&self) -> TopicQueues<'_> {
-        TopicQueues { store: &self.store, tables: &self.tables, settings: &self.settings }
+        TopicQueues {
+            store: &self.store,
+            tables: &self.tables,
+            settings: &self.settings,
+            messages: self.into(),
+        }
     }
 
     #[inline]
@@ -134,6 +149,7 @@ impl Broker {
             settings: &self.settings,
             clock: &self.clock,
             deletion_turn: &self.deletions.turn,
+            messages: self.into(),
             agreement: self.agreement(),
             scheduler: self.scheduler(),
             stats: self.stats(),
@@ -169,6 +185,7 @@ impl Broker {
     pub(crate) fn lite_topics(&self) -> LiteTopics<'_> {
         LiteTopics {
             lite: &self.lite,
+            messages: self.into(),
             store: &self.store,
             tables: &self.tables,
             waiting: &self.waiting,
@@ -233,6 +250,6 @@ impl Broker {
 impl<'a> From<&'a Broker> for Heads<'a> {
     fn from(broker: &'a Broker) -> Self {
         let Broker { store, tables, consumers, filters, .. } = broker;
-        Self { store, tables, consumers, filters }
+        Self { store, tables, consumers, filters, messages: broker.into() }
     }
 }

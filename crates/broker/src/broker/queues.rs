@@ -6,6 +6,7 @@ use skua_protocol::body::{PERM_READ, Stranded, TopicConfig};
 use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{Store, is_lmq};
 
+use super::messages::Messages;
 use crate::consumer_offsets::GroupProgress;
 use crate::group_queue::GroupQueue;
 use crate::settings::LiveSettings;
@@ -35,6 +36,7 @@ pub(crate) struct TopicQueues<'a> {
     pub(super) store: &'a Store,
     pub(super) tables: &'a Tables,
     pub(super) settings: &'a LiveSettings,
+    pub(super) messages: Messages<'a>,
 }
 
 impl TopicQueues<'_> {
@@ -82,7 +84,7 @@ impl TopicQueues<'_> {
             let committed =
                 |group: &String| self.tables.offsets.committed(GroupQueue { topic, group, queue });
             let next = groups.iter().filter_map(committed).min().unwrap_or(0).max(0) as u64;
-            let unread = end.saturating_sub(next.max(self.store.start_for_sums(topic, id)));
+            let unread = end.saturating_sub(next.max(self.messages.start_for_sums(topic, id)));
             if unread > 0 {
                 stranded.messages += unread;
                 stranded.read_queues_needed = stranded.read_queues_needed.max(queue + 1);

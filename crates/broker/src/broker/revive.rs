@@ -11,10 +11,11 @@ use skua_protocol::names::{
 };
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::{lock, try_lock};
-use skua_protocol::{Millis, PhysicalOffset, QueueId};
-use skua_store::{AppendError, ReadLimits, ReadStatus, Store};
+use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use skua_store::{AppendError, MoreFilters, ReadLimits, ReadStatus, Store};
 
 use super::agreement::Agreement;
+use super::messages::Messages;
 use super::scheduler::Scheduler;
 use super::statistics::Statistics;
 use crate::clock::{Clock, earlier, is_due};
@@ -85,6 +86,7 @@ pub(crate) struct Pops<'a> {
     pub(super) clock: &'a Clock,
     /// Held during the work of a deletion.
     pub(super) deletion_turn: &'a Mutex<()>,
+    pub(super) messages: Messages<'a>,
     pub(super) agreement: Agreement<'a>,
     pub(super) scheduler: Scheduler<'a>,
     pub(super) stats: Statistics<'a>,
@@ -205,6 +207,15 @@ impl Pops<'_> {
             revival
         };
         (0..self.pop.revivals.len() as i32).map(read).collect()
+    }
+
+    /// The physical offset of the first check point that may not be settled. Reads the disk.
+    pub(super) fn first_unsettled(&self) -> Option<PhysicalOffset> {
+        let of_queue = |queue: usize| {
+            let next = QueueOffset(self.unread_revival(queue as i32).next() as u64);
+            self.store.physical_offset(&self.pop.revive_topic, QueueId(queue as u32), next)
+        };
+        (0..self.pop.revivals.len()).filter_map(of_queue).min()
     }
 
     /// The first message in each queue that a group has popped and not acknowledged. Reads the disk.
@@ -548,7 +559,16 @@ impl Pops<'_> {
         let source = u32::try_from(due.queue).map(QueueId);
         let source = source.map_err(|_| Refused::ForEver(format!("queue {}", due.queue)))?;
         let limits = ReadLimits { max_messages: 1 };
-        let read = self.store.read(&due.topic, source, offset, limits, &mut |_| true);
+        let mut read = self.store.read(&due.topic, source, offset, limits, &mut |_| true);
+        if read.status == ReadStatus::OffsetTooSmall {
+            let (queue, all) = ((&*due.topic, source), MoreFilters::default());
+            read = self.messages.read(queue, offset, limits, &mut |_| true, all).map_err(
+                |pending| {
+                    pending.start();
+                    Refused::ForNow("it is being fetched from the object store".to_owned())
+                },
+            )?;
+        }
         let gone = |why: &str| Refused::ForEver(why.to_owned());
         match read.status {
             ReadStatus::Found => {}

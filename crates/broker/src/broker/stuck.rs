@@ -13,7 +13,9 @@ use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId};
 use skua_store::{Entry, MoreFilters, ReadLimits, RecordFilter, Store};
+use skua_tiered::Pending;
 
+use super::messages::Messages;
 use crate::client::{ConsumerGroup, Consumers};
 use crate::clock::is_due;
 use crate::filter::Filter;
@@ -126,6 +128,7 @@ pub(crate) struct Heads<'a> {
     pub tables: &'a Tables,
     pub consumers: &'a Consumers,
     pub filters: &'a Filters,
+    pub messages: Messages<'a>,
 }
 
 impl Heads<'_> {
@@ -176,7 +179,7 @@ impl Heads<'_> {
                     break;
                 }
                 let id = queue_id(queue);
-                let start = committed.max(store.start_for_sums(topic, id) as i64);
+                let start = committed.max(self.messages.start_for_sums(topic, id) as i64);
                 let end = store.consumable_end(topic, id).map_or(0, |end| end.0 as i64);
                 if start >= end {
                     continue;
@@ -192,8 +195,10 @@ impl Heads<'_> {
                         // Most offsets have moved at the next scan, so the search waits until then.
                         filter if old.is_some() => match self.find(topic, id, head, &filter, reads)
                         {
-                            Head::Found(offset, _) => (head, since) = (offset, Some(now)),
-                            Head::NotBefore(offset) => head = offset,
+                            Ok(Head::Found(offset, _)) => (head, since) = (offset, Some(now)),
+                            Ok(Head::NotBefore(offset)) => head = offset,
+                            // The next scan searches again.
+                            Err(pending) => pending.start(),
                         },
                         _ => {}
                     }
@@ -235,7 +240,7 @@ impl Heads<'_> {
         mut from: i64,
         filter: &Filter,
         reads: &mut usize,
-    ) -> Head {
+    ) -> Result<Head, Pending> {
         while *reads > 0 {
             *reads -= 1;
             let keep = &mut |entry: &Entry| filter.takes(entry.tags_code);
@@ -243,9 +248,9 @@ impl Heads<'_> {
             let record: Option<RecordFilter<'_>> = filter.looks_at_records().then_some(&mut record);
             let (limits, more) =
                 (ReadLimits { max_messages: 1 }, MoreFilters { record, bits: None });
-            let read = self.store.read_filtered(topic, queue, from, limits, keep, more);
+            let read = self.messages.read((topic, queue), from, limits, keep, more)?;
             if let Ok(record) = Record::parse(&read.body) {
-                return Head::Found(record.queue_offset(), read.body.clone());
+                return Ok(Head::Found(record.queue_offset(), read.body.clone()));
             }
             let is_last = read.next_offset <= from || read.next_offset >= read.max_offset;
             from = from.max(read.next_offset);
@@ -253,6 +258,6 @@ impl Heads<'_> {
                 break;
             }
         }
-        Head::NotBefore(from)
+        Ok(Head::NotBefore(from))
     }
 }

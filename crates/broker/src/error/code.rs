@@ -153,6 +153,9 @@ impl RequestError {
             | E::RetryKind(_)
             | E::BitSet(_)
             | E::Read(_)
+            | E::Tiered(_)
+            | E::NotFetched(_)
+            | E::ReserveTime { .. }
             | E::Disk(_)
             | E::NoConsumer(_)
             | E::NoProducer(_)

@@ -14,7 +14,7 @@ use skua_protocol::right::Right;
 use skua_protocol::service::Outcome;
 use skua_protocol::{Command, ResponseCode, json};
 
-use super::call::{Answer, Call};
+use super::call::{Answer, Call, Served};
 use crate::broker::Broker;
 use crate::client::sender;
 use crate::error::RequestError;
@@ -24,7 +24,7 @@ use target::{Target, Values};
 
 pub use target::Subject;
 
-type Handler = fn(&Call<'_>, Command) -> Outcome;
+type Handler = fn(&Call<'_>, Command) -> Served;
 
 pub fn newest(call: &Call<'_>, request: Command) -> Answer {
     let GetChanges { count } = request.header()?;
@@ -39,7 +39,7 @@ pub fn newest(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// Runs a handler and records its changes. Waits for the disk, except for roles and members.
-pub fn record(subject: Subject, handler: Handler, call: &Call<'_>, request: Command) -> Outcome {
+pub fn record(subject: Subject, handler: Handler, call: &Call<'_>, request: Command) -> Served {
     let broker = call.broker;
     let entry = Change {
         time: call.now.0,
@@ -63,14 +63,13 @@ pub fn record(subject: Subject, handler: Handler, call: &Call<'_>, request: Comm
     let locks = broker.audit_log.lock_targets(&targets);
     let before: Vec<Values> = targets.iter().map(|target| target.values(broker)).collect();
     let outcome = handler(call, request);
-    let is_done =
-        matches!(&outcome, Outcome::Reply(answer) if answer.code == ResponseCode::Success as i32);
+    let is_done = matches!(&outcome, Ok(Outcome::Reply(answer)) if answer.code == ResponseCode::Success as i32);
     for (target, old) in targets.iter().zip(before) {
         let new = target.values(broker);
         let is_recorded = match target {
             // Consumers move offsets too, and a clean-up has no values.
             Target::Offsets(..) | Target::Skipped(..) | Target::DeadLetters(_) => is_done,
-            Target::Files(_) => is_done || matches!(outcome, Outcome::Later(_)),
+            Target::Files(_) => is_done || matches!(outcome, Ok(Outcome::Later(_))),
             // A request that fails may have done a part of its work.
             _ => old != new,
         };
@@ -102,14 +101,14 @@ fn differing(values: &Values, other: &Values, is_secret: impl Fn(&str) -> bool) 
 }
 
 /// Changes of roles and members take long, and their handlers do all work in a future.
-fn record_roles(entry: Change, handler: Handler, call: &Call<'_>, request: Command) -> Outcome {
+fn record_roles(entry: Change, handler: Handler, call: &Call<'_>, request: Command) -> Served {
     let work = match handler(call, request) {
-        Outcome::Later(work) => work,
+        Ok(Outcome::Later(work)) => work,
         refused => return refused,
     };
     let broker = call.broker.clone();
     let entry = Change { target: broker.identity.name.clone(), ..entry };
-    Outcome::Later(Box::pin(async move {
+    Ok(Outcome::Later(Box::pin(async move {
         let old = roles(&broker).await;
         let new = "unknown, because the sender did not wait for the answer".to_owned();
         let mut begun = Begun { broker, entry: Some(Change { new, ..entry.clone() }) };
@@ -121,7 +120,7 @@ fn record_roles(entry: Change, handler: Handler, call: &Call<'_>, request: Comma
             ..entry
         });
         answer
-    }))
+    })))
 }
 
 /// Adds its entry when it is dropped, so that a sender cannot avoid the log by hanging up.

@@ -2,14 +2,21 @@
 
 use skua_protocol::Millis;
 use skua_store::Boundary;
+use skua_tiered::Pending;
 
 use crate::broker::Broker;
+use crate::broker::messages::Messages;
 
-/// The first offset of a queue. Java answers 0 for queues that do not exist.
+/// An offset that is not after the first message of a queue. Java answers 0 for queues that do not exist.
 pub fn min_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
-    let min =
-        broker.queues().find(topic, queue).and_then(|queue| broker.store.min_offset(topic, queue));
-    min.map_or(0, |min| min.0 as i64)
+    let queue = broker.queues().find(topic, queue);
+    queue.map_or(0, |queue| Messages::from(broker).start(topic, queue) as i64)
+}
+
+/// Like [`min_of`], but exact. Reads the disk.
+pub fn exact_min_of(broker: &Broker, topic: &str, queue: i32) -> Result<i64, Pending> {
+    let Some(queue) = broker.queues().find(topic, queue) else { return Ok(0) };
+    Ok(Messages::from(broker).min_offset(topic, queue)? as i64)
 }
 
 /// The offset after the last message of a queue that has its copies.
@@ -40,8 +47,8 @@ pub fn offset_at(
     queue: i32,
     time: Millis,
     boundary: Boundary,
-) -> i64 {
-    let id = broker.queues().find(topic, queue);
-    let offset = id.and_then(|id| broker.store.offset_by_time(topic, id, time, boundary));
-    readable(broker, topic, queue, offset.map_or(0, |offset| offset.0 as i64))
+) -> Result<i64, Pending> {
+    let Some(id) = broker.queues().find(topic, queue) else { return Ok(0) };
+    let offset = Messages::from(broker).offset_by_time(topic, id, time, boundary)?;
+    Ok(readable(broker, topic, queue, offset as i64))
 }

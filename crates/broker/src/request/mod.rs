@@ -17,6 +17,7 @@ mod durability;
 #[cfg(test)]
 mod empty_store;
 mod failed_send;
+mod fetching;
 mod forward;
 mod group;
 mod ha;

@@ -16,12 +16,14 @@ use skua_protocol::request::{
 use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, ResponseCode};
 use skua_store::{MoreFilters, ReadLimits, ReadStatus};
+use skua_tiered::Pending;
 
 use super::bounds::{max_of, min_of};
 use super::call::{Answer, Call, Served, check_kept};
 use super::pop::{check_topic_and_group, has_messages, park_in, retry_topics};
 use super::retries::RetryUser;
 use crate::broker::Broker;
+use crate::broker::messages::Messages;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::filter::Filter;
@@ -197,11 +199,11 @@ pub fn peek(call: &Call<'_>, request: Command) -> Answer {
         body: BytesMut::new(),
     };
     match header.queue_id {
-        0.. => peeked.queue(&topic, header.queue_id),
-        _ => peeked.topic(&topic),
+        0.. => peeked.queue(&topic, header.queue_id)?,
+        _ => peeked.topic(&topic)?,
     }
     if let Some(retry) = retry_topics(broker, &header.topic, &header.consumer_group).first() {
-        peeked.topic(retry);
+        peeked.topic(retry)?;
     }
     let (code, status) = match peeked.messages {
         0 => (ResponseCode::PullNotFound, ReadStatus::NoMessageInQueue),
@@ -225,21 +227,21 @@ struct Peeked<'a> {
 }
 
 impl Peeked<'_> {
-    fn topic(&mut self, topic: &Topic) {
+    fn topic(&mut self, topic: &Topic) -> Result<(), Pending> {
         let queues = topic.config.read_queue_nums.get();
         let turn = self.broker.round_robin.next_queue(queues);
-        (0..queues).for_each(|queue| self.queue(topic, (turn + queue) % queues));
+        (0..queues).try_for_each(|queue| self.queue(topic, (turn + queue) % queues))
     }
 
-    fn queue(&mut self, topic: &Topic, queue: i32) {
+    fn queue(&mut self, topic: &Topic, queue: i32) -> Result<(), Pending> {
         let (broker, name) = (self.broker, &*topic.config.topic_name);
-        let Some(queue_id) = broker.queues().find(name, queue) else { return };
+        let Some(queue_id) = broker.queues().find(name, queue) else { return Ok(()) };
         let committed =
             broker.tables.offsets.committed(GroupQueue { topic: name, group: self.group, queue });
         let offset = committed.unwrap_or_else(|| min_of(broker, name, queue));
         self.rest = self.rest.saturating_add(max_of(broker, name, queue).saturating_sub(offset));
         if self.messages >= self.most || self.body.len() >= ANSWER_LEN_ENOUGH {
-            return;
+            return Ok(());
         }
         let limits = ReadLimits { max_messages: (self.most - self.messages) as u32 };
         let read_at = |offset| {
@@ -251,14 +253,15 @@ impl Peeked<'_> {
                 }
             };
             let more = MoreFilters { record: Some(&mut is_own), bits: None };
-            broker.store.read_filtered(name, queue_id, offset, limits, &mut |_| true, more)
+            Messages::from(broker).read((name, queue_id), offset, limits, &mut |_| true, more)
         };
-        let mut read = read_at(offset);
+        let mut read = read_at(offset)?;
         if matches!(read.status, ReadStatus::OffsetTooSmall | ReadStatus::OffsetOverflowBadly) {
-            read = read_at(read.next_offset);
+            read = read_at(read.next_offset)?;
         }
         self.messages += read.count as usize;
         self.body.extend_from_slice(&read.body);
+        Ok(())
     }
 }
 

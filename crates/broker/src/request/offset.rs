@@ -11,11 +11,13 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, Millis, ResponseCode, json};
 use skua_store::Boundary;
+use skua_tiered::Pending;
 
-use super::bounds::{max_of, min_of, offset_at, readable, readable_max_of};
+use super::bounds::{exact_min_of, max_of, min_of, offset_at, readable, readable_max_of};
 use super::call::{Answer, Call, Served, reply};
 use super::{starts, to_client};
 use crate::broker::Broker;
+use crate::broker::messages::Messages;
 use crate::consumer_offsets::ANSWER_LEN_MAX;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
@@ -130,7 +132,7 @@ pub fn max(call: &Call<'_>, request: Command) -> Answer {
 pub fn min(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetMinOffset = request.header()?;
-    let offset = min_of(broker, &header.topic, header.queue_id);
+    let offset = exact_min_of(broker, &header.topic, header.queue_id)?;
     Ok(Command::success().with_header(&GetMinOffsetResponse { offset }))
 }
 
@@ -143,7 +145,7 @@ pub fn by_time(call: &Call<'_>, request: Command) -> Answer {
     let lite = header.lite_topic.as_deref().filter(|name| !name.trim().is_empty());
     let lite = lite.and_then(|name| lite::queue_name(&header.topic, name));
     let topic = lite.as_deref().unwrap_or(&header.topic);
-    let offset = offset_at(broker, topic, header.queue_id, time, boundary);
+    let offset = offset_at(broker, topic, header.queue_id, time, boundary)?;
     Ok(Command::success().with_header(&SearchOffsetByTimestampResponse { offset }))
 }
 
@@ -151,8 +153,8 @@ pub fn earliest_time(call: &Call<'_>, request: Command) -> Answer {
     let broker = call.broker;
     let header: GetEarliestMsgStoreTime = request.header()?;
     let queue = broker.queues().find(&header.topic, header.queue_id);
-    let time = queue.and_then(|queue| broker.store.earliest_time(&header.topic, queue));
-    let timestamp = time.map_or(-1, |time| time.0);
+    let time = queue.map(|queue| Messages::from(&**broker).earliest_time(&header.topic, queue));
+    let timestamp = time.transpose()?.flatten().map_or(-1, |time| time.0);
     Ok(Command::success().with_header(&GetEarliestMsgStoreTimeResponse { timestamp }))
 }
 
@@ -200,7 +202,7 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
     }
     let by_time = |queue: i32| match header.timestamp {
         time @ 0.. => offset_at(broker, topic, queue, Millis(time), Boundary::Lower),
-        _ => readable_max_of(broker, topic, queue),
+        _ => Ok(readable_max_of(broker, topic, queue)),
     };
     let targets: Vec<(i32, i64)> = match (header.queue_id, header.offset) {
         (Some(queue @ 0..), Some(offset)) if offset != -1 => {
@@ -212,9 +214,19 @@ pub fn reset(call: &Call<'_>, request: Command) -> Answer {
             }
             vec![(queue, offset)]
         }
-        (Some(queue @ 0..), _) => vec![(queue, by_time(queue))],
+        (Some(queue @ 0..), _) => vec![(queue, by_time(queue)?)],
         _ => {
-            (0..config.config.read_queue_nums.get()).map(|queue| (queue, by_time(queue))).collect()
+            let (mut targets, mut last_pending) = (Vec::new(), None);
+            for queue in 0..config.config.read_queue_nums.get() {
+                match by_time(queue) {
+                    Ok(offset) => targets.push((queue, offset)),
+                    // The searches of all queues run at the same time.
+                    Err(pending) => {
+                        last_pending.replace(pending).into_iter().for_each(Pending::start)
+                    }
+                }
+            }
+            last_pending.map_or(Ok(targets), Err)?
         }
     };
     if targets.is_empty() {

@@ -13,6 +13,7 @@ use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, names};
 
 use super::call::{Answer, Call, Served, check_kept};
+use super::fetching;
 use super::pull::filter::may_filter_by;
 use crate::broker::Broker;
 use crate::error::RequestError;
@@ -281,6 +282,9 @@ fn first_attempt(
     attempt: Attempt,
     now: Millis,
 ) -> Outcome {
+    if !attempt.is_final() && attempt.fetch.is_some() {
+        return Outcome::Later(Box::pin(wait(broker.clone(), peer.clone(), pop, attempt, None)));
+    }
     if attempt.is_final() || (pop.deadline.is_none() && !attempt.busy) {
         return Outcome::Reply(attempt.answer());
     }
@@ -376,16 +380,26 @@ async fn wait(
 ) -> Command {
     let (mut last, mut parked, mut tries) = (first, parked, 0);
     loop {
-        let why = match parked.take() {
+        let mut pins = None;
+        let why = match (last.fetch.take(), parked.take()) {
+            (Some(fetch), _) => match fetching::for_poll(&broker, fetch, pop.deadline).await {
+                Ok(fetched) => {
+                    pins = Some(fetched);
+                    Woken::Arrival
+                }
+                Err(error) => return error.answer().with_header(&PopMessageResponse::default()),
+            },
             // There may be a message that this pop cannot have. Pause from time to time, so that it
             // does not try without end.
-            Some((ticket, woken)) if !last.busy && tries % TRIES_AT_ONCE != TRIES_AT_ONCE - 1 => {
+            (None, Some((ticket, woken)))
+                if !last.busy && tries % TRIES_AT_ONCE != TRIES_AT_ONCE - 1 =>
+            {
                 let mut parking = Parking { broker: &broker, pop: &pop, ticket, is_over: false };
                 let why = woken.await;
                 parking.is_over = true;
                 why
             }
-            parked => {
+            (None, parked) => {
                 broker.clock.sleep(BUSY_MS).await;
                 if let Some((ticket, _)) = parked {
                     // Remove the pop, because it must not use up a wake-up that another pop waits
@@ -401,6 +415,7 @@ async fn wait(
         let now = broker.clock.now();
         // The message that woke the pop is new, so it is still in memory.
         last = attempt(&broker, &pop, true, now);
+        drop(pins);
         tries += 1;
         if last.is_final() {
             return last.answer();
@@ -418,7 +433,8 @@ async fn wait(
         if over {
             return last.answer();
         }
-        parked = match pop.deadline.map(|_| park(&broker, &peer, &pop)).transpose() {
+        let deadline = pop.deadline.filter(|_| last.fetch.is_none());
+        parked = match deadline.map(|_| park(&broker, &peer, &pop)).transpose() {
             Ok(parked) => parked,
             Err(Full) => return last.full(),
         };

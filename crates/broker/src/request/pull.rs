@@ -19,12 +19,15 @@ use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId, RequestCode, ResponseCode};
 use skua_store::{Entry, MoreFilters, Read, ReadLimits, ReadStatus, is_lmq};
+use skua_tiered::Pending;
 
 use super::bounds::{max_of, min_of, readable_max_of};
 use super::call::Call;
+use super::fetching;
 use super::retries::RetryUser;
 use crate::broker::Broker;
 use crate::broker::agreement::WAIT_MS;
+use crate::broker::messages::Messages;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::filter::{Filter, SubscriptionLength};
@@ -112,12 +115,11 @@ fn start(
     {
         return nothing_yet(broker, &pull, OLD_QUEUES_MS, now);
     }
-    let found = match may_block {
-        true => Some(read(broker, &pull)),
-        false if is_long => None,
-        false => read_cached(broker, &pull),
-    };
-    if let Some(found) = found {
+    if may_block {
+        let found = read(broker, &pull);
+        return after_fetch(broker, peer, pull, found, now);
+    }
+    if let Some(found) = (!is_long).then(|| read_cached(broker, &pull)).flatten() {
         return first_attempt(broker, peer, pull, found, now);
     }
     let (broker, peer) = (broker.clone(), peer.clone());
@@ -153,7 +155,7 @@ fn read_from_disk(
     let group = pull.group.group_name.clone();
     if !rules.enabled || names::is_system_group(&group) {
         let found = read(broker, &pull);
-        return first_attempt(broker, peer, pull, found, now);
+        return after_fetch(broker, peer, pull, found, now);
     }
     let slowed = lock(&broker.cold_data).is_slowed(&group, &rules);
     let connected = broker.consumers.get(&group).map(|group| group.consume_type);
@@ -165,9 +167,10 @@ fn read_from_disk(
         pull.max_messages = 1;
     }
     let found = read(broker, &pull);
-    let ends = lock(&broker.cold_data).add(&group, found.body.len() as u64, now);
+    let len = found.as_ref().map_or(0, |found| found.body.len() as u64);
+    let ends = lock(&broker.cold_data).add(&group, len, now);
     broker.clock.wake_at(TimedWork::Upkeep, ends);
-    match first_attempt(broker, peer, pull, found, now) {
+    match after_fetch(broker, peer, pull, found, now) {
         Outcome::Reply(answer) if is_throttled => {
             let sleep = broker.clock.sleep(COLD_HOLD_MS);
             Outcome::Later(Box::pin(async move {
@@ -295,6 +298,42 @@ fn suspend_ms(settings: &Settings, asked: i64) -> i64 {
     }
 }
 
+/// Goes on with [`first_attempt`] when the messages are in memory.
+fn after_fetch(
+    broker: &Arc<Broker>,
+    peer: &Arc<dyn Peer>,
+    pull: Pull,
+    found: Result<Read, Pending>,
+    now: Millis,
+) -> Outcome {
+    let pending = match found {
+        Ok(found) => return first_attempt(broker, peer, pull, found, now),
+        Err(pending) => pending,
+    };
+    // A reset is the way past an object that is lost.
+    if let Some(answer) = sent_elsewhere(broker, &pull, now) {
+        return Outcome::Reply(answer);
+    }
+    let (broker, peer) = (broker.clone(), peer.clone());
+    Outcome::Later(Box::pin(async move {
+        match fetching::until_fetched(&broker, pending, || read(&broker, &pull)).await {
+            Ok(found) => {
+                fetching::answer_of(first_attempt(&broker, &peer, pull, found, broker.clock.now()))
+                    .await
+            }
+            Err(error) => error.answer(),
+        }
+    }))
+}
+
+/// The answer if the consumer must go on at another offset, after a reset or a loss.
+fn sent_elsewhere(broker: &Broker, pull: &Pull, now: Millis) -> Option<Command> {
+    let reset = broker.tables.offsets.take_reset(pull.group_queue().into());
+    let to =
+        reset.map(|offset| (offset, ReadStatus::OffsetReset)).or_else(|| way_back(broker, pull))?;
+    Some(sent_to(broker, pull, to, now))
+}
+
 /// Answers the pull, or parks it if there is no message and the pull may wait.
 fn first_attempt(
     broker: &Arc<Broker>,
@@ -303,16 +342,13 @@ fn first_attempt(
     read: Read,
     now: Millis,
 ) -> Outcome {
+    if let Some(answer) = sent_elsewhere(broker, &pull, now) {
+        return Outcome::Reply(answer);
+    }
     let topic = &pull.topic.config.topic_name;
     let group = &pull.group.group_name;
     let queue = pull.queue.0 as i32;
     let key = GroupQueue { topic: topic.as_str(), group: group.as_str(), queue };
-    if let Some(offset) = broker.tables.offsets.take_reset(key) {
-        return Outcome::Reply(sent_to(broker, &pull, (offset, ReadStatus::OffsetReset), now));
-    }
-    if let Some(back) = way_back(broker, &pull) {
-        return Outcome::Reply(sent_to(broker, &pull, back, now));
-    }
     // Consumers may pull from light queues that do not exist. Offsets there would only cost memory.
     let exists = read.max_offset > 0 || !is_lmq(topic);
     let queues = std::iter::once(queue);
@@ -466,7 +502,8 @@ fn park(
             }
             // The message that woke the pull is new, so it is still in memory.
             Woken::Arrival | Woken::Timeout | Woken::Shutdown => {
-                match without_held(&broker, &pull, read(&broker, &pull)) {
+                match read(&broker, &pull).ok().and_then(|read| without_held(&broker, &pull, read))
+                {
                     Some(read) => answer_of(&broker, &pull, read, broker.clock.now()),
                     None => nothing(&broker, &pull, broker.clock.now()),
                 }
@@ -526,23 +563,23 @@ fn sent_to(broker: &Broker, pull: &Pull, (offset, how): (i64, ReadStatus), now: 
     answer(broker, pull, &moved, now)
 }
 
-fn read(broker: &Broker, pull: &Pull) -> Read {
+fn read(broker: &Broker, pull: &Pull) -> Result<Read, Pending> {
     read_by(pull, |topic, limits, keep, more| {
-        broker.store.read_filtered(topic, pull.queue, pull.from, limits, keep, more)
+        Messages::from(broker).read((&topic.name, pull.queue), pull.from, limits, keep, more)
     })
 }
 
 /// Like [`read`], but returns `None` if that would wait for the disk.
 fn read_cached(broker: &Broker, pull: &Pull) -> Option<Read> {
     read_by(pull, |topic, limits, keep, more| {
-        broker.store.read_cached(topic, pull.queue, pull.from, limits, keep, more)
+        Messages::from(broker).read_cached((topic, pull.queue), pull.from, limits, keep, more)
     })
 }
 
 /// Calls `read` with the topic, limits and filters of the pull.
 fn read_by<T>(
     pull: &Pull,
-    read: impl FnOnce(&str, ReadLimits, &mut dyn FnMut(&Entry) -> bool, MoreFilters<'_>) -> T,
+    read: impl FnOnce(&Topic, ReadLimits, &mut dyn FnMut(&Entry) -> bool, MoreFilters<'_>) -> T,
 ) -> T {
     let limits = ReadLimits { max_messages: pull.max_messages };
     let filter = &pull.filter;
@@ -556,7 +593,7 @@ fn read_by<T>(
         bits: if filter.looks_at_bits() { Some(&mut bits) } else { None },
         record: if pull.looks_at_records() { Some(&mut record) } else { None },
     };
-    read(&pull.topic.config.topic_name, limits, keep, more)
+    read(&pull.topic, limits, keep, more)
 }
 
 fn answer_of(broker: &Broker, pull: &Pull, read: Read, now: Millis) -> Command {

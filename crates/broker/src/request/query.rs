@@ -1,16 +1,20 @@
 //! Finds messages and shows queues (12, 33 and 321).
 
 use skua_protocol::body::{ConsumeQueueEntries, ConsumeQueueEntry};
+use skua_protocol::properties::UNIQ_KEY;
 use skua_protocol::record::Record;
 use skua_protocol::request::{
     QueryConsumeQueue, QueryMessage, QueryMessageResponse, ViewMessageById,
 };
+use skua_protocol::service::Outcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
-use skua_store::{KeyKind, KeyQuery, ReadLimits};
+use skua_store::{Found, KeyKind, KeyQuery, ReadLimits};
 
-use super::call::{Answer, Call};
+use super::call::{Answer, Call, Served};
 use super::retries::RetryUser;
-use crate::broker::denied::open_record;
+use crate::broker::Broker;
+use crate::broker::denied::open_message;
+use crate::broker::messages::Messages;
 use crate::client::sender;
 use crate::error::RequestError;
 
@@ -21,9 +25,41 @@ const NOTHING_FOUND: &str = "can not find message, maybe time range not correct"
 
 /// Finds messages by a key, in the order of their time. `lastKey` is for Java's index in RocksDB,
 /// and ignored here.
-pub fn by_key(call: &Call<'_>, request: Command) -> Answer {
+pub fn by_key(call: &Call<'_>, request: Command) -> Served {
     let Call { broker, peer, now, .. } = *call;
     let header: QueryMessage = request.header()?;
+    let query = query_of(broker, &header);
+    let mut found = broker.store.find_by_key(&query, now)?;
+    let user = RetryUser::of(broker, &request, &header.topic, || sender(&**peer, &request));
+    let records = || found.messages.iter().filter_map(|bytes| Record::parse(bytes).ok());
+    // A message with this unique id is local, so its copies are not worth a search through all months.
+    let has_all = found.messages.len() >= query.count
+        || records().any(|record| record.properties().get(UNIQ_KEY) == Some(query.key));
+    let first = records().next().map(|first| PhysicalOffset(first.physical_offset() as u64));
+    let before = broker.store.min_physical_offset().min(first.unwrap_or(PhysicalOffset(u64::MAX)));
+    let Some(tiered) = broker.tiered.clone().filter(|it| !has_all && it.may_have(&query, before))
+    else {
+        return Ok(Outcome::Reply(found_answer(broker, user, found)));
+    };
+    let broker = broker.clone();
+    Ok(Outcome::Later(Box::pin(async move {
+        let query = query_of(&broker, &header);
+        let query = KeyQuery { count: query.count - found.messages.len(), ..query };
+        match tiered.find_by_key(query, before).await {
+            Ok(older) => {
+                found.messages.splice(..0, older);
+                found_answer(&broker, user, found)
+            }
+            Err(error) if found.messages.is_empty() => RequestError::from(error).answer(),
+            Err(error) => {
+                let remark = format!("older messages may be missing: {error}");
+                found_answer(&broker, user, found).with_remark(remark)
+            }
+        }
+    })))
+}
+
+fn query_of<'a>(broker: &Broker, header: &'a QueryMessage) -> KeyQuery<'a> {
     let settings = broker.settings();
     let count = match header.unique_key_query {
         Some(true) => settings.store.default_query_max_num,
@@ -34,17 +70,19 @@ pub fn by_key(call: &Call<'_>, request: Command) -> Answer {
         Some("T") => KeyKind::Tag,
         _ => KeyKind::Key,
     };
-    let query = KeyQuery {
+    KeyQuery {
         topic: &header.topic,
         key: &header.key,
         kind,
         count: usize::try_from(count).unwrap_or(0),
         begin: Millis(header.begin_timestamp),
         end: Millis(header.end_timestamp),
-    };
-    let mut found = broker.store.find_by_key(&query, now)?;
-    if let Some(user) = RetryUser::of(broker, &request, &header.topic, || sender(&**peer, &request))
-    {
+    }
+}
+
+fn found_answer(broker: &Broker, user: Option<RetryUser>, mut found: Found) -> Command {
+    found.messages.retain(|bytes| !Messages::from(broker).is_hidden(bytes));
+    if let Some(user) = user {
         found.messages.retain(|bytes| {
             Record::parse(bytes).is_ok_and(|record| user.may_read(record.properties()))
         });
@@ -55,9 +93,9 @@ pub fn by_key(call: &Call<'_>, request: Command) -> Answer {
     };
     if found.messages.is_empty() {
         let answer = Command::error(ResponseCode::QueryNotFound, NOTHING_FOUND);
-        return Ok(answer.with_header(&last));
+        return answer.with_header(&last);
     }
-    Ok(Command::success().with_header(&last).with_body(found.messages.concat()))
+    Command::success().with_header(&last).with_body(found.messages.concat())
 }
 
 /// One message by its physical offset.
@@ -66,11 +104,15 @@ pub fn view(call: &Call<'_>, request: Command) -> Answer {
     let header: ViewMessageById = request.header()?;
     let missing = || RequestError::NoMessageToView(header.offset);
     let offset = u64::try_from(header.offset).map_err(|_| missing())?;
-    // An offset without a record is the client's mistake, not a fault of the disk.
-    let found = broker.store.record_at(PhysicalOffset(offset), None).ok().flatten();
-    let found = found.ok_or_else(missing)?;
-    let bytes = open_record(&broker.store, &broker.authorizer, &**peer, &request, found, now)?
-        .ok_or_else(missing)?;
+    let bytes = open_message(
+        (&**broker).into(),
+        &broker.authorizer,
+        &**peer,
+        &request,
+        PhysicalOffset(offset),
+        now,
+    )?
+    .ok_or_else(missing)?;
     Record::parse(&bytes).map_err(|_| missing())?;
     Ok(Command::success().with_body(bytes))
 }

@@ -94,6 +94,9 @@ pub fn info(call: &Call<'_>, request: Command) -> Answer {
     if let Some(given_up) = expiry.given_up() {
         put(names::GIVEN_UP, text(json::to_vec(&given_up)));
     }
+    if let Some(tiered) = &broker.tiered {
+        put(names::TIERED, text(json::to_vec(&tiered.state())));
+    }
     // Java has no such key, so it appears only if it is of interest.
     let percent = broker.tables.offsets.percent_taken();
     if percent >= 50 {

@@ -13,7 +13,7 @@ use super::call::{Answer, Call};
 use super::retries::RetryUser;
 use super::send::retry_limit;
 use crate::broker::Broker;
-use crate::broker::denied::open_record;
+use crate::broker::denied::open_message;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::stats::Traffic;
@@ -46,9 +46,15 @@ pub fn send_back(call: &Call<'_>, request: Command) -> Answer {
 
     let missing = || RequestError::NoMessageAt(header.offset);
     let offset = u64::try_from(header.offset).map_err(|_| missing())?;
-    let found = broker.store.record_at(PhysicalOffset(offset), None)?.ok_or_else(missing)?;
-    let bytes = open_record(&broker.store, &broker.authorizer, &**peer, &request, found, now)?
-        .ok_or_else(missing)?;
+    let bytes = open_message(
+        (&**broker).into(),
+        &broker.authorizer,
+        &**peer,
+        &request,
+        PhysicalOffset(offset),
+        now,
+    )?
+    .ok_or_else(missing)?;
     let record = Record::parse(&bytes).map_err(|_| missing())?;
     let id = header.origin_msg_id.as_deref().unwrap_or_default();
     let unique_id = record.properties().get(properties::UNIQ_KEY);

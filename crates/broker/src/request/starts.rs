@@ -35,6 +35,10 @@ pub fn noted(broker: &Broker, GroupQueue { topic, group, queue }: GroupQueue<&st
         return None;
     }
     let since = broker.consumers.subscription(group, topic)?.since?;
+    if since < broker.store.min_physical_offset() {
+        // Later messages may be only in the object store, and the group must not skip them.
+        return Some(min_of(broker, topic, queue));
+    }
     let queue = broker.queues().find(topic, queue)?;
     let offset = broker.store.offset_by_position(topic, queue, since).ok()?;
     Some(offset.0 as i64)

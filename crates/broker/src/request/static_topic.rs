@@ -1,6 +1,7 @@
 //! Static topics: their configuration (513), and the mapping of other requests from logical queues
 //! to physical ones, which may be on other brokers.
 
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::body::{TopicConfig, TopicFilterType};
 use skua_protocol::request::{
     GetEarliestMsgStoreTime, GetEarliestMsgStoreTimeResponse, GetMaxOffset, GetMinOffset,
@@ -14,6 +15,7 @@ use skua_store::Boundary;
 
 use super::bounds::offset_at;
 use super::call::{Answer, Call, reply};
+use super::fetching::until_fetched;
 use super::row::{About, LogicalQueue, Row};
 use super::{durability, starts};
 use crate::broker::Broker;
@@ -262,17 +264,23 @@ impl LogicalRequest<'_> {
         let upper = upper.is_some_and(|name| name.eq_ignore_ascii_case("UPPER"));
         let boundary = if upper { Boundary::Upper } else { Boundary::Lower };
         Outcome::Blocking(Box::new(move || {
-            let here = |item: &Item| {
-                let time = Millis(timestamp);
-                offset_at(&broker, &topic, item.queue_id, time, boundary)
+            let here = move |broker: &Broker, item: &Item| {
+                offset_at(broker, &topic, item.queue_id, Millis(timestamp), boundary)
             };
             let local: Vec<_> =
-                items.iter().map(|item| (item.bname == own).then(|| here(item))).collect();
+                items.iter().map(|item| (item.bname == own).then(|| here(&broker, item))).collect();
             Outcome::Later(Box::pin(async move {
                 let mut found = -1;
                 for (item, local) in items.iter().zip(local) {
                     let physical = match local {
-                        Some(offset) => offset,
+                        Some(Ok(offset)) => offset,
+                        Some(Err(pending)) => {
+                            let again = || block_in_place(|| here(&broker, item));
+                            match until_fetched(&broker, pending, again).await {
+                                Ok(offset) => offset,
+                                Err(error) => return error.answer(),
+                            }
+                        }
                         None => {
                             let mut asked = request.clone();
                             asked.fields.set("queueId", item.queue_id.to_string());

@@ -10,17 +10,23 @@ use skua_protocol::request::{
     GetBrokerConsumeStats, GetConsumeStats, GetTopicStatsInfo, QueryConsumeTimeSpan,
     ViewBrokerStatsData,
 };
-use skua_protocol::{Command, Millis, QueueOffset, json};
+use skua_protocol::{Command, Millis, json};
 
-use super::bounds::{max_of, min_of};
-use super::call::{Answer, Call};
+use super::bounds::{exact_min_of, max_of, min_of};
+use super::call::{Answer, Call, Served};
+use super::fetching::{Optional, with_optional};
 use crate::broker::Broker;
+use crate::broker::messages::Messages;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::topic_table::Topic;
 
 /// The offsets of a topic's queues.
-pub fn topic(call: &Call<'_>, request: Command) -> Answer {
+pub fn topic(call: &Call<'_>, request: Command) -> Served {
+    with_optional(call, request, topic_offsets)
+}
+
+fn topic_offsets(call: &Call<'_>, request: &Command, optional: &mut Optional) -> Answer {
     let broker = call.broker;
     let header: GetTopicStatsInfo = request.header()?;
     let Some(topic) = broker.tables.topics.get(&header.topic) else {
@@ -34,10 +40,12 @@ pub fn topic(call: &Call<'_>, request: Command) -> Answer {
     };
     for queue_id in 0..config.write_queue_nums.get().max(config.read_queue_nums.get()) {
         let max_offset = max_of(broker, &config.topic_name, queue_id);
+        let last = stored_at(broker, optional, &config.topic_name, queue_id, max_offset - 1);
+        let min = optional.take(exact_min_of(broker, &config.topic_name, queue_id));
         let offset = TopicOffset {
-            last_update_timestamp: store_time(broker, &config.topic_name, queue_id, max_offset - 1),
+            last_update_timestamp: last.unwrap_or(0),
             max_offset,
-            min_offset: min_of(broker, &config.topic_name, queue_id),
+            min_offset: min.unwrap_or_else(|| min_of(broker, &config.topic_name, queue_id)),
         };
         let queue = MessageQueue {
             broker_name: broker_name.clone(),
@@ -49,20 +57,26 @@ pub fn topic(call: &Call<'_>, request: Command) -> Answer {
     Ok(Command::success().with_body(stats.to_json()))
 }
 
-/// When a message was stored; 0 if it does not exist.
-fn store_time(broker: &Broker, topic: &str, queue: i32, offset: i64) -> i64 {
-    stored_at(broker, topic, queue, offset).unwrap_or(0)
-}
-
-fn stored_at(broker: &Broker, topic: &str, queue: i32, offset: i64) -> Option<i64> {
+/// When a message was stored; `None` if it does not exist.
+fn stored_at(
+    broker: &Broker,
+    optional: &mut Optional,
+    topic: &str,
+    queue: i32,
+    offset: i64,
+) -> Option<i64> {
     let queue = broker.queues().find(topic, queue)?;
-    let offset = QueueOffset(u64::try_from(offset).ok()?);
-    broker.store.store_time(topic, queue, offset).map(|time| time.0)
+    let time = Messages::from(broker).store_time(topic, queue, u64::try_from(offset).ok()?);
+    optional.take(time)?.map(|time| time.0)
 }
 
 /// A group's progress, in the given topics or in all topics with a committed offset. Java: leaves
 /// out topics that a connected group does not subscribe to, unless the request lists them.
-pub fn consume(call: &Call<'_>, request: Command) -> Answer {
+pub fn consume(call: &Call<'_>, request: Command) -> Served {
+    with_optional(call, request, progress)
+}
+
+fn progress(call: &Call<'_>, request: &Command, optional: &mut Optional) -> Answer {
     let Call { broker, now, .. } = *call;
     let header: GetConsumeStats = request.header()?;
     let group = &*header.consumer_group;
@@ -86,7 +100,14 @@ pub fn consume(call: &Call<'_>, request: Command) -> Answer {
     };
     let mut stats = ConsumeStats::default();
     for topic in topics.iter().filter_map(|topic| broker.tables.topics.get(topic)) {
-        add_consumed(broker, group, &topic, topic.config.read_queue_nums.get(), &mut stats);
+        add_consumed(
+            broker,
+            optional,
+            group,
+            &topic,
+            topic.config.read_queue_nums.get(),
+            &mut stats,
+        );
     }
     Ok(Command::success().with_body(stats.to_json()))
 }
@@ -106,6 +127,7 @@ pub fn keep_subscribed(broker: &Broker, group: &str, topics: &mut BTreeSet<Strin
 /// Adds the group's progress in the first `queues` queues of a topic.
 fn add_consumed(
     broker: &Broker,
+    optional: &mut Optional,
     group: &str,
     topic: &Topic,
     queues: i32,
@@ -122,7 +144,8 @@ fn add_consumed(
         let offset = ConsumeOffset {
             broker_offset: max_of(broker, name, queue_id),
             consumer_offset,
-            last_timestamp: store_time(broker, name, queue_id, consumer_offset - 1),
+            last_timestamp: stored_at(broker, optional, name, queue_id, consumer_offset - 1)
+                .unwrap_or(0),
             pull_offset: pulled.max(consumer_offset),
         };
         let broker_name = broker.identity.name.clone();
@@ -133,7 +156,11 @@ fn add_consumed(
 
 /// The progress of all groups, for ordered topics only if the request says so. Java: leaves out
 /// messages that were handed out but not committed.
-pub fn consume_all(call: &Call<'_>, request: Command) -> Answer {
+pub fn consume_all(call: &Call<'_>, request: Command) -> Served {
+    with_optional(call, request, progress_of_all)
+}
+
+fn progress_of_all(call: &Call<'_>, request: &Command, optional: &mut Optional) -> Answer {
     let broker = call.broker;
     let header: GetBrokerConsumeStats = request.header()?;
     let mut all =
@@ -155,7 +182,14 @@ pub fn consume_all(call: &Call<'_>, request: Command) -> Answer {
                 continue;
             }
             let mut stats = ConsumeStats::default();
-            add_consumed(broker, &group, &topic, topic.config.write_queue_nums.get(), &mut stats);
+            add_consumed(
+                broker,
+                optional,
+                &group,
+                &topic,
+                topic.config.write_queue_nums.get(),
+                &mut stats,
+            );
             for offset in stats.offset_table.values_mut() {
                 offset.pull_offset = 0;
                 // A client may commit any offset.
@@ -172,7 +206,11 @@ pub fn consume_all(call: &Call<'_>, request: Command) -> Answer {
 }
 
 /// When a topic's first and last messages were stored, and the messages that a group consumes next.
-pub fn time_span(call: &Call<'_>, request: Command) -> Answer {
+pub fn time_span(call: &Call<'_>, request: Command) -> Served {
+    with_optional(call, request, time_spans)
+}
+
+fn time_spans(call: &Call<'_>, request: &Command, optional: &mut Optional) -> Answer {
     let Call { broker, now, .. } = *call;
     let header: QueryConsumeTimeSpan = request.header()?;
     let name = &*header.topic;
@@ -187,9 +225,11 @@ pub fn time_span(call: &Call<'_>, request: Command) -> Answer {
             .offsets
             .committed(GroupQueue { topic: name, group: &header.group, queue: queue_id })
             .unwrap_or(-1);
-        let time = |offset| stored_at(broker, name, queue_id, offset).unwrap_or(-1);
         let queue = broker.queues().find(name, queue_id);
-        let earliest = queue.and_then(|queue| broker.store.earliest_time(name, queue));
+        let earliest = queue.and_then(|queue| {
+            optional.take(Messages::from(&**broker).earliest_time(name, queue))?
+        });
+        let mut time = |offset| stored_at(broker, optional, name, queue_id, offset).unwrap_or(-1);
         let min_time_stamp = earliest.map_or(-1, |time| time.0);
         let max_time_stamp = time(max - 1);
         let consume_time_stamp = if consumed > 0 { time(consumed - 1) } else { min_time_stamp };

@@ -14,6 +14,7 @@ use super::call::{Answer, Call};
 use super::stats::keep_subscribed;
 use crate::broker::Broker;
 use crate::broker::expiry::Expiry;
+use crate::broker::messages::Messages;
 use crate::conditions::Conditions;
 use crate::filter_misses;
 use crate::group_queue::GroupQueue;
@@ -110,7 +111,7 @@ fn of_group(broker: &Broker, config: &SubscriptionGroupConfig, now: Millis) -> (
             progress.add(next, end);
             if next < end {
                 // Deleted messages are no lag.
-                let min = broker.store.start_for_sums(&name, queue_id(queue)) as i64;
+                let min = Messages::from(broker).start_for_sums(&name, queue_id(queue)) as i64;
                 progress.lag -= (min.min(end) - next).max(0);
             }
             items += 1;
@@ -124,7 +125,7 @@ fn of_topic(broker: &Broker, topic: &Topic) -> (TopicSums, usize) {
     let (config, mut sums) = (&topic.config, TopicSums::new(&topic.config));
     let (name, queues) = (&config.topic_name, sums.read_queues.max(config.write_queue_nums.get()));
     for (queue, end) in ends_of(broker, name, queues) {
-        let min = broker.store.start_for_sums(name, queue_id(queue));
+        let min = Messages::from(broker).start_for_sums(name, queue_id(queue));
         sums.add(min as i64, end);
     }
     if sums.kept > 0 {

@@ -5,12 +5,12 @@ use skua_protocol::service::Outcome;
 use skua_protocol::{Command, RequestCode, served};
 
 use super::audit::{self, Subject};
-use super::call::{Answer, Call, Served, reply};
+use super::call::{Answer, Call, Served};
 use super::row::{About, Agrees, LogicalQueue, Row, Runs, ServedBy, Share};
 use super::{
-    ack, assignment, auth, clean, client, config, dead_letters, group, ha, lite, lock, maintenance,
-    notification, offset, pop, pull, query, recall, runtime, send, send_back, static_topic, stats,
-    sums, timer, to_client, topic, transaction,
+    ack, assignment, auth, clean, client, config, dead_letters, fetching, group, ha, lite, lock,
+    maintenance, notification, offset, pop, pull, query, recall, runtime, send, send_back,
+    static_topic, stats, sums, timer, to_client, topic, transaction,
 };
 use crate::broker::Broker;
 use crate::pop::receipt::is_of_ordered;
@@ -22,25 +22,25 @@ const fn queue(topic: &'static str, queue: &'static str, about: About) -> Logica
 }
 
 /// Handlers return an answer that is ready, or whatever an [`Outcome`] can be.
-trait IntoOutcome {
-    fn into_outcome(self) -> Outcome;
+trait IntoServed {
+    fn into_served(self) -> Served;
 }
 
-impl IntoOutcome for Outcome {
-    fn into_outcome(self) -> Outcome {
+impl IntoServed for Outcome {
+    fn into_served(self) -> Served {
+        Ok(self)
+    }
+}
+
+impl IntoServed for Answer {
+    fn into_served(self) -> Served {
+        self.map(Outcome::Reply)
+    }
+}
+
+impl IntoServed for Served {
+    fn into_served(self) -> Served {
         self
-    }
-}
-
-impl IntoOutcome for Answer {
-    fn into_outcome(self) -> Outcome {
-        reply(self)
-    }
-}
-
-impl IntoOutcome for Served {
-    fn into_outcome(self) -> Outcome {
-        self.unwrap_or_else(|error| reply(Err(error)))
     }
 }
 
@@ -54,11 +54,13 @@ macro_rules! table {
             Broker: pub fn row -> Row;
             $($code => Row {
                 handler: |call, request| {
-                    let handler = |call: &Call<'_>, request| $handler(call, request).into_outcome();
-                    first!(
-                        $(audit::record(Subject::$subject $(($action))?, handler, call, request),)?
-                        handler(call, request)
-                    )
+                    fetching::serve(call, request, Runs::$runs, |call, request| {
+                        let handler = |call: &Call<'_>, request| $handler(call, request).into_served();
+                        first!(
+                            $(audit::record(Subject::$subject $(($action))?, handler, call, request),)?
+                            handler(call, request)
+                        )
+                    })
                 },
                 #[cfg(test)]
                 audit: first!($(Some(Subject::$subject $(($action))?),)? None),

@@ -17,7 +17,7 @@ use skua_store::Boundary;
 use super::bounds::{offset_at, readable_max_of};
 use super::call::{Answer, Call, Served, reply};
 use crate::broker::Broker;
-use crate::broker::denied::open_record;
+use crate::broker::denied::open_message;
 use crate::client::Member;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
@@ -52,9 +52,9 @@ pub fn consume_directly(call: &Call<'_>, request: Command) -> Served {
     let (_, offset) =
         parse_offset_id(id).map_err(|cause| RequestError::Other(cause.to_string()))?;
     let missing = || RequestError::NoMessageToView(offset.0 as i64);
-    let found = broker.store.record_at(offset, None).ok().flatten().ok_or_else(missing)?;
-    let body = open_record(&broker.store, &broker.authorizer, &**peer, &request, found, now)?
-        .ok_or_else(missing)?;
+    let body =
+        open_message((&**broker).into(), &broker.authorizer, &**peer, &request, offset, now)?
+            .ok_or_else(missing)?;
     let topic = header.topic.as_ref().and_then(|topic| broker.tables.topics.get(topic));
     let config = broker.tables.groups.get(&group);
     header.broker_name = Some(broker.identity.name.as_str().into());
@@ -111,7 +111,7 @@ pub fn reset_offsets(broker: &Broker, language: Language, request: &Command) -> 
         };
         let target = match header.timestamp {
             -1 => readable_max_of(broker, topic, queue_id),
-            time => offset_at(broker, topic, queue_id, Millis(time), Boundary::Lower),
+            time => offset_at(broker, topic, queue_id, Millis(time), Boundary::Lower)?,
         };
         let broker_name = broker.identity.name.clone();
         let queue = MessageQueue { broker_name, queue_id, topic: topic.to_owned() };

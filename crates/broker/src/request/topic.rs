@@ -23,7 +23,7 @@ use crate::broker::deletion::Deletion;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::static_topics::Mapping;
-use crate::topic_table::attributes::{self, MESSAGE_TYPE, MESSAGE_TYPE_MIXED};
+use crate::topic_table::attributes::{self, MESSAGE_TYPE, MESSAGE_TYPE_MIXED, RESERVE_TIME};
 
 /// Creates or changes a topic.
 pub fn update(call: &Call<'_>, request: Command) -> Answer {
@@ -75,6 +75,14 @@ fn change(call: &Call<'_>, request: &Command, configs: Vec<TopicConfig>) -> Answ
             && message_type.is_some_and(|value| value == MESSAGE_TYPE_MIXED)
         {
             return Err(RequestError::MixedType);
+        }
+        let hours =
+            config.attributes.get(&format!("+{RESERVE_TIME}")).and_then(|it| it.parse().ok());
+        let limit = settings.store.file_reserved_time;
+        if let Some(hours) =
+            hours.filter(|hours| *hours > i64::from(limit) && broker.tiered.is_none())
+        {
+            return Err(RequestError::ReserveTime { hours, limit });
         }
         for (name, queues) in [
             ("readQueueNums", config.read_queue_nums.get()),

@@ -13,7 +13,7 @@ use skua_protocol::{Command, Millis, PhysicalOffset, properties};
 
 use super::call::{Answer, Call, reply};
 use crate::broker::Broker;
-use crate::broker::denied::open_record;
+use crate::broker::denied::{open_message, open_record};
 use crate::broker::transactions::{Decision, Ended, Ending, HalfMessage};
 use crate::error::RequestError;
 
@@ -156,9 +156,9 @@ pub fn resume_check(call: &Call<'_>, request: Command) -> Answer {
     let (_, offset) = parse_offset_id(header.msg_id.as_deref().unwrap_or_default())
         .map_err(|error| failed(&error))?;
     let missing = || failed(&"there is no such message");
-    let found = broker.store.record_at(offset, None)?.ok_or_else(missing)?;
-    let bytes = open_record(&broker.store, &broker.authorizer, &**peer, &request, found, now)?
-        .ok_or_else(missing)?;
+    let bytes =
+        open_message((&**broker).into(), &broker.authorizer, &**peer, &request, offset, now)?
+            .ok_or_else(missing)?;
     let record = Record::parse(&bytes).map_err(|error| failed(&error))?;
     // In other topics, a sender can write any real topic into the properties.
     let is_half = [CHECK_MAX_TIME_TOPIC, HALF_TOPIC].contains(&record.topic());

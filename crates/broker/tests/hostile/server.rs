@@ -195,6 +195,7 @@ fn open(disk: &SimDisk, keys: &str, now: Millis) -> (Arc<Broker>, Arc<Store>) {
         succession: skua_broker::Succession::Clean,
         settings: Arc::new(settings),
         store: store.clone(),
+        tiered: None,
         runtime: Arc::new(Alone),
         replicas: skua_ha::Replicas::new(1 << 28),
         address: ([10, 0, 0, 2], 10_911).into(),

@@ -135,7 +135,8 @@ impl Settings {
     ) -> Result<(), ConfigError> {
         let (place, key) = (file.position(entry), entry.key.clone());
         let mut name = entry.key.as_str();
-        let is_tiered = name.starts_with("tiered") || entry.value.contains(".TieredMessageStore");
+        let is_tiered = name.starts_with("tiered") && self.rows(name).next().is_none()
+            || entry.value.contains(".TieredMessageStore");
         if self.role == Role::Broker && is_tiered {
             return Err(ConfigError::TieredStore { place, key });
         }

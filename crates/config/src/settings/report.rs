@@ -29,9 +29,10 @@ pub enum ConfigError {
     )]
     MisspeltRole { place: String, key: String, meant: String },
     #[error(
-        "{place}: {key} belongs to the tiered store, which is not built yet. Consumers would miss the \
-         messages that are only there. If nobody needs them, remove messageStorePlugIn and the keys \
-         that begin with `tiered`"
+        "{place}: {key} belongs to RocketMQ's tiered store, whose files Skua does not read. Consumers \
+         would miss the messages that are only there. If nobody needs them, remove messageStorePlugIn \
+         and the keys that begin with `tiered`. Skua's own object store needs one key, for example \
+         tieredStoreUrl=s3://BUCKET/PREFIX or tieredStoreUrl=file:///FOLDER"
     )]
     TieredStore { place: String, key: String },
     #[error("{place}: {key} names {variable}")]

@@ -1,7 +1,9 @@
 //! Keys of the store.
 
 use super::config_table;
-use crate::check::{address, delay_levels, folders, hours, optional_folders, peers, store_types};
+use crate::check::{
+    address, delay_levels, folders, hours, object_store_url, optional_folders, peers, store_types,
+};
 use crate::value::INT_MAX;
 use crate::value::{BrokerRole, FlushDiskType, SlaveRefill};
 
@@ -386,6 +388,14 @@ config_table! {
     restart open sync_from_last_file "syncFromLastFile": bool = false;
     /// Asks the master at the start how much of its log is flushed.
     inert open "syncMasterFlushOffsetWhenStartup": bool = false;
+    /// Not a key of RocketMQ: bytes of memory for old messages that consumers read from the object store.
+    restart open tiered_store_cache_bytes "tieredStoreCacheBytes": i32 = 33_554_432, in 4_194_304..=INT_MAX;
+    /// Not a key of RocketMQ: the object store lacks at most the messages of so many milliseconds. A master copies twice in this time.
+    restart open tiered_store_copy_millis "tieredStoreCopyMillis": i32 = 60_000, in 1000..=INT_MAX;
+    /// Hours for which the object store keeps messages, unless their topic has a reserve.time. 0 keeps them for ever; the default of RocketMQ's tiered store is 72.
+    restart file tiered_store_file_reserved_time "tieredStoreFileReservedTime": i32 = 0, in 0..=INT_MAX;
+    /// Not a key of RocketMQ: the object store that gets a copy of the commit log, as s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///FOLDER.
+    restart file tiered_store_url "tieredStoreUrl": String = String::new(), checked object_store_url;
     /// Hour of the day at which timer counters are checked.
     unset open "timerCheckMetricsWhen": String = "05".into();
     /// Milliseconds between two checks which pages are in memory.

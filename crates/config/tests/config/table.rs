@@ -7,7 +7,7 @@ use skua_config::{Effect, Environment, Key, Properties, Role, Settings, docs};
 
 /// Keys of the table that are in no class of RocketMQ: two that its start script reads, five from
 /// its examples, and Skua's own keys.
-const IN_NO_CLASS: [&str; 37] = [
+const IN_NO_CLASS: [&str; 41] = [
     "abortFile",
     "advertisedPort",
     "boundSignaturesOnly",
@@ -45,6 +45,10 @@ const IN_NO_CLASS: [&str; 37] = [
     "storeCheckpoint",
     "storePathConsumerQueue",
     "storePathIndex",
+    "tieredStoreCacheBytes",
+    "tieredStoreCopyMillis",
+    "tieredStoreFileReservedTime",
+    "tieredStoreUrl",
 ];
 
 fn rows() -> impl Iterator<Item = &'static Key> {
@@ -166,7 +170,11 @@ fn listings_have_the_keys_that_javas_have() {
             "queueStuckMillis",
             "scanAvailableNameSrv",
             "scrubBytesPerSecond",
-            "slaveRefill"
+            "slaveRefill",
+            "tieredStoreCacheBytes",
+            "tieredStoreCopyMillis",
+            "tieredStoreFileReservedTime",
+            "tieredStoreUrl",
         ]
     );
     let listing = include_str!("../fixtures/namesrv-listing-keys.txt");
@@ -205,7 +213,7 @@ fn every_key_changes_a_field_or_is_refused_or_is_warned_of() {
         )
     };
     let values = "true false 7 70 500 8388608 0.5 a:1 10.0.0.1:1 10.0.0.1 n0-a:1 1s {} debug POP LOCAL \
-                  PROM SYNC_FLUSH SYNC_MASTER DIVERGED enforcing require jRaft v2 defaultRocksDB \
+                  PROM SYNC_FLUSH SYNC_MASTER DIVERGED enforcing require jRaft v2 defaultRocksDB s3://b \
                   org.apache.rocketmq.proxy.auth.ProxyAuthenticationMetadataProvider";
     let group =
         "controllerDLegerGroup=g\ncontrollerDLegerPeers=n0-b:2\ncontrollerDLegerSelfId=n0\n";

@@ -272,6 +272,8 @@ pub enum KeptFor {
     DelayedMessages,
     PoppedMessages,
     OpenTransactions,
+    /// The object store has no verified copy of the file yet.
+    TieredStore,
     /// A reason of a later release.
     #[serde(other)]
     Other,
@@ -285,9 +287,48 @@ impl KeptFor {
             Self::DelayedMessages => "delayed messages or retries",
             Self::PoppedMessages => "popped messages that are not acknowledged",
             Self::OpenTransactions => "open transactions",
+            Self::TieredStore => "messages that wait for their copy in the object store",
             Self::Other => "waiting messages",
         }
     }
+}
+
+/// The state of a broker's object store. The runtime information has it as JSON, under the key
+/// [`TIERED`](crate::names::TIERED), if `tieredStoreUrl` is set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TieredState {
+    /// The age of the newest moment that can be restored; 0 if the whole log is copied. Only a
+    /// master has this.
+    pub behind_millis: Option<u64>,
+    /// The bytes of the log that are not copied. Only a master has this.
+    pub behind_bytes: Option<u64>,
+    /// The value of `tieredStoreCopyMillis`.
+    pub copy_millis: u64,
+    /// Some objects that are missing or damaged, each as a sentence with its name.
+    pub damaged: Vec<String>,
+    /// Why the last attempt to use the object store has failed, and for how long attempts fail.
+    pub error: Option<String>,
+    pub failing_millis: u64,
+    /// The address of another master that writes another log under the same names.
+    pub other_writer: Option<String>,
+    /// The bytes of the log that consumers can read from the object store.
+    pub stored_bytes: u64,
+    /// These count from the start of the broker.
+    pub requests: TieredRequests,
+}
+
+/// The calls to an object store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TieredRequests {
+    pub deletes: u64,
+    pub download_bytes: u64,
+    pub failures: u64,
+    pub gets: u64,
+    pub lists: u64,
+    pub puts: u64,
+    pub upload_bytes: u64,
 }
 
 /// Transactions that a broker gave up. The runtime information has them as JSON, under the key

@@ -85,10 +85,8 @@ fn a_member_whose_log_is_damaged_starts_after_a_kill() {
         let records = records(&store(&cluster, id));
         cluster.crash(id, Crash::Process);
         for record in records.iter().skip(seed as usize % 7).step_by(9) {
-            // The size of the last record does not heal together with other damage (docs/status.md).
-            let is_last = records.last().is_some_and(|last| last.at == record.at);
             let at = match record.at % 3 {
-                0 if !is_last => record.at,
+                0 => record.at,
                 1 => record.body + 1,
                 _ => record.body,
             };

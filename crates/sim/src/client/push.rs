@@ -240,7 +240,8 @@ impl PushConsumer {
         if answer.code != ResponseCode::QueryNotFound as i32 {
             return None;
         }
-        if topic.starts_with("%RETRY%") {
+        // The user of a pull consumer chooses its start, and no history lets messages expire.
+        if topic.starts_with("%RETRY%") || self.habits.is_pull {
             return Some(0);
         }
         let request = Command::request(&GetMaxOffset {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use skua_protocol::Millis;
 use skua_store::Disk;
 use skua_store::disk::{Crash, Faults, SimDisk, Stall};
 
@@ -103,6 +104,40 @@ impl Server {
 
     pub fn cut_power(&self) {
         self.machine.crash(Crash::Power);
+    }
+
+    /// Waits until a start is refused, and returns the reason.
+    #[track_caller]
+    pub fn refusal(&self) -> String {
+        self.sim.wait_for("a refused start", || self.machine.refusal.take())
+    }
+
+    /// Kills the process and empties the disk.
+    pub fn lose_store(&self) {
+        self.machine.lose_store();
+    }
+
+    /// Runs `skua backup verify`. Returns the number of generations, and the faults.
+    pub fn verify_backup(&self) -> (usize, Vec<String>) {
+        let machine = self.machine.clone();
+        self.sim.block_on(async move { machine.verify_backup().await })
+    }
+
+    /// Empties the disk, and runs `skua backup restore`.
+    pub fn restore_backup(&self, time: Option<Millis>) -> Result<(), String> {
+        self.restore_generation(None, time)
+    }
+
+    pub fn restore_generation(
+        &self,
+        generation: Option<usize>,
+        time: Option<Millis>,
+    ) -> Result<(), String> {
+        self.lose_store();
+        let machine = self.machine.clone();
+        let restored =
+            self.sim.block_on(async move { machine.restore_backup(generation, time).await });
+        restored.map_err(|error| format!("{error:#}"))
     }
 
     /// Cuts the power after this many calls of the disk, for `off_ms` milliseconds.

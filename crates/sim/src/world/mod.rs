@@ -206,6 +206,22 @@ impl World {
         .await
     }
 
+    /// Lets time pass until the future is ready. Returns `None` after `limit_ms`.
+    pub fn finish<T: 'static>(
+        &self,
+        limit_ms: i64,
+        future: impl Future<Output = T> + 'static,
+    ) -> Option<T> {
+        let result = Rc::new(RefCell::new(None));
+        let own = result.clone();
+        self.spawn(OPERATOR, async move {
+            let output = future.await;
+            own.replace(Some(output));
+        });
+        self.run_until(self.now().plus(limit_ms), || result.borrow().is_some());
+        result.take()
+    }
+
     /// Runs until `end`, or until `is_over` returns true. `is_over` is called after every task.
     pub fn run_until(&self, end: Millis, mut is_over: impl FnMut() -> bool) {
         loop {

@@ -7,3 +7,4 @@ mod known_faults;
 mod planted;
 mod same_seed;
 mod seeds;
+mod tiered;

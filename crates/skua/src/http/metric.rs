@@ -143,6 +143,15 @@ metrics! {
     STORAGE_GROWTH_BYTES_PER_SECOND = gauge "skua_storage_growth_bytes_per_second", "Growth of the commit log";
     DISK_USED_RATIO = gauge "skua_disk_used_ratio", "Part of the disk that is in use";
     DISK_FULL_IN_SECONDS = gauge "skua_disk_full_in_seconds", "Seconds until sends are refused, if the log keeps growing and nothing is deleted";
+    OBJECT_STORE_BEHIND_SECONDS = gauge "skua_object_store_behind_seconds", "Age of the newest moment that can be restored from the object store; 0 if the whole log is copied";
+    OBJECT_STORE_BEHIND_LIMIT_SECONDS = gauge "skua_object_store_behind_limit_seconds", "Seconds by which the copy in the object store may be behind: tieredStoreCopyMillis";
+    OBJECT_STORE_BEHIND_BYTES = gauge "skua_object_store_behind_bytes", "Bytes of the commit log that are not copied to the object store yet";
+    OBJECT_STORE_STORED_BYTES = gauge "skua_object_store_stored_bytes", "Bytes of the commit log that consumers can read from the object store";
+    OBJECT_STORE_DAMAGED = gauge "skua_object_store_damaged", "Missing or damaged objects that the broker reports; there can be more";
+    OBJECT_STORE_REQUESTS = counter "skua_object_store_requests", "Requests to the object store, by operation";
+    OBJECT_STORE_FAILURES = counter "skua_object_store_failures", "Requests to the object store that have failed";
+    OBJECT_STORE_UPLOADED_BYTES = counter "skua_object_store_uploaded_bytes", "Bytes written to the object store";
+    OBJECT_STORE_DOWNLOADED_BYTES = counter "skua_object_store_downloaded_bytes", "Bytes read from the object store";
     CONNECTIONS = gauge "skua_connections", "Connections";
     CONNECTIONS_PAUSED = gauge "skua_connections_paused", "Connections that are not read because a limit is reached";
     REQUESTS_IN_FLIGHT = gauge "skua_requests_in_flight", "Requests not answered yet";
@@ -184,7 +193,7 @@ metrics! {
     EXPIRED_UNREAD_UNACKNOWLEDGED = gauge "skua_expired_unread_unacknowledged", "Unread messages that a group has lost in a topic, until an operator acknowledges the loss";
     UNREAD_LOSS_IN_SECONDS = gauge "skua_unread_loss_in_seconds", "Seconds until the oldest unread message is deleted, if its group reads no further and the load stays the same";
     DISK_DELETES_EARLY = gauge "skua_disk_deletes_early", "1 while files are deleted before they expire, because the disk is nearly full";
-    DISK_KEPT_FOR_WAITING = gauge "skua_disk_kept_for_waiting", "1 while the oldest file is due for deletion, but has messages that wait for their delivery";
+    DISK_KEPT_FOR_WAITING = gauge "skua_disk_kept_for_waiting", "1 while the oldest file is due for deletion, but has messages that wait for their delivery or for their copy in the object store";
     TRANSACTIONS_GIVEN_UP = counter "skua_transactions_given_up", "Transactions that were given up, because no producer decided them";
     TRANSACTIONS_GIVEN_UP_UNACKNOWLEDGED = gauge "skua_transactions_given_up_unacknowledged", "Transactions that were given up and are still kept, until an operator acknowledges them";
     SEND_LATENCY = gauge "skua_send_latency_p99_milliseconds", "Milliseconds in which 99 % of the sends of the last minute were appended, without the wait for a flush or for copies";

@@ -73,6 +73,7 @@ impl Watched for WatchedBroker {
         families.extend(self.of_revivals(&metrics));
         families.extend(self.of_times(&metrics));
         families.extend(self.of_store());
+        families.extend(self.of_object_store());
         families.extend(self.of_losses(&metrics));
         match &self.group {
             Some(group) => families.extend(self.of_group(&group.status())),
@@ -579,6 +580,35 @@ impl WatchedBroker {
         }
         if let Some(seconds) = usage.seconds_left {
             families.push(Family::of(metric::DISK_FULL_IN_SECONDS).with(node, seconds));
+        }
+        families
+    }
+
+    /// Empty if the broker has no object store.
+    fn of_object_store(&self) -> Vec<Family> {
+        let Some(state) = Conditions(&self.broker).tiered() else { return Vec::new() };
+        let node @ [cluster, node_type, node_id] = self.node();
+        let (counts, seconds) = (state.requests, |ms: u64| ms as f64 / 1000.0);
+        let labels = |operation| [cluster, node_type, node_id, ("operation", operation)];
+        let mut families = vec![
+            Family::of(metric::OBJECT_STORE_REQUESTS)
+                .with(labels("put"), counts.puts)
+                .with(labels("get"), counts.gets)
+                .with(labels("list"), counts.lists)
+                .with(labels("delete"), counts.deletes),
+            Family::of(metric::OBJECT_STORE_FAILURES).with(node, counts.failures),
+            Family::of(metric::OBJECT_STORE_UPLOADED_BYTES).with(node, counts.upload_bytes),
+            Family::of(metric::OBJECT_STORE_DOWNLOADED_BYTES).with(node, counts.download_bytes),
+            Family::of(metric::OBJECT_STORE_STORED_BYTES).with(node, state.stored_bytes),
+            Family::of(metric::OBJECT_STORE_DAMAGED).with(node, state.damaged.len()),
+            Family::of(metric::OBJECT_STORE_BEHIND_LIMIT_SECONDS)
+                .with(node, seconds(state.copy_millis)),
+        ];
+        if let Some(ms) = state.behind_millis {
+            families.push(Family::of(metric::OBJECT_STORE_BEHIND_SECONDS).with(node, seconds(ms)));
+        }
+        if let Some(bytes) = state.behind_bytes {
+            families.push(Family::of(metric::OBJECT_STORE_BEHIND_BYTES).with(node, bytes));
         }
         families
     }

@@ -2,6 +2,7 @@
 
 mod apply;
 mod architecture;
+mod backup;
 mod command_line;
 mod common;
 mod compatibility;

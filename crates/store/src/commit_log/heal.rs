@@ -239,9 +239,11 @@ impl CommitLog {
     /// True if the member's records from offset `first` to the one at `last` belong into this log.
     /// Two logs that have one record in common also have all earlier records in common.
     fn has_same_history(&self, member: &str, first: u64, last: u64) -> DiskResult<bool> {
-        let is_same = |range: Range<u64>| {
+        let is_same = |Range { start, end }: Range<u64>| {
+            // A damaged size or magic is often the reason for this comparison.
+            let range = (start + HEAD_LEN as u64).min(end)..end;
             let own = self.own(range.clone())?;
-            let says_something = own.iter().skip(HEAD_LEN).any(|byte| *byte != 0);
+            let says_something = own.iter().any(|byte| *byte != 0);
             Ok::<_, DiskError>(says_something && own == self.theirs(member, range)?)
         };
         if is_same(last..last + IDENTITY_LEN)? {

@@ -235,6 +235,20 @@ impl Queues {
         Ok(changed)
     }
 
+    /// Like [`continue_queue_at`](Self::continue_queue_at). A batch queue has no blank entries, so it gets
+    /// the entry of a record that has just expired.
+    pub(super) fn continue_batches_at(&self, queue: &Arc<Queue>, next: u64) -> DiskResult<()> {
+        let Some(physical_offset) = self.log.min().checked_sub(1).filter(|_| queue.max() < next)
+        else {
+            return Ok(());
+        };
+        let (first, messages) = (next - 1, 1);
+        let expired =
+            BatchSlot { physical_offset, size: 1, tags_code: 0, store_time: 0, first, messages };
+        self.put_batches(queue, &[expired])?;
+        self.correct_min(queue).map(drop)
+    }
+
     /// Adds the entries of successive records of a batch queue. Skips those that the queue already
     /// has.
     pub(crate) fn put_batches(&self, queue: &Arc<Queue>, slots: &[BatchSlot]) -> DiskResult<()> {
@@ -483,7 +497,9 @@ impl Queues {
             Ok::<_, DiskError>(slot.physical_offset < log_min)
         })?;
         let min = if start < state.batches.end {
-            self.batch(queue, start, Wait::ForDisk)?.first
+            let first = self.batch(queue, start, Wait::ForDisk)?;
+            queue.set_physical_start(first.physical_offset);
+            first.first
         } else {
             queue.max()
         };

@@ -138,6 +138,9 @@ impl Queues {
     /// Continues the queue at queue offset `next`, as if all messages before had expired, unless it
     /// is already there or further.
     pub(crate) fn continue_queue_at(&self, queue: &Arc<Queue>, next: u64) -> DiskResult<()> {
+        if queue.is_batch() {
+            return self.continue_batches_at(queue, next);
+        }
         let mut state = queue.state();
         let max = queue.max();
         if max < next {

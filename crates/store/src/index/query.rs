@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use skua_protocol::properties::{TAGS, UNIQ_KEY};
+use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
@@ -36,6 +38,24 @@ pub struct KeyQuery<'a> {
     /// First and last store time, both included.
     pub begin: Millis,
     pub end: Millis,
+}
+
+impl KeyQuery<'_> {
+    pub fn matches(&self, record: &Record<'_>) -> bool {
+        let properties = record.properties();
+        let has_key = match self.kind {
+            KeyKind::Key => {
+                properties.get(UNIQ_KEY) == Some(self.key)
+                    || properties.keys().any(|key| key == self.key)
+            }
+            KeyKind::Tag => properties.get(TAGS) == Some(self.key),
+        };
+        // Java compares only the seconds of the entry. This makes no difference, because clients send
+        // whole hours or no limits.
+        record.topic() == self.topic
+            && has_key
+            && (self.begin..=self.end).contains(&record.store_timestamp())
+    }
 }
 
 /// The messages found, from the oldest to the newest.

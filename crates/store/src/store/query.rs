@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use skua_protocol::properties::{TAGS, UNIQ_KEY};
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset};
 
 use super::Store;
 use crate::error::ReadError;
-use crate::index::{Found, KeyKind, KeyQuery, key_hash};
+use crate::index::{Found, KeyQuery, key_hash};
 
 /// Maximum bytes of messages in an answer, because clients refuse frames of 16 MiB.
 const BYTES_MAX: usize = 12 << 20;
@@ -73,21 +72,7 @@ impl Store {
     fn matching(&self, query: &KeyQuery<'_>, offset: u64) -> Result<Option<Bytes>, ReadError> {
         let Some(found) = self.record_at(PhysicalOffset(offset), None)? else { return Ok(None) };
         let bytes = found.for_broker();
-        let Ok(record) = Record::parse_with(&bytes, true) else { return Ok(None) };
-        let properties = record.properties();
-        let has_key = match query.kind {
-            KeyKind::Key => {
-                properties.get(UNIQ_KEY) == Some(query.key)
-                    || properties.keys().any(|key| key == query.key)
-            }
-            KeyKind::Tag => properties.get(TAGS) == Some(query.key),
-        };
-        let time = record.store_timestamp();
-        let is_one = record.topic() == query.topic
-            && has_key
-            // Java compares only the seconds of the entry. This makes no difference, because
-            // clients send whole hours or no limits.
-            && (query.begin..=query.end).contains(&time);
+        let is_one = Record::parse_with(&bytes, true).is_ok_and(|record| query.matches(&record));
         Ok(is_one.then_some(bytes))
     }
 }

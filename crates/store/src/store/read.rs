@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use skua_protocol::properties::Properties;
 use skua_protocol::record::Record;
-use skua_protocol::{Millis, QueueId, QueueOffset};
+use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 use super::Store;
 use crate::commit_log::{Block, PropertyReader, worth_blocks};
@@ -18,6 +18,7 @@ use crate::consume_queue::tags_code;
 use crate::consume_queue::{Entry, Queue};
 use crate::disk::{DiskError, DiskResult, Wait};
 use crate::error::ReadError;
+use crate::options::TransferRules;
 use check::{are_records, keep_records};
 
 /// Queue entries read at first, and later at a time. Only a filter needs the later ones.
@@ -168,6 +169,31 @@ impl Store {
         wait: Wait,
         mut keep: ReadFilters<'_, '_>,
     ) -> Result<Read, DiskWait> {
+        if !self.retention.is_tiered() {
+            return self.read_once(queue, from, max, limits, wait, &mut keep);
+        }
+        // A read skips the records of a file that is deleted meanwhile, but the object store has them.
+        loop {
+            let log_start = self.log.min();
+            if !self.follow_deletions(queue, wait) {
+                return Err(DiskWait);
+            }
+            let read = self.read_once(queue, from, max, limits, wait, &mut keep)?;
+            if self.log.min() == log_start {
+                return Ok(read);
+            }
+        }
+    }
+
+    fn read_once(
+        &self,
+        queue: &Arc<Queue>,
+        from: i64,
+        max: u64,
+        limits: ReadLimits,
+        wait: Wait,
+        keep: &mut ReadFilters<'_, '_>,
+    ) -> Result<Read, DiskWait> {
         let compacted = self.compacted(queue, wait).map_err(|_| DiskWait)?;
         let kept_from = compacted.as_ref().map(|file| file.first.unwrap_or(file.until));
         let min = kept_from.unwrap_or(queue.min());
@@ -181,7 +207,7 @@ impl Store {
             Ok(from) => from,
         };
         if let Some(file) = compacted.filter(|file| from < file.until) {
-            let read = self.read_compacted(queue, &file, from, limits, wait, &mut keep);
+            let read = self.read_compacted(queue, &file, from, limits, wait, keep);
             return read.or_else(|cause| match wait {
                 Wait::Never if cause.would_block() => Err(DiskWait),
                 _ => {
@@ -190,7 +216,7 @@ impl Store {
                 }
             });
         }
-        let mut selected = self.select(queue, from, max, limits, wait, &mut keep);
+        let mut selected = self.select(queue, from, max, limits, wait, keep);
         if queue.is_batch()
             && let Ok(first) = &selected
         {
@@ -202,7 +228,7 @@ impl Store {
             let waits = wait == Wait::ForDisk && !self.heal_records(&wrong).is_empty();
             if !waits && self.heal_batches(queue, &wrong, wait)? {
                 // The repaired entries may have other queue offsets.
-                selected = self.select(queue, from, max, limits, wait, &mut keep);
+                selected = self.select(queue, from, max, limits, wait, keep);
             }
         }
         match selected {
@@ -330,10 +356,11 @@ impl Store {
         max: u64,
         wait: Wait,
     ) -> Result<(Read, Vec<Entry>), DiskWait> {
-        let behind = selected.last_looked_at.map_or(0, |at| self.log.appended().saturating_sub(at));
+        let last = selected.last_looked_at.map(PhysicalOffset);
+        let (behind, suggest_slave) = last.map_or((0, false), |at| self.distance_to_end(at));
         let mut read = Read {
             behind,
-            suggest_slave: behind > self.memory_bytes(),
+            suggest_slave,
             ..empty(ReadStatus::NoMatchedMessage, selected.next, min, max)
         };
         let together =
@@ -452,6 +479,16 @@ impl Store {
         Some(tags_code(&record, &self.options.delay_levels))
     }
 
+    /// The values of [`Read::behind`] and [`Read::suggest_slave`] for a reader at this offset.
+    pub fn distance_to_end(&self, at: PhysicalOffset) -> (u64, bool) {
+        let behind = self.log.appended().saturating_sub(at.0);
+        (behind, behind > self.memory_bytes())
+    }
+
+    pub fn transfer_rules(&self) -> &TransferRules {
+        &self.options.transfer
+    }
+
     /// Bytes before the end of the log that are assumed to be in the page cache.
     fn memory_bytes(&self) -> u64 {
         let rules = &self.options.transfer;
@@ -490,6 +527,16 @@ pub type BitMapFilter<'a> = &'a mut dyn FnMut(Millis, &[u8]) -> bool;
 pub struct MoreFilters<'a> {
     pub bits: Option<BitMapFilter<'a>>,
     pub record: Option<RecordFilter<'a>>,
+}
+
+impl MoreFilters<'_> {
+    /// Lends the filters to one read.
+    pub fn by_ref(&mut self) -> MoreFilters<'_> {
+        MoreFilters {
+            bits: self.bits.as_mut().map(|it| &mut **it as BitMapFilter<'_>),
+            record: self.record.as_mut().map(|it| &mut **it as RecordFilter<'_>),
+        }
+    }
 }
 
 /// All filters of one read.

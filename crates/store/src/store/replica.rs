@@ -189,7 +189,7 @@ impl Store {
         next: QueueOffset,
     ) -> DiskResult<()> {
         let _dispatcher = lock(&self.dispatcher);
-        if !is_storable_topic(topic) || self.queues.is_batch(topic) {
+        if !is_storable_topic(topic) {
             return Ok(());
         }
         let queue = self.queues.get(topic, queue_id)?;

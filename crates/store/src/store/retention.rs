@@ -12,11 +12,11 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId};
 
 use super::Store;
 use crate::consume_queue::Queue;
-use crate::disk::{DiskResult, Space};
+use crate::disk::{DiskResult, Space, Wait};
 use crate::error::DiskFull;
 use crate::retention::decide::{OldestFile, RetentionRules, Situation, Verdict, deletes, judge};
 use crate::retention::forecast::{Forecast, next_delete_hour};
-use crate::timer::TIMER_TOPIC;
+use crate::timer::{TIMER_TOPIC, Timer};
 
 /// Milliseconds between two checks of the disk usage.
 const LOOK_MS: i64 = 1000;
@@ -80,6 +80,8 @@ pub(crate) struct Retention {
     is_kept: AtomicBool,
     /// See [`Store::keep_from`].
     kept_from: AtomicU64,
+    /// See [`Store::keep_uncopied`]. `u64::MAX` without an object store.
+    copied_until: AtomicU64,
     disk_use: Mutex<DiskUse>,
     /// An operator has asked to delete log files.
     is_log_asked: AtomicBool,
@@ -135,6 +137,11 @@ impl Retention {
         self.is_kept.load(Ordering::Relaxed)
     }
 
+    /// Whether deleted files are in an object store.
+    pub(crate) fn is_tiered(&self) -> bool {
+        self.copied_until.load(Ordering::Relaxed) != u64::MAX
+    }
+
     fn set_kept_for(&self, kept_for: Option<KeptFor>) {
         *lock(&self.kept_for) = kept_for;
         self.is_kept.store(kept_for.is_some(), Ordering::Relaxed);
@@ -165,6 +172,7 @@ impl Retention {
             kept_for: Mutex::default(),
             is_kept: AtomicBool::new(false),
             kept_from: AtomicU64::new(u64::MAX),
+            copied_until: AtomicU64::new(u64::MAX),
             disk_use: Mutex::default(),
             is_log_asked: AtomicBool::new(false),
             is_search_asked: AtomicBool::new(false),
@@ -267,6 +275,33 @@ impl Store {
     /// Keeps the log from `position` on, whatever the rules say, because it has the broker's state.
     pub fn keep_from(&self, position: PhysicalOffset) {
         self.retention.kept_from.store(position.0, Ordering::SeqCst);
+    }
+
+    /// Keeps the files that end after `position`, even on a full disk, because the object store has no
+    /// copy of them.
+    pub fn keep_uncopied(&self, position: PhysicalOffset) {
+        self.retention.copied_until.store(position.0, Ordering::SeqCst);
+    }
+
+    /// Neither the broker's tables nor a waiting timer needs the log before this offset. Reads the disk.
+    pub fn needed_from(&self) -> PhysicalOffset {
+        let (files, size) = (self.log.files(), self.log.file_size());
+        let is_free = |base: &u64| {
+            let waits = |timer: &Timer| timer.waits_before(base + size, self).unwrap_or(true);
+            !self.timer.as_ref().is_some_and(waits)
+        };
+        let of_tables = self.retention.kept_from.load(Ordering::SeqCst).min(self.dispatched().0);
+        let of_timers = files.get(files.partition_point(is_free)).copied();
+        PhysicalOffset(of_timers.map_or(of_tables, |base| base.min(of_tables)))
+    }
+
+    /// Moves the start of a queue to its first record in the log, if an object store has the others. A
+    /// reader would skip them until the files thread gets to this queue. Returns false if that needs
+    /// the disk, or has failed.
+    pub(super) fn follow_deletions(&self, queue: &Arc<Queue>, wait: Wait) -> bool {
+        let is_behind = || queue.physical_start() < self.log.min() && queue.min() < queue.max();
+        !(self.retention.is_tiered() && is_behind())
+            || wait != Wait::Never && self.queues.correct_min(queue).is_ok()
     }
 
     /// Returns the disk usage at the last check, about a second ago.
@@ -395,9 +430,15 @@ impl Store {
         };
         let kept_from = self.retention.kept_from.load(Ordering::SeqCst);
         let is_due = file.end <= kept_from && deletes(rules, verdict, file, now);
-        let kept_for = if is_due { self.kept_for(progress, file.end, verdict, now)? } else { None };
+        let is_copied = file.end <= self.retention.copied_until.load(Ordering::SeqCst);
+        let kept_for = match (is_due, is_copied) {
+            (false, _) => None,
+            (true, false) => Some(KeptFor::TieredStore),
+            (true, true) => self.kept_for(progress, file.end, verdict, now)?,
+        };
         let mut timers = 0;
-        let is_forced = kept_for.is_some() && !rules.protect_waiting && self.lacks_space();
+        let is_forced =
+            is_copied && kept_for.is_some() && !rules.protect_waiting && self.lacks_space();
         if is_forced {
             timers = self.timers_before(file.end)?;
         }

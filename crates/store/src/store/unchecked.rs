@@ -16,7 +16,7 @@ use crate::error::ReadError;
 pub struct UncheckedRecord(Bytes);
 
 impl UncheckedRecord {
-    pub(crate) fn new(bytes: Bytes) -> Self {
+    pub fn new(bytes: Bytes) -> Self {
         Self(bytes)
     }
 

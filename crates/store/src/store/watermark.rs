@@ -27,9 +27,6 @@ fn no_space_or(failed: &dyn Fn(DiskError) -> Failure) -> impl Fn(DiskError) -> R
 impl Store {
     /// Returns the queues of a topic that have had messages, if all of these are before `min`.
     pub fn ended_queues(&self, topic: &str, min: PhysicalOffset) -> DiskResult<Vec<EndedQueue>> {
-        if self.queues.is_batch(topic) {
-            return Ok(Vec::new());
-        }
         let queues = self.queues.of_topic(topic)?.into_iter();
         let ended = queues.filter(|queue| queue.max() > 0 && queue.physical_end() <= min.0);
         Ok(ended
@@ -243,7 +240,7 @@ impl Store {
         // Do this last. If it fails, the log is still empty, and the code that fills it asks for
         // the ended queues again.
         for EndedQueue { topic, queue_id, next } in ended {
-            if !is_storable_topic(topic) || self.queues.is_batch(topic) {
+            if !is_storable_topic(topic) {
                 continue;
             }
             let queue = self.queues.get(topic, *queue_id).map_err(no_space_or(&failed))?;

@@ -34,6 +34,8 @@ incidents! {
     RULES = "rules exist while access control is off", "rules-not-enforced", ["SkuaFinding rules-not-enforced"];
     CERTIFICATE = "a certificate is near its end", "certificate-expires", ["SkuaCertificateExpires"];
     DESCRIPTORS = "file descriptors run out", "descriptors", ["SkuaFileDescriptors"];
+    OBJECT_STORE = "the object store takes no more objects", "object-store-fails", ["SkuaObjectStoreBehind"],
+        hides: &["object-store-behind"];
     MANY_WAIT = "100,001 messages wait for a group", "group-without-consumer", ["SkuaGroupLags many"];
     OLD_WAITS = "a message has waited for 20 minutes", "group-without-consumer", ["SkuaGroupLags late"];
     CLOCK = "a clock is wrong", "clock-apart", ["SkuaClockWrong"];

@@ -120,8 +120,9 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.node_id }} at {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}"
           description: "Add space, or limit the topic that skua doctor names."
+      # With an object store, early deletion loses no message.
       - alert: SkuaDiskFull
-        expr: "skua_disk_full + skua_disk_deletes_early > 0"
+        expr: "skua_disk_full == 1 or (skua_disk_deletes_early == 1 unless skua_object_store_stored_bytes)"
         for: 0m
         labels:
           severity: critical
@@ -152,6 +153,14 @@ groups:
         annotations:
           summary: "{{ $labels.node_id }} has given up {{ $value }} transactions"
           description: "No producer has decided them. skua doctor prints the commands that show and acknowledge them."
+      - alert: SkuaObjectStoreBehind
+        expr: "skua_object_store_behind_seconds > skua_object_store_behind_limit_seconds"
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backup of {{ $labels.node_id }} in the object store is {{ $value | humanizeDuration }} old"
+          description: "Newer messages cannot be restored, and the disk can fill up. skua doctor names the cause. See docs/run/object-store.md."
   - name: skua-replication
     rules:
       - alert: SkuaSlaveNotFollowing
@@ -248,7 +257,7 @@ groups:
     rules:
       # Only the console sees these faults. The listed codes have an alert above.
       - alert: SkuaFinding
-        expr: "skua_finding{level!=\"note\", code!~\"broker-(duplicate|gone)|certificate-expires|clock-apart|controller-no-leader|dead-letters|descriptors|disk-.*|group-.*|log-damaged|master-(alone|without-slave)|name-server-dead|no-(electable-replica|master)|not-ready|queue-stuck|raft-member-.*|replication-lag|sends-fail|slave-not-following|subscriptions-differ|transactions-given-up|unread-.*|waiting-deleted\"}"
+        expr: "skua_finding{level!=\"note\", code!~\"broker-(duplicate|gone)|certificate-expires|clock-apart|controller-no-leader|dead-letters|descriptors|disk-.*|group-.*|log-damaged|master-(alone|without-slave)|name-server-dead|no-(electable-replica|master)|not-ready|object-store-(behind|fails)|queue-stuck|raft-member-.*|replication-lag|sends-fail|slave-not-following|subscriptions-differ|transactions-given-up|unread-.*|waiting-deleted\"}"
         for: 5m
         labels:
           severity: "{{ $labels.level }}"

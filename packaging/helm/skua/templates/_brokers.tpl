@@ -58,7 +58,6 @@ exec skua broker -c /etc/skua/broker.conf
 
 {{/* Only this container gets the pod's account for the API server. */}}
 {{- define "skua.loadBalancerLookup" -}}
-serviceAccountName: {{ include "skua.name" .root }}-broker
 initContainers:
   - name: load-balancer
     {{- include "skua.image" .root | nindent 4 }}

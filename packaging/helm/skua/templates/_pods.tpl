@@ -56,6 +56,7 @@ A pod with one container, from `spec:` on. Further keys of the dict:
   config      true if the pod has a ConfigMap with its own name, at /etc/skua
   storage     set if the pod has a volume at /var/lib/skua
   isBalanced  true if a Service spreads clients over these pods
+  envSecretName, serviceAccountName   a Secret with more variables, and the pod's service account
   env, extra, volumes   more YAML for the variables, the pod and its volumes
 */}}
 {{- define "skua.pod" -}}
@@ -85,6 +86,9 @@ topologySpreadConstraints:
       matchLabels: {{- include "skua.selector" (list $root $.part) | nindent 8 }}
   {{- end }}
 {{- end }}
+{{- with .serviceAccountName }}
+serviceAccountName: {{ . }}
+{{- end }}
 {{ .extra }}
 containers:
   - name: skua
@@ -105,6 +109,10 @@ containers:
       {{- include "skua.secretVariable" (list "BROKER_PASSWORD" $values.auth.secretName "brokerPassword") | nindent 6 }}
       {{- end }}
       {{- .env | default "" | nindent 6 }}
+    {{- with .envSecretName }}
+    envFrom:
+      - secretRef: { name: {{ quote . }} }
+    {{- end }}
     {{- with .ports }}
     ports:
       {{- range $port, $number := . }}

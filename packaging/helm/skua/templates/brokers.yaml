@@ -1,7 +1,10 @@
 {{- $values := .Values }}{{ $members := int (include "skua.members" .) -}}
+{{- $account := $values.broker.serviceAccount | default dict -}}
+{{- $hasAccount := or $account.create $account.annotations (eq $values.external.type "LoadBalancer") -}}
 {{- range $number, $part := splitList " " (include "skua.groups" .) }}
 {{- $server := dict "root" $ "part" $part "number" $number "kind" "broker" "replicas" $members "accounts" (list "admin" "broker") -}}
-{{- $server = merge $server (pick $values.broker "storage" "resources") -}}
+{{- $server = merge $server (pick $values.broker "storage" "resources" "envSecretName") -}}
+{{- if $hasAccount }}{{ $_ := set $server "serviceAccountName" (printf "%s-broker" (include "skua.name" $)) }}{{ end -}}
 {{- $keys := include "skua.brokerKeys" $server | fromYaml -}}
 {{- $_ := set $server "config" (dict "broker.conf" (include "skua.properties" (list $keys $values.broker.config))) -}}
 {{- $_ = set $server "script" (include "skua.brokerScript" $server) -}}
@@ -26,12 +29,17 @@
 {{ include "skua.service" $service }}
 {{- end }}
 {{- end }}
-{{- if eq $values.external.type "LoadBalancer" }}
 {{- $metadata := include "skua.metadata" (list . "broker" "") | nindent 2 }}
+{{- if $hasAccount }}
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{- $metadata }}
+  {{- with $account.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+{{- end }}
+{{- if eq $values.external.type "LoadBalancer" }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

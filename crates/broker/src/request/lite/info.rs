@@ -14,6 +14,7 @@ use skua_protocol::{Command, QueueId, json, names};
 use skua_store::is_lmq;
 
 use crate::broker::Broker;
+use crate::broker::messages::Messages;
 use crate::error::RequestError;
 use crate::lite::clients::BrokerView;
 use crate::lite::{self, QUEUE};
@@ -135,11 +136,10 @@ fn offsets(broker: &Broker, queue: &str) -> TopicOffset {
     if max_offset <= 0 {
         return TopicOffset::default();
     }
-    let min = broker.store.min_offset(queue, QueueId(QUEUE as u32));
     TopicOffset {
         last_update_timestamp: stored_at(broker, queue, max_offset - 1),
         max_offset,
-        min_offset: min.map_or(0, |min| min.0 as i64),
+        min_offset: Messages::from(broker).start(queue, QueueId(QUEUE as u32)) as i64,
     }
 }
 

@@ -15,8 +15,10 @@ use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::share::Holder;
 use skua_protocol::{Command, Millis, QueueId, ResponseCode, names};
 use skua_store::{MoreFilters, Read, ReadLimits, ReadStatus};
+use skua_tiered::Pending;
 
 use crate::broker::Broker;
+use crate::broker::messages::Messages;
 use crate::error::RequestError;
 use crate::filter::Filter;
 use crate::group_queue::GroupQueue;
@@ -29,6 +31,7 @@ use crate::pop::polls::{ANY_QUEUE, Ticket};
 use crate::pop::receipt::Receipt;
 use crate::pop::record::MESSAGES_MAX;
 use crate::request::call::{Call, Served, check_kept};
+use crate::request::fetching;
 use crate::request::pop::{check_invisible_time, first_offset, park_in};
 use crate::runtime::TimedWork;
 use crate::stats::Traffic;
@@ -74,6 +77,8 @@ struct Attempt {
     counts: String,
     messages: usize,
     busy: bool,
+    /// The first lite topic whose next messages are in the object store, and not in memory.
+    fetch: Option<Pending>,
 }
 
 impl Attempt {
@@ -83,6 +88,7 @@ impl Attempt {
     }
 
     fn answer(self, pop: &Pop, empty: ResponseCode, now: Millis) -> Command {
+        self.fetch.into_iter().for_each(Pending::start);
         let header = PopLiteMessageResponse {
             pop_time: now.0,
             invisible_time: pop.invisible_time,
@@ -179,8 +185,11 @@ fn start(broker: Arc<Broker>, peer: Arc<dyn Peer>, pop: Pop, now: Millis) -> Out
     if deadline < broker.clock.monotonic(now) {
         return answer(first, ResponseCode::PollingTimeout);
     }
+    if first.fetch.is_some() {
+        return Outcome::Later(Box::pin(wait(broker, peer, pop, (deadline, None))));
+    }
     match park(&broker, &peer, &pop, deadline) {
-        Some(parked) => Outcome::Later(Box::pin(wait(broker, peer, pop, (deadline, parked)))),
+        Some(parked) => Outcome::Later(Box::pin(wait(broker, peer, pop, (deadline, Some(parked))))),
         None => answer(first, ResponseCode::PollingFull),
     }
 }
@@ -200,9 +209,9 @@ async fn wait(
     broker: Arc<Broker>,
     peer: Arc<dyn Peer>,
     pop: Pop,
-    (deadline, parked): (Millis, (Ticket, Receiver<Woken>)),
+    (deadline, mut parked): (Millis, Option<(Ticket, Receiver<Woken>)>),
 ) -> Command {
-    let mut parked = Some(parked);
+    let mut pins = None;
     loop {
         let why = match parked.take() {
             Some((_, woken)) => woken.await,
@@ -216,7 +225,8 @@ async fn wait(
             return Attempt::default().answer(&pop, ResponseCode::PollingTimeout, now);
         }
         // The message that woke the pop is new, so it is still in memory.
-        let last = attempt(&broker, &pop, now);
+        let mut last = attempt(&broker, &pop, now);
+        drop(pins.take());
         if last.messages == 0 && why == Woken::Crowded {
             return last.answer(&pop, ResponseCode::PollingFull, now);
         }
@@ -224,6 +234,15 @@ async fn wait(
             || deadline <= broker.clock.monotonic(now);
         if last.messages > 0 || over {
             return last.answer(&pop, ResponseCode::PollingTimeout, now);
+        }
+        if let Some(fetch) = last.fetch.take() {
+            match fetching::for_poll(&broker, fetch, Some(deadline)).await {
+                Ok(fetched) => pins = Some(fetched),
+                Err(error) => {
+                    return error.answer().with_header(&PopLiteMessageResponse::default());
+                }
+            }
+            continue;
         }
         if last.busy {
             continue;
@@ -292,7 +311,13 @@ fn from_queue(broker: &Broker, pop: &Pop, queue: &str, attempt: &mut Attempt, no
     };
     broker.scheduler().wake_to_save_offsets(now);
     let most = pop.max_messages - attempt.messages;
-    let read = read(broker, group, queue, (offset, most), now);
+    let read = match read(broker, group, queue, (offset, most), now) {
+        Ok(read) => read,
+        Err(pending) => {
+            attempt.fetch.get_or_insert(pending);
+            return false;
+        }
+    };
     if read.status != ReadStatus::Found {
         return true;
     }
@@ -328,13 +353,13 @@ fn read(
     queue: &str,
     (offset, most): (i64, usize),
     now: Millis,
-) -> Read {
+) -> Result<Read, Pending> {
     let limits = ReadLimits { max_messages: most as u32 };
     let at = |offset| {
         let more = MoreFilters::default();
-        broker.store.read_filtered(queue, QueueId(0), offset, limits, &mut |_| true, more)
+        Messages::from(broker).read((queue, QueueId(0)), offset, limits, &mut |_| true, more)
     };
-    let read = at(offset);
+    let read = at(offset)?;
     match read.status {
         ReadStatus::OffsetTooSmall
         | ReadStatus::OffsetOverflowBadly
@@ -356,7 +381,7 @@ fn read(
             );
             at(read.next_offset)
         }
-        _ => read,
+        _ => Ok(read),
     }
 }
 

@@ -12,9 +12,11 @@ use skua_protocol::{
     Command, Millis, PhysicalOffset, QueueId, QueueOffset, ResponseCode, TopicQueue,
 };
 use skua_store::{AppendError, Entry, MoreFilters, Read, ReadLimits, ReadStatus, RecordFilter};
+use skua_tiered::Pending;
 
 use super::{Pop, retry_topics};
 use crate::broker::Broker;
+use crate::broker::messages::Messages;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::pop::order::OrderedPop;
@@ -41,6 +43,8 @@ pub struct Attempt {
     pub busy: bool,
     /// A queue could not be read without waiting for the disk.
     pub needs_disk: bool,
+    /// The first queue whose next messages are in the object store, and not in memory.
+    pub fetch: Option<Pending>,
     /// Whether the attempt may wait for the disk. If not, it runs on a connection's thread, and the
     /// broker dispatches its records after the answers.
     may_block: bool,
@@ -54,11 +58,23 @@ impl Attempt {
             || self.bodies.iter().map(Bytes::len).sum::<usize>() >= ANSWER_LEN_ENOUGH
     }
 
+    /// Notes what a read would have to wait for: the object store, or with `None` the disk.
+    fn note_wait(&mut self, read: Result<Read, Option<Pending>>) -> Option<Read> {
+        match read {
+            Ok(read) => return Some(read),
+            Err(Some(pending)) => self.fetch = self.fetch.take().or(Some(pending)),
+            Err(None) => self.needs_disk = true,
+        }
+        None
+    }
+
     pub fn is_final(&self) -> bool {
         self.messages > 0 || self.failed.is_some()
     }
 
     pub fn answer(self) -> Command {
+        // The next pop then finds these messages, even if other queues always have some.
+        self.fetch.into_iter().for_each(Pending::start);
         let found = self.messages > 0;
         if let (false, Some(error)) = (found, self.failed) {
             let answer = RequestError::Append(error).answer();
@@ -113,6 +129,7 @@ pub fn attempt(broker: &Broker, pop: &Pop, may_block: bool, now: Millis) -> Atte
         rest: 0,
         busy: false,
         needs_disk: false,
+        fetch: None,
         may_block,
         failed: None,
         ordered: pop.ordered,
@@ -254,15 +271,14 @@ fn from_queue(
         let looks = is_retry || is_shared || filter.looks_at_records();
         let record: Option<RecordFilter<'_>> = looks.then_some(&mut record);
         let more = MoreFilters { record, bits: None };
-        let store = &broker.store;
+        let messages = Messages::from(broker);
         if may_block {
-            Some(store.read_filtered(name, queue_id, offset, limits, keep, more))
+            messages.read((name, queue_id), offset, limits, keep, more).map_err(Some)
         } else {
-            store.read_cached(name, queue_id, offset, limits, keep, more)
+            messages.read_cached((topic, queue_id), offset, limits, keep, more).ok_or(None)
         }
     };
-    let Some(mut read) = read_at(offset) else {
-        attempt.needs_disk = true;
+    let Some(mut read) = attempt.note_wait(read_at(offset)) else {
         attempt.rest = attempt.rest.saturating_add(rest(offset));
         return;
     };
@@ -280,8 +296,7 @@ fn from_queue(
         );
         offset = read.next_offset;
         broker.tables.offsets.commit(key, offset, now);
-        let Some(again) = read_at(offset) else {
-            attempt.needs_disk = true;
+        let Some(again) = attempt.note_wait(read_at(offset)) else {
             attempt.rest = attempt.rest.saturating_add(rest(offset));
             return;
         };

@@ -1,0 +1,47 @@
+//! The facts that the copy in the object store needs from its broker.
+
+use std::sync::Arc;
+
+use skua_protocol::body::TopicConfig;
+use skua_protocol::json;
+use skua_protocol::record::Record;
+use skua_tiered::{Source, TopicChange};
+
+use crate::broker::Broker;
+use crate::broker::expiry::Expiry;
+use crate::broker::messages::reserve_ms;
+use crate::table_change::Change;
+use crate::tables::QUEUE;
+
+pub struct TieredSource(pub Arc<Broker>);
+
+impl Source for TieredSource {
+    fn is_master(&self) -> bool {
+        self.0.is_master()
+    }
+
+    fn needed_from(&self) -> u64 {
+        let of_store = self.0.store.needed_from();
+        Expiry::from(&*self.0).first_waiting().map_or(of_store, |first| first.min(of_store)).0
+    }
+
+    fn longest_reserve_ms(&self) -> i64 {
+        self.0.tables.topics.after(None).filter_map(|topic| reserve_ms(&topic)).max().unwrap_or(0)
+    }
+}
+
+/// The changes of topics in a record of the tables.
+pub fn topic_changes(record: &Record<'_>) -> Vec<(String, TopicChange)> {
+    // Most records have only offsets, and are not worth parsing.
+    if record.queue_id() != QUEUE.0 as i32
+        || memchr::memmem::find(record.body(), b"\"topics\"").is_none()
+    {
+        return Vec::new();
+    }
+    let change = json::from_trusted::<Change>(record.body()).ok();
+    let topics = change.filter(|it| it.at as i64 == record.queue_offset()).and_then(|it| it.topics);
+    let entries = topics.into_iter().flat_map(|topics| topics.entries);
+    let exists =
+        |config: TopicConfig| TopicChange::Exists { has_batch_queues: config.has_batch_queues() };
+    entries.map(|(topic, config)| (topic, config.map_or(TopicChange::Deleted, exists))).collect()
+}

@@ -1,0 +1,153 @@
+//! Connects a broker to its object store.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use futures_util::FutureExt;
+use skua_broker::{Broker, TieredSource, topic_changes};
+use skua_config::Settings;
+use skua_protocol::Millis;
+use skua_protocol::service::BoxFuture;
+use skua_store::Store;
+use skua_tiered::{
+    Backup, Copier, Host, RestoreTarget, Sizes, TieredOptions, TieredStore, check_switched_off,
+};
+use tokio::sync::oneshot;
+
+use crate::runtime::{Runtime, Task};
+
+/// How long a stop waits for the copy of the rest of the log.
+const LAST_COPY: Duration = Duration::from_secs(5);
+
+struct OnRuntime(Runtime);
+
+impl Host for OnRuntime {
+    fn now(&self) -> Millis {
+        self.0.now()
+    }
+
+    fn monotonic(&self) -> Millis {
+        self.0.monotonic()
+    }
+
+    fn sleep(&self, ms: i64) -> BoxFuture<()> {
+        let runtime = self.0.clone();
+        Box::pin(async move {
+            match u64::try_from(ms) {
+                Ok(ms @ 1..) => runtime.sleep(Duration::from_millis(ms)).await,
+                _ => runtime.yield_now().await,
+            }
+        })
+    }
+
+    fn spawn(&self, task: BoxFuture<()>) {
+        self.0.detach(task);
+    }
+
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        drop(self.0.spawn_blocking(move |_| work()));
+    }
+}
+
+/// The folder of a broker name below `tieredStoreUrl`.
+fn folder(settings: &Settings) -> String {
+    format!("{}/{}", settings.broker.broker_cluster_name, settings.broker.broker_name)
+}
+
+fn cannot_use(settings: &Settings) -> String {
+    format!("cannot use the object store (tieredStoreUrl={})", settings.store.tiered_store_url)
+}
+
+/// Returns a warning if the broker has users that are not in its log.
+pub fn missing_in_backup(settings: &Settings) -> Option<&'static str> {
+    let auth = &settings.auth;
+    let accounts = [&auth.init_authentication_user, &auth.inner_client_authentication_credentials];
+    let is_given =
+        |account: &&Option<String>| account.as_ref().is_some_and(|it| !it.trim().is_empty());
+    (auth.authentication_enabled && !accounts.iter().all(is_given)).then_some(
+        "the backup lacks the users and rules of config/auth.json, because the log has them only with \
+         initAuthenticationUser and innerClientAuthenticationCredentials",
+    )
+}
+
+/// Lists the objects of the broker name in `settings`, for a tool.
+pub async fn open_backup(runtime: &Runtime, settings: &Settings) -> anyhow::Result<Backup> {
+    let url = &settings.store.tiered_store_url;
+    anyhow::ensure!(!url.is_empty(), "the configuration has no tieredStoreUrl");
+    let bucket = runtime.network().bucket(url).with_context(|| cannot_use(settings))?;
+    let host = Arc::new(OnRuntime(runtime.clone()));
+    Backup::open(bucket, host, &folder(settings)).await.with_context(|| cannot_use(settings))
+}
+
+/// The store that a restore makes for the broker in `settings`.
+pub fn restore_target(runtime: &Runtime, settings: &Settings) -> anyhow::Result<RestoreTarget> {
+    let (options, disk) = (runtime.store_options(settings)?, runtime.disk().clone());
+    Ok(RestoreTarget { options, disk, topic_changes })
+}
+
+/// Opens the object store of a broker, if it has one. The store's threads must not run yet.
+pub(crate) async fn open(
+    runtime: &Runtime,
+    settings: &Settings,
+    store: &Arc<Store>,
+    address: &str,
+) -> anyhow::Result<Option<Arc<TieredStore>>> {
+    let (keys, disk) = (&settings.store, runtime.disk());
+    let root = Path::new(&keys.store_path_root_dir);
+    if keys.tiered_store_url.is_empty() {
+        check_switched_off(disk, root, store)?;
+        return Ok(None);
+    }
+    let hours = i64::from(keys.tiered_store_file_reserved_time);
+    anyhow::ensure!(
+        hours == 0 || !keys.protect_unconsumed_data,
+        "protectUnconsumedData does not hold objects back that expire by \
+         tieredStoreFileReservedTime={hours}. Remove one of the two keys"
+    );
+    if let Some(warning) = missing_in_backup(settings) {
+        tracing::warn!("{warning}");
+    }
+    let cache = usize::try_from(keys.tiered_store_cache_bytes).unwrap_or(0);
+    let options = TieredOptions {
+        folder: folder(settings),
+        writer: address.to_owned(),
+        copy_ms: keys.tiered_store_copy_millis.into(),
+        keep_ms: (hours > 0).then_some(hours * 3_600_000),
+        sizes: runtime.system().size_objects(Sizes { cache, ..Sizes::default() }),
+        topic_changes,
+    };
+    let bucket =
+        runtime.network().bucket(&keys.tiered_store_url).with_context(|| cannot_use(settings))?;
+    let host = Arc::new(OnRuntime(runtime.clone()));
+    let opened = TieredStore::open(options, (bucket, host), store.clone(), (disk, root)).await;
+    Ok(Some(opened.with_context(|| cannot_use(settings))?))
+}
+
+/// The running [`Copier`].
+pub(crate) struct Copying {
+    task: Task,
+    stop: oneshot::Sender<()>,
+}
+
+impl Copying {
+    pub fn start(runtime: &Runtime, tiered: Arc<TieredStore>, broker: &Arc<Broker>) -> Self {
+        let (stop, stopped) = oneshot::channel();
+        let copier = Copier::new(tiered, Arc::new(TieredSource(broker.clone())));
+        Self { task: runtime.spawn(copier.run(stopped.map(drop))), stop }
+    }
+
+    /// Lets a master copy the rest of its log. Nothing may be appended any more.
+    pub async fn stop(self, runtime: &Runtime, broker: &Broker, store: &Arc<Store>) {
+        if !broker.is_master() {
+            return;
+        }
+        let store = store.clone();
+        let _ = runtime.spawn_blocking(move |_| while store.dispatch() > 0 {}).await;
+        drop(self.stop);
+        if runtime.timeout(LAST_COPY, self.task.join()).await.is_err() {
+            tracing::warn!("the object store lacks the end of the commit log until the next start");
+        }
+    }
+}

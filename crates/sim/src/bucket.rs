@@ -1,0 +1,162 @@
+//! Object stores in memory, which fail in the ways of real ones.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use send_wrapper::SendWrapper;
+use skua_protocol::Millis;
+use skua_protocol::service::BoxFuture;
+use skua_tiered::{Bucket, BucketError, Listed, Sizes};
+use tokio::sync::oneshot;
+
+use crate::world::{OPERATOR, World};
+
+/// The longest delay of a call that is late.
+const LATE_MS: i64 = 30_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Health {
+    #[default]
+    Good,
+    /// Each call fails at once.
+    Down,
+    /// No call is answered.
+    Silent,
+    /// The credentials are wrong.
+    Refuses,
+    /// A call may fail, hang, lose its answer, or take effect long after its caller has given up.
+    Flaky,
+}
+
+/// All object stores of a run, by their URLs.
+#[derive(Default)]
+pub struct ObjectStores {
+    by_url: RefCell<BTreeMap<String, Rc<ObjectStore>>>,
+    /// The sizes of all brokers. Without them, each start draws its own.
+    pub sizes: Cell<Option<Sizes>>,
+}
+
+impl ObjectStores {
+    pub fn at(&self, url: &str) -> Rc<ObjectStore> {
+        self.by_url.borrow_mut().entry(url.to_owned()).or_default().clone()
+    }
+
+    pub fn heal(&self) {
+        self.by_url.borrow().values().for_each(|store| store.health.set(Health::Good));
+    }
+
+    /// Small sizes, so that a short history has many borders.
+    pub fn sizes_of_start(&self, world: &World) -> Sizes {
+        self.sizes.get().unwrap_or_else(|| Sizes {
+            segment: world.pick(&[20_000, 50_000, 1 << 20]),
+            page: world.pick(&[512, 4096]),
+            cache: world.pick(&[200_000, 4 << 20]),
+            tails: world.pick(&[2, 5, 64]),
+            segments: world.pick(&[3, 256]),
+        })
+    }
+}
+
+#[derive(Default)]
+pub struct ObjectStore {
+    /// The content of each path, and when it was stored.
+    pub objects: RefCell<BTreeMap<String, (Bytes, Millis)>>,
+    pub health: Cell<Health>,
+    /// Milliseconds by which its clock is ahead.
+    pub clock_error_ms: Cell<i64>,
+}
+
+impl ObjectStore {
+    /// The paths that end with this text, ascending.
+    pub fn paths(&self, end: &str) -> Vec<String> {
+        self.objects.borrow().keys().filter(|path| path.ends_with(end)).cloned().collect()
+    }
+}
+
+pub struct SimBucket(pub SendWrapper<(World, Rc<ObjectStore>)>);
+
+type Called<T> = BoxFuture<Result<T, BucketError>>;
+
+impl SimBucket {
+    /// A call takes effect even if its process has ended meanwhile.
+    fn call<T: Send + 'static>(
+        &self,
+        effect: impl FnOnce(&ObjectStore, Millis) -> Result<T, BucketError> + 'static,
+    ) -> Called<T> {
+        let ((world, store), (answer, answered)) = ((*self.0).clone(), oneshot::channel());
+        let failed = || Err(BucketError::Failed("connection reset".to_owned()));
+        let own = world.clone();
+        world.spawn(OPERATOR, async move {
+            let health = store.health.get();
+            let is_flaky = |chances| health == Health::Flaky && own.one_in(chances);
+            let delay = |is_late| {
+                own.sleep(if is_late {
+                    own.paced(own.between(0, LATE_MS))
+                } else {
+                    own.between(0, 9)
+                })
+            };
+            delay(is_flaky(10)).await;
+            let result = match health {
+                Health::Refuses => Err(BucketError::Refused("SignatureDoesNotMatch".to_owned())),
+                _ if health == Health::Silent || is_flaky(30) => return,
+                _ if health == Health::Down || is_flaky(8) => failed(),
+                _ => effect(&store, own.now().plus(store.clock_error_ms.get())),
+            };
+            delay(is_flaky(10)).await;
+            let _ = answer.send(if is_flaky(8) { failed() } else { result });
+        });
+        Box::pin(async {
+            match answered.await {
+                Ok(result) => result,
+                Err(_) => std::future::pending().await,
+            }
+        })
+    }
+}
+
+impl Bucket for SimBucket {
+    fn put(&self, path: &str, content: Vec<Bytes>) -> Called<()> {
+        let (path, content) = (path.to_owned(), Bytes::from(content.concat()));
+        self.call(move |store, now| {
+            store.objects.borrow_mut().insert(path, (content, now));
+            Ok(())
+        })
+    }
+
+    fn get(&self, path: &str, range: Range<u64>) -> Called<Bytes> {
+        let path = path.to_owned();
+        self.call(move |store, _| {
+            let found = store.objects.borrow().get(&path).map(|(content, _)| content.clone());
+            let content = found.ok_or(BucketError::NotFound(path))?;
+            let within = |at: u64| content.len().min(at as usize);
+            Ok(content.slice(within(range.start)..within(range.end)))
+        })
+    }
+
+    fn list(&self, folder: &str, names: Range<String>) -> Called<Vec<Listed>> {
+        let folder = format!("{folder}/");
+        self.call(move |store, _| {
+            let objects = store.objects.borrow();
+            let range =
+                objects.range(format!("{folder}{}", names.start)..format!("{folder}{}", names.end));
+            let listed = range.map(|(path, (content, modified))| Listed {
+                name: path[folder.len()..].to_owned(),
+                len: content.len() as u64,
+                modified: *modified,
+            });
+            Ok(listed.collect())
+        })
+    }
+
+    fn delete(&self, path: &str) -> Called<()> {
+        let path = path.to_owned();
+        self.call(move |store, _| {
+            store.objects.borrow_mut().remove(&path);
+            Ok(())
+        })
+    }
+}

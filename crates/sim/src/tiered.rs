@@ -1,0 +1,269 @@
+//! Histories with an object store that fails. Local files are deleted as soon as they are copied, so the
+//! usual promises also cover the reads from the object store.
+//!
+//! A witness notes the master's log at random moments. At the end, each moment that the master has called
+//! copied must be restored with exactly that log. A broker on the newest restore must give the same
+//! messages as the master.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use skua_broker::Conditions;
+use skua_protocol::record::Record;
+use skua_protocol::{Millis, QueueId, ResponseCode};
+use skua_store::Store;
+
+use crate::bucket::Health;
+use crate::client::Client;
+use crate::cluster::Cluster;
+use crate::machine::{Machine, Running};
+use crate::plan::{Brokers, Fault, Plan};
+use crate::run::{Outcome, run_with};
+use crate::scenario::{message, pull};
+use crate::world::{OPERATOR, World};
+
+const URL: &str = "s3://bucket";
+/// The bucket as it was at the end of the history.
+const COPY_URL: &str = "s3://copy";
+/// The topic whose long messages fill the files of the log.
+const BULK: &str = "Bulk";
+const BULK_MESSAGES: i64 = 30;
+/// The moments of a history that are restored.
+const MOMENTS: usize = 2;
+/// The longest wait for the end of the copy, and for a tool.
+const LIMIT_MS: i64 = 120_000;
+
+/// The keys of a broker that deletes its files as soon as it may. The simulated hour is always 12.
+pub const DELETES_AT_ONCE: &str = "fileReservedTime=0 deleteWhen=12 cleanResourceInterval=500";
+
+pub fn plan_of(brokers: Brokers, seed: u64, is_short: bool) -> Plan {
+    let plan = Plan::of_brokers(brokers, seed);
+    let mut plan = if is_short { plan.shortened() } else { plan };
+    // The witness compares bytes, and the checker expects a damaged log to be healed from a file.
+    plan.faults.retain(|fault| *fault != Fault::BitFlips);
+    let keys = format!("tieredStoreUrl={URL} tieredStoreCopyMillis=1000 {DELETES_AT_ONCE} ");
+    plan.conf += &keys.replace(' ', "\n");
+    plan
+}
+
+/// Also returns whether the master has deleted local files.
+pub fn run(plan: &Plan) -> (Outcome, bool) {
+    let (moments, has_deleted) = (Rc::new(RefCell::new(Vec::new())), Cell::new(false));
+    let begin = |cluster: &Rc<Cluster>| {
+        let world = cluster.world();
+        world.spawn(OPERATOR, fail(cluster.clone()));
+        world.spawn(OPERATOR, fill(cluster.clone()));
+        for _ in 0..MOMENTS {
+            world.spawn(OPERATOR, witness(cluster.clone(), moments.clone()));
+        }
+    };
+    let end = |cluster: &Rc<Cluster>| has_deleted.set(check(cluster, &moments.take()));
+    (run_with(plan, begin, end), has_deleted.get())
+}
+
+/// Changes the health of the object store while other faults happen.
+async fn fail(cluster: Rc<Cluster>) {
+    use Health::{Down, Flaky, Good, Silent};
+    let (world, store) = (cluster.world(), cluster.route.site.ports.object_stores.at(URL));
+    // The first start of a store needs the object store.
+    while cluster.servers.brokers().iter().any(|it| it.running().is_none()) {
+        world.sleep(100).await;
+    }
+    let ends = world.now().plus(cluster.plan.faulty_ms);
+    while world.now() < ends {
+        store.health.set(world.pick(&[Good, Good, Flaky, Flaky, Down, Silent]));
+        world.sleep(world.between(1, cluster.plan.faulty_ms / 3)).await;
+    }
+    store.health.set(Good);
+}
+
+async fn fill(cluster: Rc<Cluster>) {
+    let (world, client) = (cluster.world(), Client::new(&cluster.route));
+    for nth in 0..BULK_MESSAGES {
+        if cluster.sending_ends.get() {
+            return;
+        }
+        let body = vec![nth as u8; world.between(1, 40_000) as usize];
+        let _ = client.link.call(message(BULK, 0, body, ""), 3000).await;
+        world.sleep(world.between(0, 2 * cluster.plan.faulty_ms / BULK_MESSAGES)).await;
+    }
+}
+
+/// The log of a master at one moment.
+struct Moment {
+    /// The store time of the last record, and the end of the log.
+    time: Millis,
+    end: u64,
+    records: BTreeMap<u64, Bytes>,
+    bulk_end: u64,
+}
+
+impl Moment {
+    fn of(store: &Store) -> Option<Self> {
+        let (end, mut records, mut time) = (store.dispatched().0, BTreeMap::new(), Millis(0));
+        let mut note = |record: &Record<'_>| {
+            if (record.physical_offset() as u64) < end {
+                time = record.store_timestamp();
+                records.insert(
+                    record.physical_offset() as u64,
+                    Bytes::copy_from_slice(record.bytes()),
+                );
+            }
+        };
+        store.walk(store.min_physical_offset(), &mut note).ok()?;
+        let bulk_end = store.end_of_queue(BULK, QueueId(0)).ok()?.0;
+        let (last, bytes) = records.last_key_value()?;
+        // With `SYNC_FLUSH`, the walk ends at the flushed offset.
+        (last + bytes.len() as u64 == end).then_some(Self { time, end, records, bulk_end })
+    }
+
+    /// Whether a restore to this moment's time has its log. Later records may have the same time.
+    fn is_restored_as(&self, restored: &Self) -> bool {
+        let first = |log: &Self| log.records.keys().next().copied().unwrap_or(0);
+        let shared = first(self).max(first(restored)).min(self.end)..self.end;
+        restored.time == self.time
+            && restored.end >= self.end
+            && self.records.range(shared.clone()).eq(restored.records.range(shared))
+            && (restored.end > self.end || restored.bulk_end == self.bulk_end)
+    }
+}
+
+/// The master of `broker-a`, because only that name is restored.
+fn master(cluster: &Cluster) -> Option<Rc<Machine>> {
+    cluster.master().filter(|it| it.key("brokerName").is_some_and(|name| name == "broker-a"))
+}
+
+/// The offset up to which a master says that its log is copied.
+fn copied(running: &Running) -> Option<u64> {
+    let behind = Conditions(&running.broker).tiered()?.behind_bytes?;
+    Some(running.store.dispatched().0 - behind)
+        .filter(|copied| *copied > running.store.min_physical_offset().0)
+}
+
+async fn witness(cluster: Rc<Cluster>, moments: Rc<RefCell<Vec<Moment>>>) {
+    let world = cluster.world();
+    world.sleep(world.between(0, cluster.plan.faulty_ms * 3 / 2)).await;
+    // A restore goes by the times of the records.
+    if cluster.plan.faults.contains(&Fault::ClockJumps) {
+        return;
+    }
+    let Some(machine) = master(&cluster) else { return };
+    let Some(store) = machine.running().map(|running| running.store) else { return };
+    let (Some(moment), store) = (Moment::of(&store), Arc::downgrade(&store)) else { return };
+    loop {
+        world.sleep(100).await;
+        let Some(running) = machine.running() else { continue };
+        if !store.ptr_eq(&Arc::downgrade(&running.store)) {
+            return;
+        }
+        if copied(&running) >= Some(moment.end) {
+            return moments.borrow_mut().push(moment);
+        }
+    }
+}
+
+/// The records of the clients' topics that a broker gives from offset 0 on. None may be missing.
+async fn consume_all(cluster: Rc<Cluster>, broker: Rc<Machine>) -> Vec<Vec<Bytes>> {
+    let (mut all, bulk) = (Vec::new(), [(BULK.to_owned(), 1)]);
+    for (topic, queues) in cluster.plan.topics.iter().chain(&bulk) {
+        for queue in 0..*queues {
+            let mut records = Vec::new();
+            loop {
+                let asked = pull(topic, queue, records.len());
+                let answer = cluster.tools.link.call_at(broker.addr(), asked, 30_000).await;
+                let answer = answer.expect("a broker without faults answers");
+                match ResponseCode::from_i32(answer.code) {
+                    Some(ResponseCode::Success) => {}
+                    Some(ResponseCode::PullNotFound | ResponseCode::TopicNotExist) => break,
+                    code => panic!(
+                        "{}: {topic}:{queue} at {}: {code:?} {:?}",
+                        broker.name,
+                        records.len(),
+                        answer.remark
+                    ),
+                }
+                let mut rest = answer.body;
+                while let Ok(record) = Record::parse_with(&rest, true) {
+                    assert_eq!(
+                        record.queue_offset(),
+                        records.len() as i64,
+                        "a gap in {topic}:{queue}"
+                    );
+                    records.push(rest.split_to(record.size()));
+                }
+            }
+            all.push(records);
+        }
+    }
+    all
+}
+
+/// Lets time pass until the future is ready.
+fn finish<T: 'static>(world: &World, future: impl Future<Output = T> + 'static) -> T {
+    world.finish(LIMIT_MS, future).expect("nothing fails any more")
+}
+
+/// Returns true if the master has deleted local files.
+fn check(cluster: &Rc<Cluster>, moments: &[Moment]) -> bool {
+    let (world, stores) = (cluster.world(), &cluster.route.site.ports.object_stores);
+    let master = master(cluster).expect("a history without broken promises ends with a master");
+    let expected = finish(world, consume_all(cluster.clone(), master.clone()));
+    let running = master.running().expect("it runs");
+    let (end, limit) = (running.store.dispatched().0, world.now().plus(LIMIT_MS));
+    while copied(&running) < Some(end) && end > 0 {
+        let state = Conditions(&running.broker).tiered();
+        assert!(world.now() < limit, "the log is not copied up to {end}: {state:?}");
+        world.run_until(world.now().plus(100), || false);
+    }
+    let has_deleted = running.store.min_physical_offset().0 > 0;
+    drop(running);
+    // A copy, because the restored broker writes, and the others must not replace tails meanwhile.
+    stores.at(COPY_URL).objects.replace(stores.at(URL).objects.borrow().clone());
+    cluster.servers.end();
+    let spare = cluster.servers.spare();
+    spare.set_keys(&[("tieredStoreUrl", COPY_URL)]);
+    let own = spare.clone();
+    let (generations, faults) = finish(world, async move { own.verify_backup().await });
+    assert!(faults.is_empty(), "{faults:?}");
+
+    let restore = |generation, time| {
+        let spare = spare.clone();
+        spare.lose_store();
+        finish(world, async move { spare.restore_backup(generation, time).await })
+    };
+    for moment in moments {
+        let is_in = |generation| {
+            let restored =
+                restore(Some(generation), Some(moment.time)).map(|()| spare.open_store());
+            restored
+                .is_ok_and(|store| Moment::of(&store).is_none_or(|it| moment.is_restored_as(&it)))
+        };
+        assert!(
+            (0..generations).rev().any(is_in),
+            "no generation has the log up to {}",
+            moment.end
+        );
+    }
+    // With several generations, the operator may have to choose.
+    let mut candidates = [None].into_iter().chain((0..generations).rev().map(Some));
+    let has_all = candidates.any(|generation| {
+        if let Err(error) = restore(generation, None) {
+            assert!(generations > 1, "the restore fails: {error:#}");
+            return false;
+        }
+        spare.start();
+        world.run_until(world.now().plus(LIMIT_MS), || spare.running().is_some());
+        let found = finish(world, consume_all(cluster.clone(), spare.clone()));
+        let has_all =
+            found.iter().zip(&expected).all(|(found, expected)| found.starts_with(expected));
+        let may_mislead = cluster.plan.faults.contains(&Fault::ClockJumps);
+        assert!(has_all || generation.is_some() || may_mislead, "the restore lacks messages");
+        has_all
+    });
+    assert!(has_all, "no generation has the master's messages");
+    spare.remove();
+    has_deleted
+}

@@ -1,0 +1,728 @@
+//! Brokers with an object store: old messages, times to keep, failures, and restores.
+
+use std::collections::BTreeSet;
+
+use skua_broker::Conditions;
+use skua_protocol::body::TieredState;
+use skua_protocol::record::{FLAG_INNER_BATCH, Message};
+use skua_protocol::{Command, RequestCode as Code, ResponseCode};
+use skua_sim::bucket::Health;
+use skua_sim::scenario::{LOG_FILE, SLAVE, Scenario, Server, message, pull, request, scenario};
+use skua_sim::tiered::DELETES_AT_ONCE;
+use skua_tiered::Sizes;
+
+use super::{TOPIC, promote_by_hand};
+
+const URL: &str = "s3://bucket";
+const COPIES: &str =
+    "tieredStoreUrl=s3://bucket tieredStoreCopyMillis=2000 pauseAfterLossMillis=3000";
+const HOUR: i64 = 3_600_000;
+
+fn keys(more: &str) -> String {
+    format!("{COPIES} {DELETES_AT_ONCE} {more}")
+}
+
+fn state(broker: &Server) -> TieredState {
+    Conditions(&broker.inside().broker).tiered().expect("it has an object store")
+}
+
+fn log_start(broker: &Server) -> u64 {
+    broker.inside().store.min_physical_offset().0
+}
+
+#[track_caller]
+fn wait_copied(sim: &Scenario, master: &Server) {
+    // Changes of tables follow a request within a moment.
+    sim.sleep(200);
+    sim.until("the whole log in the object store", || state(master).behind_bytes == Some(0));
+}
+
+/// Fills files with another topic, until the brokers have deleted all that is in the log now.
+#[track_caller]
+fn move_out(sim: &Scenario, master: &Server, others: &[&Server]) {
+    let end = master.inside().store.appended().0;
+    master.send_many("filler", 14, LOG_FILE as usize / 4);
+    sim.until("deleted files", || [master].iter().chain(others).all(|it| log_start(it) >= end));
+}
+
+fn set_reserve_time(broker: &Server, topic: &str, hours: i64) -> Command {
+    set_attribute(broker, topic, &format!("+reserve.time={hours}"))
+}
+
+fn set_attribute(broker: &Server, topic: &str, attribute: &str) -> Command {
+    let fields = format!(
+        "topic={topic} defaultTopic=TBW102 readQueueNums=4 writeQueueNums=4 perm=6 order=false \
+         topicFilterType=SINGLE_TAG attributes={attribute}"
+    );
+    broker.call(request(Code::UpdateAndCreateTopic, &fields))
+}
+
+/// All records that a pull with this filter gives from an offset on.
+fn pull_all(
+    broker: &Server,
+    (topic, queue): (&str, i32),
+    mut from: usize,
+    filter: (&str, &str),
+) -> Vec<u8> {
+    let mut records = Vec::new();
+    loop {
+        let mut asked = pull(topic, queue, from);
+        asked.fields.set("expressionType", filter.0);
+        asked.fields.set("subscription", filter.1);
+        let answer = broker.call(asked);
+        match ResponseCode::from_i32(answer.code) {
+            Some(ResponseCode::Success | ResponseCode::PullRetryImmediately) => {}
+            Some(ResponseCode::PullNotFound | ResponseCode::PullOffsetMoved) => return records,
+            code => panic!("{topic}:{queue} at {from}: {code:?} {:?}", answer.remark),
+        }
+        assert_eq!(answer.fields.get("minOffset"), Some("0"));
+        records.extend_from_slice(&answer.body);
+        from =
+            answer.fields.get("nextBeginOffset").and_then(|it| it.parse().ok()).expect("an offset");
+    }
+}
+
+#[test]
+fn each_read_has_the_same_answer_with_and_without_the_object_store() {
+    scenario(|sim| {
+        let world = sim.world();
+        let broker = sim.broker(&format!(
+            "{COPIES} enablePropertyFilter=true enableLmq=true enableMultiDispatch=true"
+        ));
+        let queues = [("a", 0), ("a", 1), ("a", 1), ("ab", 0), ("b", 3), ("b", 3), ("b", 3)];
+        let (began, mut positions) = (sim.now().0, Vec::new());
+        let deleted_at = world.between(0, 200);
+        for nth in 0..world.between(250, 400) {
+            if nth == deleted_at {
+                broker.must(request(Code::DeleteTopicInBroker, "topic=a"));
+            }
+            let (topic, queue) = if world.one_in(60) { ("rare", 2) } else { world.pick(&queues) };
+            let light =
+                if topic == "b" && world.one_in(4) { "INNER_MULTI_DISPATCH=%LMQ%x" } else { "" };
+            let (tag, key) = (world.below(3), world.below(40));
+            let properties = format!("TAGS=t{tag} KEYS=k{key} UNIQ_KEY={nth:032X} n={nth} {light}");
+            let body = vec![nth as u8; world.pick(&[1, 100, 1000, 1000, 9000])];
+            positions.push(broker.inside().store.appended().0);
+            broker.must(message(topic, queue, body, &properties));
+            sim.sleep(world.pick(&[0, 0, 5, 300]));
+        }
+        let mut requests = Vec::new();
+        let mut pulls = Vec::new();
+        let all = BTreeSet::from_iter(queues.into_iter().chain([("rare", 2), ("%LMQ%x", 0)]));
+        for (topic, queue) in
+            all.into_iter().filter(|it| it.0.starts_with('%') || broker.has_topic(it.0))
+        {
+            let of_queue =
+                |code, more: &str| request(code, &format!("topic={topic} queueId={queue} {more}"));
+            requests.extend(
+                [Code::GetMinOffset, Code::GetEarliestMsgStoreTime].map(|it| of_queue(it, "")),
+            );
+            for boundary in ["LOWER", "UPPER"].repeat(4) {
+                let time = world.between(began - 2000, sim.now().0 + 2000);
+                requests.push(of_queue(
+                    Code::SearchOffsetByTimestamp,
+                    &format!("timestamp={time} boundaryType={boundary}"),
+                ));
+            }
+            // Local queries also find the messages of a deleted topic.
+            for (kind, key) in [("K", format!("k{}", world.below(40))), ("T", "t1".to_owned())] {
+                let from = world.between(began - 9000, sim.now().0);
+                let more = format!(
+                    "key={key} indexType={kind} maxNum=9 beginTimestamp={from} endTimestamp={}",
+                    from + 9000
+                );
+                requests.extend((topic != "a").then(|| of_queue(Code::QueryMessage, &more)));
+            }
+            for filter in [("TAG", "*"), ("TAG", "t1||t2"), ("SQL92", "n > 100 AND n < 140")] {
+                pulls.extend(
+                    [0, world.below(30) as usize].map(|from| ((topic, queue), from, filter)),
+                );
+            }
+        }
+        for _ in 0..30 {
+            let offset = world.pick(&positions) + world.pick(&[0, 0, 0, 4]);
+            requests.push(request(Code::ViewMessageById, &format!("offset={offset}")));
+        }
+        let answers = || {
+            let answer = |asked: &Command| {
+                let answer = broker.call(asked.clone());
+                let value =
+                    ["offset", "timestamp"].map(|it| answer.fields.get(it).map(str::to_owned));
+                (answer.code, value, answer.body)
+            };
+            let pulled =
+                pulls.iter().map(|(queue, from, filter)| pull_all(&broker, *queue, *from, *filter));
+            (Vec::from_iter(requests.iter().map(answer)), Vec::from_iter(pulled))
+        };
+        let local = answers();
+        broker.stop();
+        broker.set(DELETES_AT_ONCE);
+        broker.start();
+        let compare = || {
+            let remote = answers();
+            for (nth, asked) in requests.iter().enumerate() {
+                assert!(
+                    remote.0[nth] == local.0[nth],
+                    "{asked:?}: {:?} is not {:?}",
+                    remote.0[nth].1,
+                    local.0[nth].1
+                );
+            }
+            for (nth, asked) in pulls.iter().enumerate() {
+                assert!(remote.1[nth] == local.1[nth], "{asked:?}");
+            }
+        };
+        // While files are deleted, with a border inside the queues, and without any local message.
+        compare();
+        sim.until("deleted files", || log_start(&broker) > 0);
+        compare();
+        move_out(sim, &broker, &[]);
+        compare();
+    });
+}
+
+#[test]
+fn a_rare_topic_is_read_without_the_others() {
+    scenario(|sim| {
+        sim.object_stores().sizes.set(Some(Sizes { page: 8192, ..Sizes::default() }));
+        let broker = sim.broker(&keys(""));
+        for _ in 0..8 {
+            broker.send_many("busy", 99, 1000);
+            broker.send_many(TOPIC, 1, 1000);
+        }
+        move_out(sim, &broker, &[]);
+        wait_copied(sim, &broker);
+        sim.sleep(2000);
+        let before = state(&broker).requests.download_bytes;
+        assert_eq!(broker.bodies(TOPIC).len(), 8);
+        let fetched = state(&broker).requests.download_bytes - before;
+        assert!((8000..40_000).contains(&fetched), "{fetched} bytes for 8 of 800 messages");
+    });
+}
+
+#[test]
+fn without_the_object_store_sends_go_on_and_consumers_skip_nothing() {
+    for health in [Health::Down, Health::Silent] {
+        scenario(|sim| {
+            let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+            broker.send_many(TOPIC, 20, 500);
+            move_out(sim, &broker, &[]);
+            wait_copied(sim, &broker);
+            bucket.health.set(health);
+            for has_restarted in [false, true] {
+                broker.send_many("filler", 12, 30_000);
+                let start = log_start(&broker);
+                assert_eq!(broker.code(pull(TOPIC, 0, 3)), ResponseCode::SystemError);
+                let (popped, answer) =
+                    broker.pop("poppers", TOPIC, "maxMsgNums=8 invisibleTime=5000");
+                assert_eq!((popped.len(), answer.code), (0, ResponseCode::SystemError as i32));
+                broker.must(request(Code::GetTopicStatsInfo, &format!("topic={TOPIC}")));
+                sim.sleep(65_000);
+                let state = state(&broker);
+                assert!(state.error.is_some() && state.behind_millis > Some(60_000), "{state:?}");
+                assert!(log_start(&broker) <= start + LOG_FILE, "a file without a copy is deleted");
+                if !has_restarted {
+                    broker.crash();
+                }
+            }
+            bucket.health.set(Health::Good);
+            sim.sleep(60_000);
+            wait_copied(sim, &broker);
+            assert_eq!((broker.bodies(TOPIC).len(), broker.bodies("filler").len()), (20, 38));
+            assert_eq!(
+                broker.pop("poppers", TOPIC, "maxMsgNums=1 invisibleTime=5000").0[0].body[..2],
+                *"0x"
+            );
+        });
+    }
+}
+
+#[test]
+fn a_quiet_broker_is_copied_in_time_with_few_objects() {
+    scenario(|sim| {
+        sim.object_stores().sizes.set(Some(Sizes { tails: 4, ..Sizes::default() }));
+        let (broker, bucket) =
+            (sim.broker(&keys("tieredStoreCopyMillis=60000")), sim.object_stores().at(URL));
+        for _ in 0..12 {
+            broker.send_many(TOPIC, 1, 10);
+            sim.within(60_000, "the copy", || state(&broker).behind_bytes == Some(0));
+        }
+        sim.sleep(61_000);
+        assert!(bucket.paths(".tail").len() <= 4 && bucket.paths(".segment").len() == 2);
+        broker.send_many(TOPIC, 1, 10);
+        broker.stop();
+        broker.restore_backup(None).expect("restored");
+        broker.start();
+        assert_eq!(broker.bodies(TOPIC).len(), 13, "a stop copies the rest");
+    });
+}
+
+#[test]
+fn old_messages_are_popped_again_and_sent_back() {
+    scenario(|sim| {
+        let broker = sim.broker(&keys("messageDelayLevel=1s 1s 1s"));
+        broker.send_many(TOPIC, 3, 10);
+        move_out(sim, &broker, &[]);
+        let pop = || broker.pop("poppers", TOPIC, "maxMsgNums=8 invisibleTime=20000").0;
+        let popped = pop();
+        assert_eq!(popped.len(), 3);
+        broker.must(popped[0].ack.clone());
+        // The check point must outlive its file and a crash, although its messages are not local.
+        broker.send_many("filler", 14, 30_000);
+        sim.sleep(5000);
+        broker.crash();
+        let mut again = Vec::new();
+        sim.until("the two others", || {
+            again.extend(pop().into_iter().map(|it| it.body));
+            again.len() >= 2
+        });
+        assert_eq!(again, [&*popped[1].body, &*popped[2].body]);
+
+        let offset = broker.consume(TOPIC, 0)[1].physical_offset;
+        broker.crash();
+        let fields = format!("offset={offset} group=readers delayLevel=1 maxReconsumeTimes=5");
+        broker.must(request(Code::ConsumerSendMsgBack, &fields));
+        sim.until("the retry", || broker.max_offset("%RETRY%readers") == Some(1));
+        let fields = format!("topic={TOPIC} group=readers timestamp=0 isForce=true");
+        broker.commit("readers", TOPIC, 3);
+        broker.must(request(Code::InvokeBrokerToResetOffset, &fields));
+        assert_eq!(broker.committed("readers", TOPIC), Some(0));
+    });
+}
+
+#[test]
+fn without_an_object_store_a_shorter_time_hides_and_a_longer_one_is_refused() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        let refusal = set_reserve_time(&broker, TOPIC, 73).remark.expect("a reason");
+        assert!(refusal.contains("fileReservedTime=72") && refusal.contains("tieredStoreUrl"));
+        assert_eq!(set_reserve_time(&broker, TOPIC, 1).code, 0);
+        [TOPIC, "neighbour"].into_iter().for_each(|topic| broker.send_many(topic, 5, 10));
+        let offset = broker.consume(TOPIC, 0)[0].physical_offset;
+        broker.set_clock_error(HOUR + 60_000);
+        broker.send_many(TOPIC, 1, 10);
+        let moved = broker.call(pull(TOPIC, 0, 0));
+        assert_eq!(moved.code, ResponseCode::PullOffsetMoved as i32);
+        assert_eq!(moved.fields.get("nextBeginOffset"), Some("5"));
+        assert_eq!((broker.min_offset(TOPIC), broker.bodies("neighbour").len()), (Some(5), 5));
+        assert_eq!(broker.pop("poppers", TOPIC, "maxMsgNums=8 invisibleTime=5000").0.len(), 1);
+        assert!(
+            broker.try_call(request(Code::ViewMessageById, &format!("offset={offset}"))).is_none()
+        );
+    });
+}
+
+#[test]
+fn objects_expire_by_the_longest_time_and_by_both_clocks() {
+    scenario(|sim| {
+        let broker = sim.broker(&keys("tieredStoreFileReservedTime=2"));
+        let bucket = sim.object_stores().at(URL);
+        assert_eq!(set_reserve_time(&broker, "long", 10).code, 0);
+        [TOPIC, "long"].into_iter().for_each(|topic| broker.send_many(topic, 5, 10));
+        move_out(sim, &broker, &[]);
+        let first = bucket.paths(".segment").remove(0);
+        let is_kept_after = |of_broker: i64, of_bucket: i64| {
+            broker.set_clock_error(of_broker * HOUR);
+            bucket.clock_error_ms.set(of_bucket * HOUR);
+            sim.sleep(20_000);
+            bucket.objects.borrow().contains_key(&first)
+        };
+        assert!(is_kept_after(3, 3));
+        assert_eq!((broker.min_offset(TOPIC), broker.bodies("long").len()), (Some(5), 5));
+        assert!(is_kept_after(1000, 3), "one wrong clock deletes objects");
+        assert!(!is_kept_after(11, 11));
+        broker.send_many("long", 2, 10);
+        move_out(sim, &broker, &[]);
+        broker.crash();
+        assert_eq!(broker.min_offset("long"), Some(5));
+        assert_eq!(
+            Message::decode_all(&broker.must(pull("long", 0, 5)).body).expect("records").len(),
+            2
+        );
+        assert_eq!((state(&broker).damaged, broker.verify_backup()), (vec![], (1, vec![])));
+    });
+}
+
+#[test]
+fn a_missing_or_damaged_object_is_named_and_never_served() {
+    for (kind, is_damaged) in
+        [(".segment", false), (".segment", true), (".index", false), (".index", true)]
+    {
+        scenario(|sim| {
+            sim.object_stores().sizes.set(Some(Sizes::default()));
+            let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+            broker.send_many(TOPIC, 20, 500);
+            move_out(sim, &broker, &[]);
+            broker.stop();
+            let path = bucket.paths(kind).remove(0);
+            let right = bucket.objects.borrow_mut().remove(&path).expect("it is listed");
+            if is_damaged {
+                let wrong = Vec::from_iter(
+                    right.0.iter().map(|byte| if *byte == b's' { b't' } else { *byte }),
+                );
+                bucket.objects.borrow_mut().insert(path.clone(), (wrong.into(), right.1));
+            }
+            broker.start();
+            // Without its index, nobody knows more of the object than where it ends.
+            let name =
+                if kind == ".index" && !is_damaged { LOG_FILE.to_string() } else { path.clone() };
+            let answer = broker.call(pull(TOPIC, 0, 0));
+            assert!(
+                answer.code == 1 && answer.remark.as_ref().is_some_and(|it| it.contains(&name)),
+                "{answer:?}"
+            );
+            assert!(state(&broker).damaged.concat().contains(&name));
+            assert!(broker.verify_backup().1.concat().contains(&name));
+            bucket.objects.borrow_mut().insert(path, right);
+            sim.until("no finding", || state(&broker).damaged.is_empty());
+            assert_eq!(broker.bodies(TOPIC).len(), 20);
+        });
+    }
+}
+
+#[test]
+fn a_local_file_stays_until_its_copy_is_intact() {
+    scenario(|sim| {
+        sim.object_stores().sizes.set(Some(Sizes { segment: 20_000, ..Sizes::default() }));
+        let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+        broker.send_many(TOPIC, 50, 1000);
+        wait_copied(sim, &broker);
+        broker.kill();
+        let paths = bucket.paths(".segment");
+        bucket
+            .objects
+            .borrow_mut()
+            .entry(paths[0].clone())
+            .and_modify(|it| it.0 = vec![0; it.0.len()].into());
+        broker.start();
+        wait_copied(sim, &broker);
+        bucket.objects.borrow_mut().remove(&paths[1]);
+        broker.wait_logged("a lost object was stored again");
+        sim.sleep(3000);
+        move_out(sim, &broker, &[]);
+        assert_eq!((broker.bodies(TOPIC).len(), broker.verify_backup()), (50, (1, vec![])));
+    });
+}
+
+#[test]
+fn a_start_without_the_right_object_store_skips_nothing() {
+    scenario(|sim| {
+        let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+        broker.send_many(TOPIC, 5, 10);
+        move_out(sim, &broker, &[]);
+        broker.stop();
+        bucket.health.set(Health::Refuses);
+        broker.launch();
+        assert!(broker.refusal().contains("SignatureDoesNotMatch"));
+        bucket.health.set(Health::Good);
+        broker.set("tieredStoreUrl=");
+        broker.launch();
+        assert!(broker.refusal().contains("delete the file /store/tieredStore"));
+        broker.set("tieredStoreUrl=s3://empty");
+        broker.start();
+        let remark = broker.call(pull(TOPIC, 0, 0)).remark.expect("a reason");
+        assert!(remark.contains("Correct tieredStoreUrl"), "{remark}");
+        broker.remove("/store/tieredStore");
+        wait_copied(sim, &broker);
+        assert_eq!(broker.min_offset(TOPIC), Some(5));
+    });
+}
+
+#[test]
+fn a_new_slave_copies_only_the_local_part_and_goes_on_as_master() {
+    scenario(|sim| {
+        let keys = keys("slaveReadEnable=true");
+        let master = sim.broker(&keys);
+        master.send_many(TOPIC, 20, 500);
+        move_out(sim, &master, &[]);
+        let slave = sim.broker(&format!("{keys} {SLAVE}"));
+        master.wait_followed();
+        assert!(log_start(&slave) > 0);
+        sim.until("old messages at the slave", || slave.try_call(pull(TOPIC, 0, 0)).is_some());
+        assert_eq!(slave.bodies(TOPIC), master.bodies(TOPIC));
+        master.switch_to(&slave);
+        slave.send_many(TOPIC, 20, 500);
+        move_out(sim, &slave, &[&master]);
+        wait_copied(sim, &slave);
+        assert_eq!((master.bodies(TOPIC).len(), slave.verify_backup()), (40, (1, vec![])));
+        assert_eq!(state(&slave).other_writer, None);
+    });
+}
+
+#[test]
+fn two_masters_destroy_nothing_and_are_reported() {
+    scenario(|sim| {
+        let [old, new] = sim.pair("ASYNC_MASTER", &keys(""));
+        old.send_many(TOPIC, 5, 10);
+        move_out(sim, &old, &[&new]);
+        old.wait_followed();
+        promote_by_hand(&new);
+        for _ in 0..3 {
+            old.send_many(TOPIC, 1, 20);
+            new.send_many(TOPIC, 2, 30);
+            sim.sleep(1500);
+        }
+        let reports = |one: &Server, other: &Server| {
+            state(one).other_writer == Some(other.addr().to_string())
+        };
+        sim.until("a report", || reports(&old, &new) || reports(&new, &old));
+        for master in [&old, &new] {
+            move_out(sim, master, &[]);
+            wait_copied(sim, master);
+        }
+        old.send_many("filler", 1, 10);
+        let expected = [&old, &new].map(|master| master.bodies(TOPIC));
+        assert_eq!(expected.each_ref().map(Vec::len), [8, 11]);
+        [&old, &new].into_iter().for_each(Server::stop);
+        assert_eq!(old.verify_backup(), (2, vec![]));
+        let refusal = old.restore_backup(None).expect_err("two logs");
+        assert!(refusal.contains("--generation"), "{refusal}");
+        new.restore_generation(Some(0), None).expect("restored");
+        old.restore_generation(Some(1), None).expect("restored");
+        let restored = [&new, &old].map(|broker| {
+            broker.start();
+            broker.bodies(TOPIC)
+        });
+        assert_eq!(BTreeSet::from(restored), BTreeSet::from(expected));
+    });
+}
+
+/// Leaves work of every kind unfinished, loses all brokers, and checks the restored `start()`.
+fn restores_unfinished_work(
+    sim: &Scenario,
+    brokers: &[Server],
+    master: &Server,
+    start: impl Fn() -> Server,
+) {
+    let transactor = sim.transactor();
+    master.send_many(TOPIC, 6, 10);
+    master.create_group("readers");
+    master.must(message("timers", 0, "delivered", "TIMER_DELAY_MS=1000"));
+    sim.until("the first timer", || master.max_offset("timers") == Some(1));
+    move_out(sim, master, &[]);
+    master.commit("readers", TOPIC, 4);
+    master.must(message("timers", 0, "waits", "TIMER_DELAY_MS=50000"));
+    master.must(message("delays", 0, "waits", "DELAY=5"));
+    transactor.prepare(master, "payments", "open");
+    let popped = master.pop("poppers", TOPIC, "maxMsgNums=2 invisibleTime=50000").0;
+    master.must(popped[0].ack.clone());
+    master.must(message("timers", 0, "early", "TIMER_DELAY_MS=1000"));
+    master.send_many("filler", 14, 30_000);
+    sim.until("the second timer", || master.max_offset("timers") == Some(2));
+    sim.sleep(3000);
+    wait_copied(sim, master);
+    brokers.iter().for_each(Server::lose_store);
+    brokers[0].restore_backup(None).expect("restored");
+    let master = start();
+    assert!(log_start(&master) > 0, "the restore has fetched the old part");
+    assert_eq!((master.bodies(TOPIC).len(), master.committed("readers", TOPIC)), (6, Some(4)));
+    sim.until("a send", || master.send(TOPIC) == ResponseCode::Success);
+    transactor.commit_all();
+    sim.sleep(70_000);
+    sim.until("the transaction", || master.bodies("payments") == ["open"]);
+    assert_eq!(master.bodies("timers"), ["delivered", "early", "waits"]);
+    assert_eq!(master.bodies("delays"), ["waits"]);
+    let mut again = Vec::new();
+    sim.until("all but the acknowledged message", || {
+        again.extend(master.pop("poppers", TOPIC, "maxMsgNums=8 invisibleTime=90000").0);
+        again.len() >= 6
+    });
+    assert!(again.len() == 6 && again.iter().all(|it| it.body != popped[0].body));
+    wait_copied(sim, &master);
+    assert_eq!(master.verify_backup().1, [""; 0]);
+}
+
+#[test]
+fn a_pair_is_restored() {
+    scenario(|sim| {
+        let pair = sim.pair("SYNC_MASTER", &keys(""));
+        restores_unfinished_work(sim, &pair, &pair[0], || {
+            pair.iter().for_each(Server::start);
+            pair[0].wait_followed();
+            pair[0].clone()
+        });
+    });
+}
+
+#[test]
+fn a_raft_group_is_restored() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, &keys(""));
+        restores_unfinished_work(sim, &group.members, &group.leader(), || {
+            group.members.iter().for_each(Server::launch);
+            group.leader()
+        });
+    });
+}
+
+#[test]
+fn brokers_in_controller_mode_are_restored() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, &keys(""));
+        restores_unfinished_work(sim, &cluster.brokers, &cluster.wait_in_sync(2), || {
+            let fields = "clusterName=DefaultCluster brokerName=broker-a isCleanLivingBroker=true";
+            cluster.controller.must(request(Code::CleanBrokerData, fields));
+            cluster.brokers.iter().for_each(Server::start);
+            cluster.wait_in_sync(2)
+        });
+    });
+}
+
+#[test]
+fn a_restore_brings_a_deleted_topic_back_and_consumers_skip_nothing() {
+    scenario(|sim| {
+        let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+        broker.send_many(TOPIC, 5, 10);
+        move_out(sim, &broker, &[]);
+        let moment = sim.now();
+        sim.sleep(10);
+        broker.send_many(TOPIC, 3, 10);
+        broker.must(request(Code::DeleteTopicInBroker, &format!("topic={TOPIC}")));
+        move_out(sim, &broker, &[]);
+        broker.stop();
+        let mut before = bucket.objects.borrow().clone();
+        before.retain(|path, _| !path.ends_with(".tail"));
+
+        broker.restore_backup(Some(moment)).expect("restored");
+        broker.start();
+        broker.send_many(TOPIC, 5, 20);
+        // A consumer that has read the 8 old messages must get the 5 new ones.
+        assert_eq!(broker.call(pull(TOPIC, 0, 8)).fields.get("nextBeginOffset"), Some("5"));
+        move_out(sim, &broker, &[]);
+        broker.stop();
+        assert!(
+            before.iter().all(|(path, object)| bucket.objects.borrow().get(path) == Some(object))
+        );
+        assert_eq!(broker.verify_backup(), (2, vec![]));
+
+        broker.restore_backup(None).expect("restored");
+        broker.start();
+        sim.until("the end of the pause", || broker.bodies(TOPIC).len() == 10);
+        broker.stop();
+        broker.restore_generation(Some(0), None).expect("restored");
+        broker.start();
+        broker.create_topic(TOPIC, 4);
+        assert_eq!(broker.max_offset(TOPIC), Some(0), "a deleted topic has come back");
+    });
+}
+
+#[test]
+fn batch_queues_and_compacted_topics_are_restored() {
+    scenario(|sim| {
+        let broker = sim.broker(&keys("mapperFileSizeBatchConsumeQueue=4600"));
+        let topics = [
+            ("idle", "+queue.type=BatchCQ"),
+            ("busy", "+queue.type=BatchCQ"),
+            ("compacted", "+cleanup.policy=COMPACTION"),
+        ];
+        let send = |topic: &str, nth: usize| {
+            let mut sent = message(topic, 0, "body", &format!("KEYS=k{nth} UNIQ_KEY={nth:032X}"));
+            if topic == "idle" {
+                sent = message(topic, 0, "two", "INNER_NUM=2");
+                sent.fields.set("f", FLAG_INNER_BATCH.to_string());
+            }
+            broker.must(sent);
+        };
+        for (topic, attribute) in topics {
+            assert_eq!(set_attribute(&broker, topic, attribute).code, 0);
+            (0..3).for_each(|nth| send(topic, nth));
+        }
+        move_out(sim, &broker, &[]);
+        send("busy", 3);
+        let read = || topics.map(|(topic, _)| pull_all(&broker, (topic, 0), 0, ("TAG", "*")));
+        let expected = read();
+        assert!(expected.iter().all(|records| !records.is_empty()));
+        broker.stop();
+        broker.restore_backup(None).expect("restored");
+        for _ in 0..2 {
+            broker.crash();
+            assert!(read() == expected);
+        }
+        sim.sleep(4000);
+        topics.iter().for_each(|(topic, _)| send(topic, 4));
+        assert_eq!(topics.map(|(topic, _)| broker.max_offset(topic)), [8, 5, 4].map(Some));
+    });
+}
+
+#[test]
+fn a_file_whose_copy_is_lost_stays_and_is_copied_again() {
+    for kind in [".segment", ".index"] {
+        scenario(|sim| {
+            sim.object_stores().sizes.set(Some(Sizes::default()));
+            let (broker, bucket) = (sim.broker(COPIES), sim.object_stores().at(URL));
+            broker.send_many(TOPIC, 16, 30_000);
+            sim.until("three indexes", || bucket.paths(".index").len() >= 3);
+            broker.stop();
+            let lost = bucket.paths(kind).remove(1);
+            bucket.objects.borrow_mut().remove(&lost);
+            broker.start();
+            sim.until("the finding", || !state(&broker).damaged.is_empty());
+            broker.must(
+                request(Code::UpdateBrokerConfig, "").with_body(DELETES_AT_ONCE.replace(' ', "\n")),
+            );
+            sim.sleep(20_000);
+            assert!(log_start(&broker) <= LOG_FILE, "the only copy is deleted");
+            // The advice of the documents.
+            for index in &bucket.paths(".index")[1..] {
+                bucket.objects.borrow_mut().remove(index);
+            }
+            move_out(sim, &broker, &[]);
+            assert_eq!((broker.bodies(TOPIC).len(), broker.verify_backup()), (16, (1, vec![])));
+        });
+    }
+}
+
+#[test]
+fn the_newest_index_is_made_again() {
+    scenario(|sim| {
+        let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+        broker.send_many(TOPIC, 5, 10);
+        move_out(sim, &broker, &[]);
+        sim.sleep(5000);
+        broker.stop();
+        let newest = bucket.paths(".index").pop().expect("an index");
+        bucket.objects.borrow_mut().remove(&newest);
+        broker.start();
+        move_out(sim, &broker, &[]);
+        assert_eq!((broker.bodies(TOPIC).len(), broker.verify_backup()), (5, (1, vec![])));
+    });
+}
+
+#[test]
+fn a_start_with_an_empty_disk_does_not_hide_the_backup() {
+    scenario(|sim| {
+        let broker = sim.broker(&keys(""));
+        broker.send_many(TOPIC, 5, 10);
+        move_out(sim, &broker, &[]);
+        broker.lose_store();
+        broker.start();
+        broker.wait_logged("run `skua backup restore`");
+        broker.send_many(TOPIC, 1, 20);
+        broker.stop();
+        assert!(broker.restore_backup(None).expect_err("two logs").contains("--generation"));
+        broker.restore_generation(Some(0), None).expect("restored");
+        broker.start();
+        assert_eq!(broker.bodies(TOPIC).len(), 5);
+    });
+}
+
+#[test]
+fn a_reset_of_many_queues_ends_with_a_small_cache_and_is_audited() {
+    scenario(|sim| {
+        sim.object_stores().sizes.set(Some(Sizes {
+            page: 4096,
+            cache: 30_000,
+            ..Sizes::default()
+        }));
+        let broker = sim.broker(&keys(""));
+        broker.create_topic(TOPIC, 64);
+        broker.create_group("readers");
+        (0..128).for_each(|nth| drop(broker.must(message(TOPIC, nth % 64, vec![0; 2000], ""))));
+        move_out(sim, &broker, &[]);
+        broker.commit("readers", TOPIC, 2);
+        let fields = format!("topic={TOPIC} group=readers timestamp=0 isForce=true");
+        broker.must(request(Code::InvokeBrokerToResetOffset, &fields));
+        assert_eq!(broker.committed("readers", TOPIC), Some(0));
+        assert!(broker.read_text("/store/config/changes.log").contains("reset"));
+    });
+}

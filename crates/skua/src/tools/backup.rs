@@ -1,0 +1,175 @@
+//! `skua backup`: lists, verifies and restores the copy of a broker in its object store.
+
+use std::io::{IsTerminal, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Context;
+use serde_json::json;
+use skua_admin::table::{bytes, table};
+use skua_admin::time::with_millis;
+use skua_config::Settings;
+use skua_node::{Runtime, missing_in_backup, open_backup, restore_target, with_causes};
+use skua_protocol::Millis;
+use skua_remoting::ClientOptions;
+use skua_tiered::{Backup, Generation};
+
+use crate::{clock, runtime};
+
+#[derive(clap::Subcommand)]
+pub enum What {
+    /// List the generations of the backup, with the times that can be restored
+    List {
+        #[command(flatten)]
+        broker: BrokerFile,
+        /// Print JSON for scripts
+        #[arg(long)]
+        json: bool,
+    },
+    /// Read every object. Exits with 0 if all are intact, and with 1 if some are missing or damaged
+    Verify(BrokerFile),
+    /// Make the store of a broker from the backup. Its folder must be empty
+    Restore(Restore),
+}
+
+#[derive(clap::Args)]
+pub struct BrokerFile {
+    /// The broker's configuration file, which has tieredStoreUrl and the names of cluster and broker
+    #[arg(short = 'c', long = "configFile", value_name = "FILE")]
+    config: PathBuf,
+}
+
+#[derive(clap::Args)]
+pub struct Restore {
+    #[command(flatten)]
+    broker: BrokerFile,
+    /// Restore only what was stored up to this time: "YYYY-MM-DD HH:MM:SS", or milliseconds since 1970
+    /// [default: everything]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    time: Option<Millis>,
+    /// A number from `skua backup list` [default: the generation that was in use at that time]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    generation: Option<u32>,
+}
+
+fn parse_time(text: &str) -> Result<Millis, String> {
+    let time = skua_admin::time::parse(text, clock::now());
+    time.ok_or_else(|| "write YYYY-MM-DD HH:MM:SS, or milliseconds since 1970".to_owned())
+}
+
+impl What {
+    pub fn config_file(&self) -> &PathBuf {
+        match self {
+            Self::List { broker, .. }
+            | Self::Verify(broker)
+            | Self::Restore(Restore { broker, .. }) => &broker.config,
+        }
+    }
+}
+
+/// The exit code is 0 for success, 1 if damage was found, and 2 for any other failure.
+pub fn run(what: &What, settings: anyhow::Result<Settings>) -> ExitCode {
+    let work = async {
+        let (settings, runtime) = (settings?, runtime::of_tool(ClientOptions::default()));
+        let backup = open_backup(&runtime, &settings).await?;
+        let names = &settings.broker;
+        anyhow::ensure!(
+            !backup.generations().is_empty() || matches!(what, What::List { .. }),
+            "{} has no backup of the broker {} in the cluster {}",
+            settings.store.tiered_store_url,
+            names.broker_name,
+            names.broker_cluster_name
+        );
+        match what {
+            What::List { json, .. } => skua_admin::say(&list(backup.generations(), *json)),
+            What::Verify(_) => return verify(&backup).await,
+            What::Restore(args) => restore(&backup, args, &runtime, &settings).await?,
+        }
+        Ok(ExitCode::SUCCESS)
+    };
+    skua_admin::block_on::<_, anyhow::Error>(work)
+        .unwrap_or_else(|error| skua_admin::fail("backup", &with_causes(&error), 2))
+}
+
+fn list(generations: &[Generation], as_json: bool) -> String {
+    let numbered = (1u32..).zip(generations);
+    if as_json {
+        let entry = |(number, it): (u32, &Generation)| {
+            json!({
+                "generation": number, "from": it.from().0, "to": it.to().0, "writer": it.writer,
+                "firstStored": it.first_stored().0, "lastStored": it.last_stored().0,
+                "objects": it.objects(), "bytes": it.bytes(),
+            })
+        };
+        return format!("{}\n", json!({ "generations": numbered.map(entry).collect::<Vec<_>>() }));
+    }
+    let row = |(number, it): (u32, &Generation)| {
+        [
+            number.to_string(),
+            with_millis(it.first_stored()),
+            with_millis(it.last_stored()),
+            format!("{}..{}", it.from().0, it.to().0),
+            it.objects().to_string(),
+            bytes(it.bytes() as f64),
+            it.writer.clone(),
+        ]
+    };
+    let head =
+        ["GENERATION", "OLDEST OBJECT", "NEWEST RECORD", "OFFSETS", "OBJECTS", "SIZE", "WRITER"];
+    table(head, numbered.map(row))
+}
+
+async fn verify(backup: &Backup) -> anyhow::Result<ExitCode> {
+    let faults = backup.verify(progress_bar("verified")).await?;
+    faults.iter().for_each(|fault| tell!("{fault}"));
+    if !faults.is_empty() {
+        return Ok(ExitCode::from(1));
+    }
+    tell!("all objects are intact");
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn restore(
+    backup: &Backup,
+    args: &Restore,
+    runtime: &Runtime,
+    settings: &Settings,
+) -> anyhow::Result<()> {
+    let (generation, count) =
+        (args.generation.map(|it| it as usize - 1), backup.generations().len());
+    anyhow::ensure!(generation < Some(count), "the backup has only the generations 1 to {count}");
+    let plan = backup.plan(generation, args.time).await?;
+    tell!(
+        "restores generation {} of {count} up to {}: {} of the commit log, from physical offset {} to {}",
+        plan.generation + 1,
+        with_millis(plan.last_stored),
+        bytes((plan.to.0 - plan.from.0) as f64),
+        plan.from.0,
+        plan.to.0
+    );
+    let root = &settings.store.store_path_root_dir;
+    let restored =
+        backup.restore(&plan, restore_target(runtime, settings)?, progress_bar("restored"));
+    restored.await.with_context(|| format!("{root} is not restored"))?;
+    missing_in_backup(settings).into_iter().for_each(|warning| tell!("{warning}"));
+    tell!("{root} is restored. Start the broker now; it reads older messages in the object store");
+    Ok(())
+}
+
+/// Draws a bar on a terminal. Elsewhere it prints a line for each tenth.
+fn progress_bar(verb: &'static str) -> impl FnMut(u64, u64) {
+    const WIDTH: usize = 40;
+    let (is_terminal, mut shown) = (std::io::stderr().is_terminal(), 0);
+    move |done, all| {
+        let percent = (u128::from(done) * 100 / u128::from(all.max(1))) as usize;
+        let text = format!("{percent:3} % {verb}, {} of {}", bytes(done as f64), bytes(all as f64));
+        let mut out = std::io::stderr();
+        if is_terminal {
+            let (bar, end) =
+                ("#".repeat(percent * WIDTH / 100), if done < all { "" } else { "\n" });
+            let _ = write!(out, "\r[{bar:WIDTH$}] {text}\x1b[K{end}");
+        } else if percent / 10 > std::mem::replace(&mut shown, percent / 10) {
+            let _ = writeln!(out, "{text}");
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! The objects of a broker name, as tools see them: which logs they hold, and whether they are intact.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream};
+use skua_protocol::{Millis, PhysicalOffset};
+
+use crate::bucket::{Bucket, Host};
+use crate::error::{Result, TieredError};
+use crate::name::{Kind, Links, ObjectName, Point};
+use crate::objects::{Listing, Objects};
+use crate::segment::point_at;
+
+/// The time limit of a listing of all objects.
+const LIST_MS: i64 = 3_600_000;
+/// The most objects that a tool fetches at a time.
+pub(crate) const FETCHES_MAX: usize = 3;
+
+/// One log in the object store. A new generation begins when a master goes on from an earlier point: after
+/// a restore, after a loss, or beside another master. Generations share the objects before that point.
+#[derive(Clone, Debug)]
+pub struct Generation {
+    /// The address of the broker that wrote the last object.
+    pub writer: String,
+    /// A chain of segments and tails, which is never empty.
+    pub(crate) log: Vec<ObjectName>,
+    /// The indexes that end at a point of that chain.
+    pub(crate) indexes: Vec<ObjectName>,
+    /// When the last object was stored, by the clock of the object store.
+    pub(crate) modified: Millis,
+    pub(crate) has_gap: bool,
+}
+
+impl Generation {
+    pub(crate) fn first(&self) -> Point {
+        self.log[0].from
+    }
+
+    pub(crate) fn last(&self) -> Point {
+        self.log[self.log.len() - 1].to
+    }
+
+    pub fn from(&self) -> PhysicalOffset {
+        PhysicalOffset(self.first().offset)
+    }
+
+    pub fn to(&self) -> PhysicalOffset {
+        PhysicalOffset(self.last().offset)
+    }
+
+    /// The store time of the last record of the first object.
+    pub fn first_stored(&self) -> Millis {
+        self.log[0].time
+    }
+
+    /// The store time of the last record.
+    pub fn last_stored(&self) -> Millis {
+        self.log.iter().rfind(|it| it.has_records()).map_or(Millis(0), |last| last.time)
+    }
+
+    pub fn objects(&self) -> usize {
+        self.log.len() + self.indexes.len()
+    }
+
+    /// The bytes of all its objects, including those that it shares.
+    pub fn bytes(&self) -> u64 {
+        self.log.iter().chain(&self.indexes).map(|name| name.len).sum()
+    }
+}
+
+/// A listing of all objects of a broker name.
+pub struct Backup {
+    pub(crate) objects: Objects,
+    generations: Vec<Generation>,
+}
+
+impl Backup {
+    /// `folder` is `CLUSTER/BROKER`. This only reads, so a broker may be running.
+    pub async fn open(bucket: Arc<dyn Bucket>, host: Arc<dyn Host>, folder: &str) -> Result<Self> {
+        let objects = Objects::new(bucket, host, folder, LIST_MS);
+        // The indexes first, because their segments are older than they are.
+        let indexes = objects.list(Kind::Index, 0..u64::MAX).await?;
+        let log = objects.list(Kind::Segment, 0..u64::MAX).await?;
+        let mut backup = Self { objects, generations: Vec::new() };
+        let mut all = backup.find_generations(&indexes, &log).await?;
+        all.sort_by_key(|it| it.to());
+        while let Some(mut next) = all.pop() {
+            if !backup.has_all_of(&next).await? {
+                let head = intact(backup.objects.head(next.log[next.log.len() - 1]).await)?;
+                next.writer = head.map(|head| head.writer).unwrap_or_default();
+                backup.generations.push(next);
+            }
+        }
+        backup.generations.sort_by_key(|it| (it.last_stored(), it.modified));
+        Ok(backup)
+    }
+
+    /// The generations, sorted by the time of their last record.
+    pub fn generations(&self) -> &[Generation] {
+        &self.generations
+    }
+
+    /// Makes a generation of each end of a chain.
+    async fn find_generations(&self, indexes: &Listing, log: &Listing) -> Result<Vec<Generation>> {
+        let starts = indexes.keys().filter(|it| it.kind == Kind::Start);
+        let mut links = Links::of(log.keys().chain(starts).copied());
+        let mut continued: BTreeSet<Point> = log.keys().map(|it| it.from).collect();
+        let indexes: Vec<_> = indexes.keys().copied().filter(|it| it.kind == Kind::Index).collect();
+        // An index knows the names of its missing segments, so these do not divide a generation.
+        for &index in &indexes {
+            let back = std::iter::successors(links.before(index.to), |it| links.before(it.from));
+            let reached = back.map(|it| it.from).find(|it| it.offset <= index.from.offset);
+            if reached != Some(index.from) && !links.is_expired(index) {
+                let head = intact(self.objects.head(index).await)?;
+                for segment in head.into_iter().flat_map(|head| head.segments) {
+                    links.add(segment);
+                    continued.insert(segment.from);
+                }
+            }
+        }
+        let mut generations = Vec::new();
+        for end in links.ends().filter(|end| !continued.contains(end)) {
+            let chain = links.chain_to(end);
+            let (Some(first), Some(last)) = (chain.first(), chain.last()) else { continue };
+            let points: BTreeSet<_> = chain.iter().map(|it| it.to).collect();
+            let mut own: Vec<_> =
+                indexes.iter().copied().filter(|it| points.contains(&it.to)).collect();
+            own.sort_by_key(|index| index.to);
+            generations.push(Generation {
+                writer: String::new(),
+                indexes: own,
+                modified: log.get(last).copied().unwrap_or_default(),
+                has_gap: links.is_gap(first.from),
+                log: chain,
+            });
+        }
+        Ok(generations)
+    }
+
+    /// Whether a known generation has the whole log of `other`. Masters leave such ends behind when
+    /// they stop between two steps.
+    async fn has_all_of(&self, other: &Generation) -> Result<bool> {
+        let end = other.last();
+        for Generation { log, .. } in &self.generations {
+            let covering = log.get(log.partition_point(|it| it.to.offset < end.offset));
+            if let Some(&name) = covering.filter(|it| it.from.offset < end.offset)
+                && let Some(segment) = intact(self.objects.whole(name).await)?
+                && point_at(&segment, end.offset) == Some(end)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Reads every object of every generation. Returns the missing and damaged ones. `progress` gets the
+    /// bytes that are checked, and the bytes of all objects.
+    pub async fn verify(&self, mut progress: impl FnMut(u64, u64)) -> Result<Vec<TieredError>> {
+        let (mut names, mut faults) = (BTreeSet::new(), Vec::new());
+        for generation in &self.generations {
+            names.extend(generation.log.iter().chain(&generation.indexes).copied());
+            let first = generation.first().offset;
+            let ends: BTreeSet<_> = generation.indexes.iter().map(|it| it.to).collect();
+            let lacks_earlier =
+                |it: &&ObjectName| it.from.offset > first && !ends.contains(&it.from);
+            let gaps = generation.indexes.iter().filter(lacks_earlier).map(|it| it.from.offset);
+            faults.extend(
+                generation.has_gap.then_some(first).into_iter().chain(gaps).map(TieredError::Gap),
+            );
+        }
+        faults.dedup();
+        let (mut done, all) = (0, names.iter().map(|name| name.len).sum());
+        let mut unchecked: Vec<_> = names.iter().rev().copied().collect();
+        while !unchecked.is_empty() {
+            let fetch = |name| async move { (name, self.objects.whole(name).await) };
+            let mut fetched =
+                stream::iter(std::mem::take(&mut unchecked)).map(fetch).buffered(FETCHES_MAX);
+            while let Some((name, object)) = fetched.next().await {
+                match object {
+                    // An index may name another copy of a segment than the chain does.
+                    Ok(object) => {
+                        unchecked.extend(
+                            object.head.segments.into_iter().filter(|it| names.insert(*it)),
+                        );
+                    }
+                    // A running master has replaced it since the listing.
+                    Err(TieredError::Missing(_)) if name.kind == Kind::Tail => {}
+                    Err(error) if error.is_of_object() => faults.push(error),
+                    Err(error) => return Err(error),
+                }
+                done += name.len;
+                progress(done.min(all), all);
+            }
+        }
+        Ok(faults)
+    }
+}
+
+/// Turns a missing or damaged object into `None`.
+pub(crate) fn intact<T>(fetched: Result<T>) -> Result<Option<T>> {
+    match fetched {
+        Err(error) if error.is_of_object() => Ok(None),
+        fetched => fetched.map(Some),
+    }
+}

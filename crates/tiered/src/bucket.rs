@@ -1,0 +1,76 @@
+//! The traits by which this crate reaches an object store, the clock and tasks.
+
+use std::ops::Range;
+use std::pin::pin;
+
+use bytes::Bytes;
+use futures_util::future::{Either, select};
+use skua_protocol::Millis;
+use skua_protocol::service::BoxFuture;
+use tokio::sync::oneshot;
+
+use crate::error::{Result, TieredError};
+
+/// An object store. Paths have `/` between their parts. No call has a condition, because some stores
+/// refuse or ignore conditions. A call may never end, so the caller limits its time.
+pub trait Bucket: Send + Sync {
+    /// Stores the concatenated `content`. Readers see the whole object or none.
+    fn put(&self, path: &str, content: Vec<Bytes>) -> Called<()>;
+    /// Returns fewer bytes if the object ends within the range.
+    fn get(&self, path: &str, range: Range<u64>) -> Called<Bytes>;
+    /// The objects in a folder whose names are in the range, in any order.
+    fn list(&self, folder: &str, names: Range<String>) -> Called<Vec<Listed>>;
+    fn delete(&self, path: &str) -> Called<()>;
+}
+
+type Called<T> = BoxFuture<std::result::Result<T, BucketError>>;
+
+/// An object in a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// The last part of the path.
+    pub name: String,
+    pub len: u64,
+    /// When the object was stored, by the clock of the object store.
+    pub modified: Millis,
+}
+
+/// Why a call has failed, with the words of the server or the library.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BucketError {
+    /// The object or the bucket does not exist.
+    NotFound(String),
+    /// The credentials are wrong, or lack a right.
+    Refused(String),
+    Failed(String),
+}
+
+/// The clock and the tasks of the process.
+pub trait Host: Send + Sync {
+    /// The wall clock, which may be wrong.
+    fn now(&self) -> Millis;
+    fn monotonic(&self) -> Millis;
+    fn sleep(&self, ms: i64) -> BoxFuture<()>;
+    /// Runs a task to its end. Any thread may call this.
+    fn spawn(&self, task: BoxFuture<()>);
+    /// Runs work that may wait for the disk, or that needs the processor for a long time.
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
+}
+
+/// Runs `work` by [`Host::spawn_blocking`].
+pub(crate) async fn blocking<T: Send + 'static>(
+    host: &dyn Host,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let (done, result) = oneshot::channel();
+    host.spawn_blocking(Box::new(move || drop(done.send(work()))));
+    result.await.map_err(|_| TieredError::Other("blocking work has not ended".to_owned()))?
+}
+
+/// Returns `None` if `work` takes more than `ms` milliseconds.
+pub(crate) async fn within<F: Future>(host: &dyn Host, ms: i64, work: F) -> Option<F::Output> {
+    match select(pin!(work), host.sleep(ms)).await {
+        Either::Left((output, _)) => Some(output),
+        Either::Right(_) => None,
+    }
+}

@@ -1,0 +1,602 @@
+//! Keeps the bucket and the catalog up to date. Every broker finds the indexes of its own log, and a
+//! master also copies the log.
+//!
+//! A master puts one object at a time, so its chain has no holes. It reads each segment back before the
+//! segment gets into an index, and only an index lets a broker delete local files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures_util::future::{Either, join, select};
+use skua_protocol::Millis;
+use skua_protocol::sync::lock;
+
+use crate::bucket::blocking;
+use crate::catalog::Catalog;
+use crate::error::{Result, TieredError};
+use crate::index::IndexBuilder;
+use crate::janitor::Janitor;
+use crate::name::{Kind, Links, ObjectName, Point};
+use crate::object::{Encoded, Head, Needs};
+use crate::objects::Listing;
+use crate::options::Source;
+use crate::segment::Piece;
+use crate::tiered_store::TieredStore;
+
+/// The longest pause between two rounds.
+const ROUND_MS: i64 = 1000;
+
+/// The work in the background of a broker with an object store.
+pub struct Copier {
+    log: Log,
+    /// `Some` at a master that knows where the copy ends.
+    open: Option<OpenEnd>,
+    /// Indexes of other logs.
+    rejected: BTreeSet<ObjectName>,
+    /// When the bucket is listed next, on the monotonic clock.
+    next_listing: Millis,
+}
+
+/// The local log and its broker.
+#[derive(Clone)]
+struct Log {
+    tiered: Arc<TieredStore>,
+    source: Arc<dyn Source>,
+}
+
+/// The part of a master's copy after the last index.
+struct OpenEnd {
+    uploader: Uploader,
+    indexer: Indexer,
+    /// The next listing begins here. That is one index back, because tails may be left there.
+    list_from: u64,
+    /// For each object of the last listing, whether its content is in this log. `None` if that was not
+    /// checked.
+    listed: BTreeMap<ObjectName, Option<bool>>,
+}
+
+struct Uploader {
+    /// The end of the last index.
+    start: Point,
+    /// The chain from there on: first segments, then tails.
+    segments: Vec<ObjectName>,
+    tails: Vec<ObjectName>,
+    /// An object whose put has failed. It is repeated unchanged, because the put may have worked.
+    unsent: Option<Encoded>,
+    /// A result of [`Source::needed_from`] for the first object that reaches its end of the log.
+    needs: Option<Needs>,
+    /// When the open end is copied next, on the monotonic clock.
+    next_tail: Millis,
+    /// The objects that this run has stored or found since the last listing.
+    own: Vec<ObjectName>,
+}
+
+#[derive(Default)]
+struct Indexer {
+    builder: Option<IndexBuilder>,
+    /// A complete index, and its segments.
+    unsent: Option<(Encoded, Vec<ObjectName>)>,
+}
+
+/// The result of one step of the [`Indexer`].
+enum Indexed {
+    Nothing,
+    Segment,
+    /// This segment must be stored again.
+    Damaged(ObjectName, TieredError),
+    /// An index is stored and verified. It has this many segments.
+    Index(ObjectName, usize),
+}
+
+impl Copier {
+    pub fn new(tiered: Arc<TieredStore>, source: Arc<dyn Source>) -> Self {
+        let log = Log { tiered, source };
+        Self { log, open: None, rejected: BTreeSet::new(), next_listing: Millis(i64::MIN) }
+    }
+
+    /// Runs until `stop` is ready, and then copies the rest of the log.
+    pub async fn run(mut self, stop: impl Future<Output = ()>) {
+        let Log { tiered, source } = self.log.clone();
+        let janitor = pin!(Janitor::new(tiered.clone(), source).run());
+        let copier = pin!(async move {
+            let (mut stop, pause_ms) = (pin!(stop), ROUND_MS.min(tiered.options.copy_ms / 4));
+            loop {
+                let pause_ms = if self.reported_round().await { 0 } else { pause_ms };
+                if let Either::Left(_) =
+                    select(stop.as_mut(), tiered.objects.host.sleep(pause_ms)).await
+                {
+                    break;
+                }
+            }
+            loop {
+                self.open.iter_mut().for_each(|open| open.uploader.next_tail = Millis(i64::MIN));
+                if !self.log.source.is_master() || !self.reported_round().await {
+                    break;
+                }
+            }
+        });
+        select(copier, janitor).await;
+    }
+
+    /// Returns true if the next round should follow at once.
+    async fn reported_round(&mut self) -> bool {
+        let (tiered, is_master) = (self.log.tiered.clone(), self.log.source.is_master());
+        {
+            let mut status = lock(&tiered.status);
+            if !std::mem::replace(&mut status.is_master, is_master) {
+                (status.copied, status.copied_at) = (None, tiered.objects.host.now());
+            }
+        }
+        let result = self.round(is_master).await;
+        tiered.allow_deletions();
+        let mut status = lock(&tiered.status);
+        match (&result, status.failure.take()) {
+            (Ok(_), None) => {}
+            (Ok(_), Some(_)) => tracing::info!("the object store works again"),
+            (Err(error), Some((_, since))) => status.failure = Some((error.clone(), since)),
+            (Err(error), None) => {
+                tracing::warn!(%error, "the broker goes on without the object store, and deletes no file");
+                status.failure = Some((error.clone(), tiered.objects.host.monotonic()));
+            }
+        }
+        result.unwrap_or(false)
+    }
+
+    async fn round(&mut self, is_master: bool) -> Result<bool> {
+        let (log, tiered) = (self.log.clone(), self.log.tiered.clone());
+        let host = &tiered.objects.host;
+        if !is_master {
+            self.open = None;
+        }
+        let is_lost = tiered.catalog().is_none() || is_master && self.open.is_none();
+        if is_lost || host.monotonic() >= self.next_listing {
+            self.find_catalog(is_master).await?;
+            if is_master {
+                self.find_open_end().await?;
+            }
+            self.next_listing = host.monotonic().plus(tiered.options.copy_ms / 2);
+        }
+        let (Some(open), Some(catalog)) = (&mut self.open, tiered.catalog()) else {
+            return Ok(false);
+        };
+        let (start, segments) = (open.uploader.start, open.uploader.segments.clone());
+        let indexing = open.indexer.step(&log, &catalog, start, &segments);
+        let (uploaded, indexed) = join(open.uploader.step(&log), indexing).await;
+        match indexed? {
+            Indexed::Nothing => return uploaded,
+            Indexed::Segment => {}
+            Indexed::Damaged(name, error) => {
+                open.uploader.store_again(&log, name).await?;
+                // The round fails, so that a store which damages every object is reported.
+                return Err(error);
+            }
+            Indexed::Index(name, count) => {
+                let indexes = catalog.indexes.iter().copied().chain([name]).collect();
+                log.adopt(indexes, catalog.has_gap).await?;
+                open.indexer.unsent = None;
+                open.uploader.segments.drain(..count);
+                open.uploader.start = name.to;
+            }
+        }
+        uploaded.map(|_| true)
+    }
+
+    /// Finds the newest index whose content is in the local log. The indexes before it belong to this
+    /// log, too, because its name has their checksum.
+    async fn find_catalog(&mut self, is_master: bool) -> Result<()> {
+        let (log, tiered) = (self.log.clone(), self.log.tiered.clone());
+        let (start, end) = (tiered.store.min_physical_offset().0, tiered.store.dispatched().0);
+        let listed = tiered.objects.list(Kind::Index, 0..u64::MAX).await?;
+        self.rejected.retain(|name| listed.contains_key(name));
+        let known = tiered.catalog().unwrap_or_default();
+        let is_candidate =
+            |it: &ObjectName| it.kind == Kind::Index && (start..=end).contains(&it.to.offset);
+        let mut candidates: Vec<_> = listed.keys().copied().filter(is_candidate).collect();
+        candidates.sort_by_key(|it| (it.to.offset, known.indexes.last() == Some(it)));
+        for &index in candidates.iter().rev() {
+            if self.rejected.contains(&index) {
+                continue;
+            }
+            match log.try_index(index, &listed, &known).await {
+                Ok(true) => return Ok(()),
+                Ok(false) if index.to.offset > start => drop(self.rejected.insert(index)),
+                Err(error) if !error.is_of_object() => return Err(error),
+                // A master makes a damaged index again, from the one before it.
+                Ok(false) | Err(_) => {}
+            }
+        }
+        let mark = tiered.mark.clone();
+        let was_copied =
+            start > 0 && blocking(&*tiered.objects.host, move || mark.says_copied()).await?;
+        if was_copied {
+            self.open = None;
+            tiered.set_catalog(None);
+            return Err(TieredError::Other(format!(
+                "the object store has no index of this commit log, although the log was copied there. \
+                 Correct tieredStoreUrl, or put the objects back. To give up the messages before \
+                 physical offset {start}, delete the file {}",
+                tiered.mark.path.display()
+            )));
+        }
+        // A new replica cannot tell whether these objects are its own, until it has copied more.
+        let may_be_own = candidates.first().is_some_and(|index| index.to.offset == start);
+        if is_master && self.open.is_none() && !listed.is_empty() {
+            tracing::warn!(
+                "the object store has another log with this broker's names, so this log becomes a new \
+                 generation. If this store has lost its data, stop the broker and run `skua backup restore`"
+            );
+        }
+        tiered.set_catalog((is_master || !may_be_own).then(|| Catalog::empty(start)));
+        Ok(())
+    }
+
+    /// Lists the objects after the last index. A new master finds the end of the copy. Later listings
+    /// show lost objects, replaced tails and other masters.
+    async fn find_open_end(&mut self) -> Result<()> {
+        let (log, tiered) = (self.log.clone(), self.log.tiered.clone());
+        let Some(catalog) = tiered.catalog() else { return Ok(()) };
+        let start = catalog.end().unwrap_or(Point::root(tiered.store.min_physical_offset().0));
+        // Another broker has been master, and has written an index.
+        self.open.take_if(|open| open.uploader.start != start);
+        let before_last = catalog.indexes.last().map_or(start.offset, |last| last.from.offset);
+        let from = self.open.as_ref().map_or(before_last, |open| open.list_from);
+        // After a restore to an earlier time, the old generation can have weeks of later objects. Only
+        // their end is listed again, because a second master would write there.
+        let known = self
+            .open
+            .as_ref()
+            .and_then(|open| open.listed.keys().rfind(|it| it.kind == Kind::Segment));
+        let skipped = tiered.store.dispatched().0 + 1..known.map_or(0, |last| last.from.offset);
+        let listed = if skipped.is_empty() {
+            tiered.objects.list(Kind::Segment, from..u64::MAX).await?
+        } else {
+            let mut near = tiered.objects.list(Kind::Segment, from..skipped.start).await?;
+            near.append(&mut tiered.objects.list(Kind::Segment, skipped.end..u64::MAX).await?);
+            near
+        };
+        let open = match &mut self.open {
+            Some(open) => open,
+            none => none.insert(OpenEnd::find(&log, start, &listed).await?),
+        };
+        open.judge(&log, &listed, skipped).await?;
+        open.list_from = before_last;
+        let chain = [&open.uploader.segments[..], &open.uploader.tails[..]].concat();
+        for name in chain {
+            if !listed.contains_key(&name) {
+                open.uploader.store_again(&log, name).await?;
+            }
+        }
+        open.delete_replaced_tails(&log);
+        Ok(())
+    }
+}
+
+impl Log {
+    async fn has_segment(&self, name: ObjectName) -> Result<bool> {
+        let store = self.tiered.store.clone();
+        blocking(&*self.tiered.objects.host, move || Piece::is_in_log(&store, name)).await
+    }
+
+    /// Compares the end of an index with the log, or else an object that follows the index. Any log can
+    /// have the same filler, so only records prove something.
+    async fn has_index(&self, index: ObjectName) -> Result<bool> {
+        let (objects, end) = (&self.tiered.objects, index.to.offset);
+        if end <= self.tiered.store.min_physical_offset().0 {
+            for next in objects.list(Kind::Segment, end..end + 1).await?.into_keys() {
+                if next.from == index.to && next.has_records() && self.has_segment(next).await? {
+                    return Ok(true);
+                }
+            }
+            return Ok(false);
+        }
+        let segments = objects.head(index).await?.segments;
+        let Some(last) = segments.iter().rposition(|it| it.has_records()) else { return Ok(false) };
+        for segment in &segments[last..] {
+            if !self.has_segment(*segment).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Makes the chain up to `index` the catalog, if the index belongs to this log.
+    async fn try_index(
+        &self,
+        index: ObjectName,
+        listed: &Listing,
+        known: &Catalog,
+    ) -> Result<bool> {
+        if !known.indexes.iter().rev().any(|own| *own == index) && !self.has_index(index).await? {
+            return Ok(false);
+        }
+        // An index that is known stays in the chain if it is missing, so that reads can name it.
+        let links = Links::of(listed.keys().chain(&known.indexes).copied());
+        let mut indexes = links.chain_to(index.from);
+        indexes.push(index);
+        let has_gap = links.is_gap(indexes[0].from);
+        if (&indexes, has_gap) != (&known.indexes, known.has_gap) {
+            self.adopt(indexes, has_gap).await?;
+        }
+        Ok(true)
+    }
+
+    async fn adopt(&self, indexes: Vec<ObjectName>, has_gap: bool) -> Result<()> {
+        let (objects, mark) = (&self.tiered.objects, self.tiered.mark.clone());
+        let catalog = Catalog::load(objects, indexes, has_gap).await?;
+        // A full disk needs the deletions that the catalog allows. The next index tries again.
+        if let Err(error) = blocking(&*objects.host, move || mark.note_copied()).await {
+            tracing::warn!(%error, "a start without the object store would not be refused");
+        }
+        self.tiered.set_catalog(Some(catalog));
+        Ok(())
+    }
+
+    fn head(&self, needs: Option<Needs>) -> Head {
+        let (writer, file_size) =
+            (self.tiered.options.writer.clone(), self.tiered.store.commit_log_file_size());
+        Head { writer, file_size, needs, ..Head::default() }
+    }
+
+    /// Makes an object of the log from `from` up to `limit`. It has `needs` if it reaches their end.
+    async fn encode(
+        &self,
+        kind: Kind,
+        from: Point,
+        limit: u64,
+        needs: Option<Needs>,
+    ) -> Result<Encoded> {
+        let log = self.clone();
+        let encode = move || {
+            let (store, sizes) = (&log.tiered.store, log.tiered.options.sizes);
+            let head = |end| log.head(needs.filter(|needs| needs.as_of <= end));
+            Piece::read(store, from, limit)?.encode(store, kind, sizes, head)
+        };
+        blocking(&*self.tiered.objects.host, encode).await
+    }
+
+    async fn needs(&self) -> Result<Needs> {
+        let log = self.clone();
+        let ask = move || {
+            // In this order, because the log must have the records that made older ones needless.
+            let from = log.source.needed_from();
+            Ok(Needs { from, as_of: log.tiered.store.appended().0 })
+        };
+        blocking(&*self.tiered.objects.host, ask).await
+    }
+}
+
+impl OpenEnd {
+    /// Finds the longest chain from `start` on whose content is in the log.
+    async fn find(log: &Log, start: Point, listed: &Listing) -> Result<Self> {
+        let is_later = |it: &ObjectName| it.from.offset >= start.offset;
+        let all: Vec<_> = listed.keys().copied().filter(is_later).collect();
+        let links = Links::of(all.iter().copied().filter(|it| it.kind == Kind::Segment));
+        let (end, mut segments) = (log.tiered.store.dispatched().0, Vec::new());
+        let ends: Vec<_> = links.ends().filter(|it| it.offset <= end).collect();
+        for end in ends.into_iter().rev() {
+            let chain = links.chain_to(end);
+            let (Some(&first), Some(&last)) = (chain.first(), chain.last()) else { continue };
+            if first.from == start && last.has_records() && log.has_segment(last).await? {
+                segments = chain;
+                break;
+            }
+        }
+        let (own, next_tail) = (segments.clone(), Millis(i64::MIN));
+        let mut uploader = Uploader {
+            start,
+            segments,
+            tails: Vec::new(),
+            unsent: None,
+            needs: None,
+            next_tail,
+            own,
+        };
+        let mut checked: BTreeMap<_, _> = listed.keys().map(|name| (*name, None)).collect();
+        for &tail in listed.keys() {
+            if tail.kind == Kind::Tail {
+                let is_own = log.has_segment(tail).await?;
+                checked.insert(tail, Some(is_own));
+                if is_own && tail.from == uploader.end() {
+                    uploader.tails.push(tail);
+                }
+            }
+        }
+        let copied = uploader.end().offset;
+        let mut chain = uploader.segments.iter().chain(&uploader.tails);
+        let last = chain.rfind(|it| it.has_records()).map(|last| last.time);
+        let mut status = lock(&log.tiered.status);
+        (status.copied, status.copied_at) = (Some(copied), last.unwrap_or(status.copied_at));
+        tracing::info!(from = copied, "this master copies the commit log to the object store");
+        Ok(Self { uploader, indexer: Indexer::default(), list_from: start.offset, listed: checked })
+    }
+
+    /// Compares new objects with the log. A former master may have stored one late, but only a second
+    /// master stores other records.
+    async fn judge(&mut self, log: &Log, listed: &Listing, skipped: Range<u64>) -> Result<()> {
+        let own =
+            self.uploader.own.drain(..).chain(self.uploader.unsent.as_ref().map(|it| it.name));
+        self.listed.extend(own.map(|name| (name, Some(true))));
+        self.listed
+            .retain(|name, _| listed.contains_key(name) || skipped.contains(&name.from.offset));
+        let (objects, log_start) = (&log.tiered.objects, log.tiered.store.min_physical_offset().0);
+        let mut foreign = None;
+        for &name in listed.keys() {
+            if !self.listed.contains_key(&name) && name.from.offset >= log_start {
+                let is_own = log.has_segment(name).await?;
+                self.listed.insert(name, Some(is_own));
+                foreign = if is_own { foreign } else { Some(name) };
+            }
+        }
+        let Some(foreign) = foreign else { return Ok(()) };
+        let writer =
+            objects.head(foreign).await.map_or_else(|_| "unknown".to_owned(), |it| it.writer);
+        if log.tiered.other_writer().is_none() {
+            tracing::error!(writer, "another master copies another log to the same object store");
+        }
+        lock(&log.tiered.status).other_writer = Some((writer, objects.host.monotonic()));
+        Ok(())
+    }
+
+    /// Deletes the tails that a segment has replaced, unless another chain needs them.
+    fn delete_replaced_tails(&self, log: &Log) {
+        let sealed = self.uploader.sealed().offset;
+        let near = || self.listed.keys().copied().take_while(|it| it.from.offset <= sealed);
+        let is_replaced = |name: &ObjectName| {
+            name.kind == Kind::Tail && name.to.offset <= sealed && self.listed[name] == Some(true)
+        };
+        let (mut replaced, others): (BTreeSet<_>, BTreeSet<_>) = near().partition(is_replaced);
+        let links = Links::of(near());
+        for other in others {
+            let mut before = links.before(other.from);
+            while let Some(needed) = before.filter(|it| replaced.remove(it)) {
+                before = links.before(needed.from);
+            }
+        }
+        let objects = log.tiered.objects.clone();
+        log.tiered.objects.host.spawn(Box::pin(async move {
+            // The last one first, so that the others still form a chain. The next listing has the rest.
+            for name in replaced.into_iter().rev() {
+                if objects.delete(name).await.is_err() {
+                    return;
+                }
+            }
+        }));
+    }
+}
+
+impl Uploader {
+    /// The end of the last segment.
+    fn sealed(&self) -> Point {
+        self.segments.last().map_or(self.start, |last| last.to)
+    }
+
+    fn end(&self) -> Point {
+        self.tails.last().map_or(self.sealed(), |last| last.to)
+    }
+
+    /// Stores one object if one is due. Returns false if none is.
+    async fn step(&mut self, log: &Log) -> Result<bool> {
+        let TieredStore { objects, store, options, status, .. } = &*log.tiered;
+        let (now, began, dispatched) =
+            (objects.host.now(), objects.host.monotonic(), store.dispatched().0);
+        let object = match self.unsent.clone() {
+            Some(object) => object,
+            None => {
+                let (sealed, file_size) = (self.sealed(), store.commit_log_file_size());
+                let file_end = (sealed.offset / file_size + 1) * file_size;
+                let limit = file_end.min(sealed.offset + options.sizes.segment);
+                let has_news = dispatched > self.end().offset;
+                let (kind, from) = match self.tails.len() {
+                    _ if dispatched >= limit => (Kind::Segment, sealed),
+                    _ if !has_news => {
+                        lock(status).copied_at = now;
+                        return Ok(false);
+                    }
+                    _ if began < self.next_tail => return Ok(false),
+                    tails if tails >= options.sizes.tails => (Kind::Segment, sealed),
+                    _ => (Kind::Tail, self.end()),
+                };
+                if dispatched < limit {
+                    self.next_tail = began.plus(options.copy_ms / 2);
+                }
+                if self.needs.is_none() {
+                    self.needs = Some(log.needs().await?);
+                }
+                let object = log.encode(kind, from, limit, self.needs).await?;
+                self.needs.take_if(|needs| needs.as_of <= object.name.to.offset);
+                self.unsent.insert(object).clone()
+            }
+        };
+        let name = object.name;
+        objects.put(object).await?;
+        self.unsent = None;
+        self.own.push(name);
+        if name.kind == Kind::Segment {
+            self.tails.clear();
+            self.segments.push(name);
+        } else {
+            self.tails.push(name);
+        }
+        let mut status = lock(status);
+        status.copied = Some(name.to.offset);
+        if name.to.offset >= dispatched {
+            status.copied_at = now;
+        } else if name.has_records() {
+            status.copied_at = name.time;
+        }
+        Ok(true)
+    }
+
+    /// Replaces an object that is missing or damaged, and that no index has yet.
+    async fn store_again(&mut self, log: &Log, old: ObjectName) -> Result<()> {
+        let objects = &log.tiered.objects;
+        let needs = log.needs().await?;
+        let object = log.encode(old.kind, old.from, old.to.offset, Some(needs)).await?;
+        let new = object.name;
+        if new.to != old.to {
+            let path = objects.path(old);
+            return Err(TieredError::Other(format!(
+                "the commit log has lost the records of {path}"
+            )));
+        }
+        self.own.push(new);
+        objects.put(object).await?;
+        tracing::warn!(object = objects.path(new), "a lost object was stored again");
+        for name in self.segments.iter_mut().chain(&mut self.tails).filter(|it| **it == old) {
+            *name = new;
+        }
+        if new != old {
+            objects.delete(old).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Indexer {
+    /// Reads one segment back and adds it to the next index, or stores that index. `segments` begin at
+    /// `start`.
+    async fn step(
+        &mut self,
+        log: &Log,
+        catalog: &Catalog,
+        start: Point,
+        segments: &[ObjectName],
+    ) -> Result<Indexed> {
+        let TieredStore { objects, store, options, .. } = &*log.tiered;
+        // A segment that was stored again has a new name.
+        self.unsent.take_if(|(_, own)| !segments.starts_with(own));
+        self.builder.take_if(|builder| !segments.starts_with(builder.segments()));
+        if let Some((index, own)) = self.unsent.clone() {
+            let name = index.name;
+            objects.put(index).await?;
+            objects.whole(name).await?;
+            return Ok(Indexed::Index(name, own.len()));
+        }
+        let done = self.builder.as_ref().map_or(0, |builder| builder.segments().len());
+        let Some(&next) = segments.get(done) else { return Ok(Indexed::Nothing) };
+        let segment = match objects.whole(next).await {
+            Err(error) if error.is_of_object() => return Ok(Indexed::Damaged(next, error)),
+            segment => segment?,
+        };
+        let mut builder = self.builder.take().unwrap_or_else(|| {
+            let queues = catalog.queues.iter().map(|it| ((it.topic.clone(), it.queue), it.state));
+            IndexBuilder::new(start, queues)
+        });
+        let (head, file_size) = (log.head(None), store.commit_log_file_size());
+        let (sizes, topic_changes) = (options.sizes, options.topic_changes);
+        let add = move || {
+            builder.add(&segment, topic_changes);
+            drop(segment);
+            Ok(if builder.is_full(file_size, sizes) {
+                let own = builder.segments().to_vec();
+                Self { builder: None, unsent: Some((builder.finish(head, sizes), own)) }
+            } else {
+                Self { builder: Some(builder), unsent: None }
+            })
+        };
+        *self = blocking(&*objects.host, add).await?;
+        Ok(Indexed::Segment)
+    }
+}

@@ -1,0 +1,200 @@
+//! Indexes. One has the segments of a log file, and says which of them have a queue or a key.
+//!
+//! It has a row for every queue that exists at its end, also for those without a new message. So a
+//! reader can bisect the indexes, and a restore learns the ends of all queues.
+//!
+//! ```text
+//! a row:  | 2 n | n topic | 4 queue id | 8 start | 8 first | 8 end | 8 last | 8 time | 8 before | 2 runs |
+//! a run:  | 2 number of the segment | 8 end | 8 time |
+//! ```
+
+use std::collections::BTreeMap;
+
+use bytes::BufMut;
+use skua_protocol::Millis;
+use skua_protocol::names::TABLES_TOPIC;
+use skua_protocol::record::Record;
+use smol_str::SmolStr;
+
+use crate::name::{Kind, ObjectName, Point};
+use crate::object::{
+    Encoded, Head, Input, Object, PageKey, PageKind, PageWriter, Slot, put_text, slot, slots,
+};
+use crate::options::{Sizes, TopicChange, TopicChanges};
+use crate::segment::{Stored, all_entries};
+
+const RUN_LEN: usize = 18;
+/// An index ends when its keys and runs need so much memory.
+const BUILDER_LEN_MAX: usize = 24 << 20;
+
+/// A queue since its topic was last created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct QueueState {
+    /// The physical offset and the queue offset of the first message that was copied.
+    pub start: u64,
+    pub first: u64,
+    /// The queue offset after the last message.
+    pub end: u64,
+    /// The physical offset and the store time of the last message.
+    pub last: u64,
+    pub time: Millis,
+}
+
+/// The messages of a queue in one segment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Run {
+    pub segment: u16,
+    /// The queue offset after the last one, and its store time.
+    pub end: u64,
+    pub time: Millis,
+}
+
+/// A row in a page of an index.
+pub(crate) struct Row<'a> {
+    pub topic: &'a str,
+    pub queue: u32,
+    pub state: QueueState,
+    /// The messages before this queue offset are in earlier indexes.
+    pub before: u64,
+    runs: &'a [u8],
+}
+
+impl Row<'_> {
+    pub fn runs(&self) -> impl Iterator<Item = Run> {
+        let mut input = Input(self.runs);
+        std::iter::from_fn(move || {
+            Some(Run { segment: input.u16()?, end: input.u64()?, time: input.time()? })
+        })
+    }
+}
+
+/// The rows in a page of an index.
+pub(crate) fn rows(page: &[u8]) -> impl Iterator<Item = Row<'_>> {
+    let mut input = Input(page);
+    std::iter::from_fn(move || {
+        let (topic, queue) = (input.text()?, input.u32()?);
+        let (start, first, end) = (input.u64()?, input.u64()?, input.u64()?);
+        let state = QueueState { start, first, end, last: input.u64()?, time: input.time()? };
+        let (before, runs) = (input.u64()?, input.u16()?);
+        Some(Row { topic, queue, state, before, runs: input.take(usize::from(runs) * RUN_LEN)? })
+    })
+}
+
+struct OpenRow {
+    state: QueueState,
+    before: u64,
+    runs: Vec<Run>,
+}
+
+impl OpenRow {
+    fn beginning_with(first: &Stored<'_>) -> Self {
+        let Stored { position, offset, time, .. } = *first;
+        let state =
+            QueueState { start: position, first: offset, end: offset, last: position, time };
+        Self { state, before: offset, runs: Vec::new() }
+    }
+}
+
+/// Makes an index, one segment after the other.
+pub(crate) struct IndexBuilder {
+    from: Point,
+    rows: BTreeMap<(SmolStr, u32), OpenRow>,
+    segments: Vec<ObjectName>,
+    keys: Vec<Slot>,
+    runs: usize,
+}
+
+impl IndexBuilder {
+    /// `queues` are the rows of the index before this one.
+    pub fn new(from: Point, queues: impl Iterator<Item = ((SmolStr, u32), QueueState)>) -> Self {
+        let row = |state: QueueState| OpenRow { state, before: state.end, runs: Vec::new() };
+        let rows = queues.map(|(key, state)| (key, row(state))).collect();
+        Self { from, rows, segments: Vec::new(), keys: Vec::new(), runs: 0 }
+    }
+
+    /// The segments that were added.
+    pub fn segments(&self) -> &[ObjectName] {
+        &self.segments
+    }
+
+    /// The end of the last segment.
+    fn end(&self) -> Point {
+        self.segments.last().map_or(self.from, |last| last.to)
+    }
+
+    /// Whether the index takes no further segment.
+    pub fn is_full(&self, file_size: u64, sizes: Sizes) -> bool {
+        !self.segments.is_empty() && self.end().offset.is_multiple_of(file_size)
+            || self.segments.len() >= sizes.segments
+            || size_of_val(&self.keys[..]) + self.runs * size_of::<Run>() >= BUILDER_LEN_MAX
+    }
+
+    pub fn add(&mut self, object: &Object, topic_changes: TopicChanges) {
+        assert_eq!(object.name.from, self.end(), "the segments of an index follow each other");
+        let segment = self.segments.len() as u16;
+        self.segments.push(object.name);
+        let entries: Vec<_> = all_entries(object).filter(|entry| entry.messages > 0).collect();
+        for run in entries.chunk_by(|a, b| (a.queue, a.topic) == (b.queue, b.topic)) {
+            let (first, last) = (&run[0], &run[run.len() - 1]);
+            let row = self.rows.entry((first.topic.into(), first.queue));
+            let row = row.or_insert_with(|| OpenRow::beginning_with(first));
+            // The topic was deleted and created again.
+            if let Some(first) = run.iter().rfind(|entry| entry.offset == 0) {
+                *row = OpenRow::beginning_with(first);
+            }
+            let (end, time) = (last.end(), last.time);
+            row.state = QueueState { end, last: last.position, time, ..row.state };
+            row.runs.push(Run { segment, end, time });
+            self.runs += 1;
+        }
+        for entry in entries.iter().filter(|entry| entry.topic == TABLES_TOPIC) {
+            let changes = Record::parse(entry.bytes).map(|record| topic_changes(&record));
+            for (topic, change) in changes.unwrap_or_default() {
+                if change == TopicChange::Deleted {
+                    self.delete(topic.into(), entry.position);
+                }
+            }
+        }
+        let hashes = object.pages(PageKind::Keys).flat_map(|page| slots(page, 0));
+        self.keys.extend(hashes.map(|(hash, _)| slot(hash, segment)));
+    }
+
+    /// Removes the topic's queues that have no message after its deletion.
+    fn delete(&mut self, topic: SmolStr, position: u64) {
+        let of_topic = self.rows.range((topic.clone(), 0)..=(topic, u32::MAX));
+        let old = of_topic.filter(|(_, row)| row.state.last < position).map(|(key, _)| key.clone());
+        for key in old.collect::<Vec<_>>() {
+            self.rows.remove(&key);
+        }
+    }
+
+    pub fn finish(self, head: Head, sizes: Sizes) -> Encoded {
+        let last = self.segments.iter().rfind(|segment| segment.has_records());
+        let time = last.map_or(Millis(0), |last| last.time);
+        let name = ObjectName::new(Kind::Index, self.from, self.end(), time);
+        let mut pages = PageWriter::with_capacity(0);
+        for ((topic, queue), OpenRow { state, before, runs }) in self.rows {
+            let out = &mut pages.open;
+            put_text(out, &topic);
+            out.put_u32(queue);
+            [state.start, state.first, state.end, state.last]
+                .into_iter()
+                .for_each(|it| out.put_u64(it));
+            out.put_i64(state.time.0);
+            out.put_u64(before);
+            out.put_u16(runs.len() as u16);
+            for run in runs {
+                out.put_u16(run.segment);
+                out.put_u64(run.end);
+                out.put_i64(run.time.0);
+            }
+            pages.last = PageKey { topic, queue, ..PageKey::default() };
+            if pages.open.len() >= sizes.small_page() {
+                pages.close(PageKind::Queues);
+            }
+        }
+        pages.close(PageKind::Queues);
+        pages.add_slots(PageKind::Keys, self.keys, sizes.small_page());
+        pages.finish(name, Head { segments: self.segments, ..head })
+    }
+}

@@ -1,0 +1,155 @@
+//! Lets old objects expire, and looks for missing ones. This runs beside the copier, so that no
+//! deletion delays a copy.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use skua_protocol::Millis;
+
+use crate::bucket::blocking;
+use crate::catalog::Catalog;
+use crate::error::Result;
+use crate::name::{Kind, Links, ObjectName, Point};
+use crate::object::Encoded;
+use crate::options::Source;
+use crate::tiered_store::TieredStore;
+
+/// The most deletions at a time.
+const DELETIONS_MAX: usize = 8;
+
+pub(crate) struct Janitor {
+    tiered: Arc<TieredStore>,
+    source: Arc<dyn Source>,
+    /// The segments before this physical offset were looked for in this pass.
+    checked_until: u64,
+    /// The expired objects before this physical offset are deleted.
+    swept_until: u64,
+    rounds: usize,
+}
+
+impl Janitor {
+    pub fn new(tiered: Arc<TieredStore>, source: Arc<dyn Source>) -> Self {
+        Self { tiered, source, checked_until: 0, swept_until: 0, rounds: 0 }
+    }
+
+    /// Never ends.
+    pub async fn run(mut self) {
+        let mut last_error = None;
+        loop {
+            self.tiered.objects.host.sleep(self.tiered.options.copy_ms).await;
+            let Some(catalog) = self.tiered.catalog() else { continue };
+            let error = self.round(&catalog).await.err();
+            if let (Some(error), None) = (&error, &last_error) {
+                tracing::warn!(%error, "old objects are not checked or deleted now");
+            }
+            last_error = error;
+        }
+    }
+
+    async fn round(&mut self, catalog: &Catalog) -> Result<()> {
+        self.rounds += 1;
+        self.check_damaged(catalog).await;
+        if !self.source.is_master() {
+            return Ok(());
+        }
+        // The other master may need these objects, and may have a longer time to keep them.
+        if self.tiered.other_writer().is_none() {
+            self.expire(catalog).await?;
+        }
+        self.check_next_index(catalog).await
+    }
+
+    /// Looks at one damaged object again, because an operator may have put it back.
+    async fn check_damaged(&self, catalog: &Catalog) {
+        let objects = &self.tiered.objects;
+        let damaged: Vec<_> = objects.damaged().into_keys().collect();
+        let Some(&name) = damaged.get(self.rounds % damaged.len().max(1)) else { return };
+        let covers = |it: &&ObjectName| (it.from.offset..it.to.offset).contains(&name.from.offset);
+        let is_used = match catalog.indexes.iter().find(covers) {
+            Some(&index) if name.kind == Kind::Index => index == name,
+            Some(&index) => {
+                objects.head(index).await.ok().is_none_or(|it| it.segments.contains(&name))
+            }
+            None => false,
+        };
+        if let Err(error) = objects.whole(name).await
+            && error.is_of_object()
+            && !is_used
+        {
+            objects.forget_damage(name);
+        }
+    }
+
+    /// Looks for the segments of one index.
+    async fn check_next_index(&mut self, catalog: &Catalog) -> Result<()> {
+        let next = catalog.indexes.iter().find(|index| index.from.offset >= self.checked_until);
+        let Some(&index) = next.or(catalog.indexes.first()) else { return Ok(()) };
+        self.checked_until = index.to.offset;
+        let objects = &self.tiered.objects;
+        let head = objects.head(index).await?;
+        let listed = objects.list(Kind::Segment, index.from.offset..index.to.offset).await?;
+        for segment in head.segments.into_iter().filter(|it| !listed.contains_key(it)) {
+            objects.note_missing(segment);
+        }
+        Ok(())
+    }
+
+    /// First an object says where the chain starts now. A later round deletes the objects before it,
+    /// when this broker and its replicas have seen that start.
+    async fn expire(&mut self, catalog: &Catalog) -> Result<()> {
+        let (tiered, source) = (self.tiered.clone(), self.source.clone());
+        let (Some(keep_ms), Some(start)) = (tiered.keep_ms(), catalog.start()) else {
+            return Ok(());
+        };
+        let (objects, log_start) = (&tiered.objects, tiered.store.min_physical_offset().0);
+        let last_expired = |now: Millis, keep_ms: i64| {
+            let has_expired =
+                |it: &&ObjectName| it.to.offset <= log_start && now.since(it.time) > keep_ms;
+            catalog.indexes.iter().take_while(has_expired).last().copied()
+        };
+        let must_sweep = !start.is_root() && self.swept_until < start.offset;
+        if !must_sweep && last_expired(objects.host.now(), keep_ms).is_none() {
+            return Ok(());
+        }
+        let longest = blocking(&*objects.host, move || Ok(source.longest_reserve_ms())).await?;
+        let keep_ms = keep_ms.max(longest);
+        if !must_sweep && last_expired(objects.host.now(), keep_ms).is_none() {
+            return Ok(());
+        }
+        // Both clocks must agree, so that one wrong clock cannot delete months of messages.
+        let now = objects.probe(&tiered.options.writer).await?.min(objects.host.now());
+        if let Some(ObjectName { to, time, .. }) = last_expired(now, keep_ms) {
+            let name = ObjectName::new(Kind::Start, to, to, time);
+            objects.put(Encoded { name, content: Vec::new() }).await?;
+            tracing::info!(before = to.offset, "messages in the object store have expired");
+        }
+        if must_sweep {
+            self.sweep(start, now.plus(-keep_ms)).await?;
+            self.swept_until = start.offset;
+        }
+        Ok(())
+    }
+
+    /// Deletes the objects of all generations that end before `start` and before `time`.
+    async fn sweep(&self, start: Point, time: Millis) -> Result<()> {
+        let objects = &self.tiered.objects;
+        let listed = objects.list(Kind::Index, 0..start.offset + 1).await?;
+        if !Links::of(listed.keys().copied()).has_expired_before(start) {
+            return Ok(());
+        }
+        let is_old =
+            |it: &ObjectName| it.to.offset <= start.offset && it.from != start && it.time < time;
+        let old: Vec<_> = listed.into_keys().filter(is_old).collect();
+        for name in old {
+            // One index at a time, because a listing of all segments could take minutes.
+            let segments = objects.list(Kind::Segment, 0..name.to.offset).await?;
+            let segments: Vec<_> = segments.into_keys().filter(is_old).collect();
+            for some in segments.chunks(DELETIONS_MAX) {
+                let deletions: Vec<_> = some.iter().map(|it| objects.delete(*it)).collect();
+                join_all(deletions).await.into_iter().collect::<Result<()>>()?;
+            }
+            objects.delete(name).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,35 @@
+//! Copies the commit log to an object store, reads old messages there, and restores brokers.
+//!
+//! The objects form a chain: each name has the checksum of the whole log before and after the object.
+//! So a broker finds its own objects by comparing them with its log, and two different logs never
+//! write the same name. `docs/inside/object-store.md` has the design and the formats.
+//!
+//! [`TieredStore`] serves a broker's reads, [`Copier`] keeps the bucket up to date, and [`Backup`] is
+//! for tools. They reach the world only through [`Bucket`] and [`Host`].
+
+mod backup;
+mod bucket;
+mod cache;
+mod catalog;
+mod copier;
+mod error;
+mod index;
+mod janitor;
+mod lookup;
+mod name;
+mod object;
+mod objects;
+mod options;
+mod restore;
+mod segment;
+mod tiered_store;
+
+pub use backup::{Backup, Generation};
+pub use bucket::{Bucket, BucketError, Host, Listed};
+pub use catalog::KeptQueue;
+pub use copier::Copier;
+pub use error::TieredError;
+pub use lookup::{Message, Pins};
+pub use options::{Sizes, Source, TieredOptions, TopicChange, TopicChanges};
+pub use restore::{RestorePlan, RestoreTarget};
+pub use tiered_store::{Pending, TieredStore, check_switched_off};

@@ -1,0 +1,220 @@
+//! The objects of one broker name. Every call to the bucket is made here, so each one has a time limit,
+//! is counted, and has its answer checked.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use skua_protocol::Millis;
+use skua_protocol::body::TieredRequests;
+use skua_protocol::service::BoxFuture;
+use skua_protocol::sync::lock;
+
+use crate::bucket::{Bucket, BucketError, Host, Listed, blocking, within};
+use crate::error::{Result, TieredError};
+use crate::name::{Kind, ObjectName};
+use crate::object::{Encoded, Head, Object, Page, PageKind};
+use crate::segment::point_at;
+
+/// The time limit of a call without content.
+const CALL_MS: i64 = 10_000;
+/// A call gets one more millisecond for so many bytes.
+const SLOWEST_BYTES_PER_MS: u64 = 512;
+/// The time limit of a listing of a broker, which has a few pages.
+pub(crate) const LIST_MS: i64 = 60_000;
+/// The most missing and damaged objects that are remembered.
+const DAMAGED_MAX: usize = 16;
+
+/// The listed objects with the times at which they were stored.
+pub(crate) type Listing = BTreeMap<ObjectName, Millis>;
+
+pub(crate) struct Objects {
+    bucket: Arc<dyn Bucket>,
+    pub host: Arc<dyn Host>,
+    folder: String,
+    list_ms: i64,
+    requests: Mutex<TieredRequests>,
+    damaged: Mutex<BTreeMap<ObjectName, TieredError>>,
+}
+
+impl Objects {
+    pub fn new(bucket: Arc<dyn Bucket>, host: Arc<dyn Host>, folder: &str, list_ms: i64) -> Self {
+        let (requests, damaged) = Default::default();
+        Self { bucket, host, folder: folder.to_owned(), list_ms, requests, damaged }
+    }
+
+    pub fn requests(&self) -> TieredRequests {
+        *lock(&self.requests)
+    }
+
+    pub fn path(&self, name: ObjectName) -> String {
+        format!("{}/{}/{name}", self.folder, name.kind.folder())
+    }
+
+    /// Some objects that were missing or damaged when they were last used.
+    pub fn damaged(&self) -> BTreeMap<ObjectName, TieredError> {
+        lock(&self.damaged).clone()
+    }
+
+    pub fn forget_damage(&self, name: ObjectName) {
+        lock(&self.damaged).remove(&name);
+    }
+
+    pub fn note_missing(&self, name: ObjectName) -> TieredError {
+        self.note(name, TieredError::Missing(self.path(name)))
+    }
+
+    pub fn note_damaged(&self, name: ObjectName) -> TieredError {
+        self.note(name, TieredError::Damaged(self.path(name)))
+    }
+
+    fn note(&self, name: ObjectName, error: TieredError) -> TieredError {
+        let mut damaged = lock(&self.damaged);
+        if damaged.len() < DAMAGED_MAX && damaged.insert(name, error.clone()).is_none() {
+            tracing::error!("{error}");
+        }
+        error
+    }
+
+    async fn call<T>(
+        &self,
+        (verb, path): (&str, &str),
+        limit_ms: i64,
+        call: BoxFuture<std::result::Result<T, BucketError>>,
+    ) -> Result<T> {
+        let error = match within(&*self.host, limit_ms, call).await {
+            Some(Ok(result)) => return Ok(result),
+            Some(Err(BucketError::NotFound(_))) if matches!(verb, "get" | "delete") => {
+                return Err(TieredError::Missing(path.to_owned()));
+            }
+            Some(Err(BucketError::NotFound(why) | BucketError::Refused(why))) => {
+                TieredError::Refused(format!("{verb} {path}: {why}"))
+            }
+            Some(Err(BucketError::Failed(why))) => {
+                TieredError::Failed(format!("{verb} {path}: {why}"))
+            }
+            None => TieredError::Failed(format!("{verb} {path}: no answer within {limit_ms} ms")),
+        };
+        lock(&self.requests).failures += 1;
+        Err(error)
+    }
+
+    async fn put_at(&self, path: &str, content: Vec<Bytes>) -> Result<()> {
+        let len = content.iter().map(|part| part.len() as u64).sum();
+        lock(&self.requests).puts += 1;
+        self.call(("put", path), limit_for(len), self.bucket.put(path, content)).await?;
+        lock(&self.requests).upload_bytes += len;
+        Ok(())
+    }
+
+    async fn get_at(&self, path: &str, range: Range<u64>) -> Result<Bytes> {
+        let limit_ms = limit_for(range.end - range.start);
+        lock(&self.requests).gets += 1;
+        let bytes = self.call(("get", path), limit_ms, self.bucket.get(path, range)).await?;
+        lock(&self.requests).download_bytes += bytes.len() as u64;
+        Ok(bytes)
+    }
+
+    async fn list_at(&self, folder: &str, names: Range<String>) -> Result<Vec<Listed>> {
+        let folder = format!("{}/{folder}", self.folder);
+        lock(&self.requests).lists += 1;
+        self.call(("list", &folder), self.list_ms, self.bucket.list(&folder, names)).await
+    }
+
+    async fn delete_at(&self, path: &str) -> Result<()> {
+        lock(&self.requests).deletes += 1;
+        match self.call(("delete", path), CALL_MS, self.bucket.delete(path)).await {
+            Err(TieredError::Missing(_)) => Ok(()),
+            deleted => deleted,
+        }
+    }
+
+    pub async fn put(&self, object: Encoded) -> Result<()> {
+        self.put_at(&self.path(object.name), object.content).await?;
+        self.forget_damage(object.name);
+        Ok(())
+    }
+
+    pub async fn delete(&self, name: ObjectName) -> Result<()> {
+        self.delete_at(&self.path(name)).await?;
+        self.forget_damage(name);
+        Ok(())
+    }
+
+    /// The objects in the folder of `kind` that begin in a range of physical offsets. An object of the
+    /// wrong length counts as missing.
+    pub async fn list(&self, kind: Kind, offsets: Range<u64>) -> Result<Listing> {
+        let names = format!("{:020}", offsets.start)..format!("{:020}", offsets.end);
+        let listed = self.list_at(kind.folder(), names).await?;
+        let read = |it: Listed| {
+            let name = ObjectName::parse(&it.name)?;
+            (name.kind.folder() == kind.folder() && name.len == it.len)
+                .then_some((name, it.modified))
+        };
+        Ok(listed.into_iter().filter_map(read).collect())
+    }
+
+    async fn get(&self, name: ObjectName, range: Range<u64>) -> Result<Bytes> {
+        match self.get_at(&self.path(name), range).await {
+            Err(TieredError::Missing(_)) => Err(self.note_missing(name)),
+            got => got,
+        }
+    }
+
+    pub async fn head(&self, name: ObjectName) -> Result<Head> {
+        let bytes = self.get(name, 0..name.head_len.into()).await?;
+        Head::decode(name, &bytes).ok_or_else(|| self.note_damaged(name))
+    }
+
+    /// Fetches pages that follow each other, with one call.
+    pub async fn pages(&self, name: ObjectName, pages: &[Page]) -> Result<Vec<Bytes>> {
+        let (Some(first), Some(last)) = (pages.first(), pages.last()) else {
+            return Ok(Vec::new());
+        };
+        let mut rest = self.get(name, first.range_in(name).start..last.range_in(name).end).await?;
+        let split = |page: &Page| {
+            let Range { start, end } = page.range_in(name);
+            let bytes = rest.split_to(rest.len().min((end - start) as usize));
+            if page.has_content(&bytes) { Ok(bytes) } else { Err(self.note_damaged(name)) }
+        };
+        pages.iter().map(split).collect()
+    }
+
+    /// The pages with the rows of an index.
+    pub async fn rows(&self, index: ObjectName) -> Result<Vec<Bytes>> {
+        let head = self.head(index).await?;
+        self.pages(index, &head.pages[head.pages_of(PageKind::Queues)]).await
+    }
+
+    /// Fetches an object and checks all of it. A segment must give the log that its name promises.
+    pub async fn whole(&self, name: ObjectName) -> Result<Object> {
+        let bytes = self.get(name, 0..name.len).await?;
+        let is_whole = move |object: &Object| {
+            name.kind == Kind::Index || point_at(object, name.to.offset) == Some(name.to)
+        };
+        let check = move || Ok(Object::decode(name, bytes).filter(is_whole));
+        let object = blocking(&*self.host, check).await?.ok_or_else(|| self.note_damaged(name))?;
+        self.forget_damage(name);
+        Ok(object)
+    }
+
+    /// Puts, reads, lists and deletes an object, because only that proves the rights. Returns the time
+    /// of the object store.
+    pub async fn probe(&self, writer: &str) -> Result<Millis> {
+        const CONTENT: &[u8] = b"Skua tries the object store";
+        let name = writer.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        let path = format!("{}/probe/{name}", self.folder);
+        self.put_at(&path, vec![Bytes::from_static(CONTENT)]).await?;
+        let part = self.get_at(&path, 5..10).await?;
+        let listed = self.list_at("probe", "!".to_owned().."~".to_owned()).await?;
+        self.delete_at(&path).await?;
+        let own = listed.into_iter().find(|it| it.name == name).filter(|_| part == CONTENT[5..10]);
+        let wrong = || TieredError::Refused(format!("show {path} as it was stored"));
+        own.map(|own| own.modified).ok_or_else(wrong)
+    }
+}
+
+fn limit_for(len: u64) -> i64 {
+    CALL_MS + (len / SLOWEST_BYTES_PER_MS) as i64
+}

@@ -1,0 +1,64 @@
+//! The settings and callbacks that a broker gives to this crate.
+
+use skua_protocol::record::Record;
+
+/// Returns the topics in a record of table changes.
+pub type TopicChanges = fn(&Record<'_>) -> Vec<(String, TopicChange)>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicChange {
+    Deleted,
+    Exists { has_batch_queues: bool },
+}
+
+#[derive(Clone, Debug)]
+pub struct TieredOptions {
+    /// The folder of this broker name below the URL: `CLUSTER/BROKER`.
+    pub folder: String,
+    /// This broker's address. Its objects name it, so that an operator can find a second master.
+    pub writer: String,
+    /// At most this many milliseconds of the log are missing in the bucket (`tieredStoreCopyMillis`).
+    pub copy_ms: i64,
+    /// Objects expire after this many milliseconds, unless a topic needs them longer. `None`: never.
+    pub keep_ms: Option<i64>,
+    pub sizes: Sizes,
+    pub topic_changes: TopicChanges,
+}
+
+/// Sizes in bytes, and counts. Readers need not know the values of the writer.
+#[derive(Clone, Copy, Debug)]
+pub struct Sizes {
+    /// The bytes of the log in a segment.
+    pub segment: u64,
+    /// A page of records, which is the unit of a read.
+    pub page: usize,
+    /// The pages in memory.
+    pub cache: usize,
+    /// So many tails are replaced by a segment, even if it is short.
+    pub tails: usize,
+    /// So many segments get an index, even if their log file is not full.
+    pub segments: usize,
+}
+
+impl Sizes {
+    /// A page that several queues share, or a page of a table.
+    pub(crate) fn small_page(self) -> usize {
+        self.page / 8
+    }
+}
+
+impl Default for Sizes {
+    fn default() -> Self {
+        Self { segment: 16 << 20, page: 256 << 10, cache: 32 << 20, tails: 64, segments: 256 }
+    }
+}
+
+/// The broker whose log is copied.
+pub trait Source: Send + Sync {
+    fn is_master(&self) -> bool;
+    /// The broker's state needs no record before this physical offset: the tables, and all messages
+    /// that wait. Reads the disk.
+    fn needed_from(&self) -> u64;
+    /// The longest `reserve.time` of all topics in milliseconds; 0 if there is none.
+    fn longest_reserve_ms(&self) -> i64;
+}

@@ -1,0 +1,339 @@
+//! Makes a store from the objects. It gets only the part of the log that the broker's state needs. The
+//! broker reads older messages in the object store.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use skua_protocol::names::TABLES_TOPIC;
+use skua_protocol::record::Record;
+use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use skua_store::{Disk, FileSize, IMPORT_MARK, Store, StoreOptions, note_possible_loss};
+
+use crate::backup::{Backup, FETCHES_MAX, Generation, intact};
+use crate::bucket::blocking;
+use crate::error::{Result, TieredError};
+use crate::index::rows;
+use crate::name::{Kind, ObjectName};
+use crate::object::Object;
+use crate::options::{TopicChange, TopicChanges};
+use crate::segment::in_log_order;
+use crate::tiered_store::Mark;
+
+/// Bytes that are given to the store at a time.
+const PIECE_LEN: usize = 1 << 20;
+
+/// The part of a generation that a restore fetches.
+#[derive(Clone, Debug)]
+pub struct RestorePlan {
+    /// The position in [`Backup::generations`].
+    pub generation: usize,
+    /// The new store has the log between these offsets.
+    pub from: PhysicalOffset,
+    pub to: PhysicalOffset,
+    /// The store time of its last record.
+    pub last_stored: Millis,
+    file_size: u64,
+    segments: Vec<ObjectName>,
+    /// The pages with the rows of the last intact index before `to`, if there is one.
+    rows: Option<Vec<Bytes>>,
+}
+
+/// The store that a restore makes.
+pub struct RestoreTarget {
+    pub options: StoreOptions,
+    pub disk: Arc<dyn Disk>,
+    pub topic_changes: TopicChanges,
+}
+
+/// The end of a generation at some time.
+#[derive(Clone, Copy)]
+struct Cut {
+    offset: u64,
+    last_stored: Millis,
+}
+
+fn refuse<T>(text: String) -> Result<T> {
+    Err(TieredError::Other(text))
+}
+
+impl Backup {
+    /// Plans to restore all records up to `time`, or all. Without a `generation`, takes the one that was
+    /// in use at that time, and fails if two were.
+    pub async fn plan(
+        &self,
+        generation: Option<usize>,
+        time: Option<Millis>,
+    ) -> Result<RestorePlan> {
+        let mut cuts = BTreeMap::new();
+        for (nth, candidate) in self.generations().iter().enumerate() {
+            if generation.is_none_or(|wanted| wanted == nth) {
+                cuts.extend(self.cut(candidate, time).await?.map(|cut| (nth, cut)));
+            }
+        }
+        let Some((&nth, &cut)) = cuts.iter().max_by_key(|(_, cut)| cut.last_stored) else {
+            return refuse(
+                "the object store has no record of this broker up to that moment".into(),
+            );
+        };
+        let chosen = &self.generations()[nth];
+        for (&other_nth, other_cut) in cuts.iter().filter(|(other, _)| **other != nth) {
+            let other = &self.generations()[other_nth];
+            let is_replaced = match self.fork(chosen, other).await? {
+                Some((offset, _)) if other_cut.offset <= offset => true,
+                // The second condition is for a broker whose clock was wrong.
+                Some((_, forked)) => {
+                    other_cut.last_stored <= forked
+                        && (time.is_some() || other.modified <= chosen.modified)
+                }
+                // For example, a broker has started with an empty disk.
+                None => false,
+            };
+            if !is_replaced {
+                return refuse(format!(
+                    "generation {} is the newest, but is not known to replace generation {}. `skua backup \
+                     list` shows them; choose one with --generation",
+                    nth + 1,
+                    other_nth + 1
+                ));
+            }
+        }
+        self.plan_cut(nth, cut).await
+    }
+
+    /// The physical offset and the store time of the first record of `one` that `other` lacks. `None` if
+    /// they share nothing, or if that cannot be found out.
+    async fn fork(&self, one: &Generation, other: &Generation) -> Result<Option<(u64, Millis)>> {
+        let is_shared =
+            |it: &&ObjectName| other.log.binary_search_by_key(&it.to, |it| it.to).is_ok();
+        let from = one.log.iter().rfind(is_shared).map_or(one.first(), |shared| shared.to);
+        let mut sides = [one, other]
+            .map(|it| (it.log.iter().skip_while(move |name| name.from != from), VecDeque::new()));
+        loop {
+            for (names, records) in &mut sides {
+                while records.is_empty()
+                    && let Some(&name) = names.next()
+                {
+                    let Some(segment) = intact(self.objects.whole(name).await)? else {
+                        return Ok(None);
+                    };
+                    let all = in_log_order(&segment).into_iter().filter(|it| it.time.0 > 0);
+                    records.extend(all.map(|it| (it.position, it.time, crc32fast::hash(it.bytes))));
+                }
+            }
+            let [own, others] = sides.each_mut().map(|(_, records)| records.pop_front());
+            let Some((offset, time, _)) = own else { return Ok(None) };
+            if own != others {
+                let offset = others.map_or(offset, |others| others.0.min(offset));
+                return Ok((offset > one.first().offset).then_some((offset, time)));
+            }
+        }
+    }
+
+    /// Returns `None` if the generation has no record up to `time`.
+    async fn cut(&self, generation: &Generation, time: Option<Millis>) -> Result<Option<Cut>> {
+        let whole = Cut { offset: generation.to().0, last_stored: generation.last_stored() };
+        let (Some(time), log) = (time, &generation.log) else { return Ok(Some(whole)) };
+        let last = log.iter().rposition(|it| it.has_records() && it.time <= time);
+        let mut last_stored = last.map(|last| log[last].time);
+        let Some(&next) = log[last.map_or(0, |last| last + 1)..].iter().find(|it| it.has_records())
+        else {
+            return Ok(Some(whole));
+        };
+        let segment = self.objects.whole(next).await?;
+        let mut offset = next.to.offset;
+        for entry in in_log_order(&segment) {
+            if entry.time > time {
+                offset = entry.position;
+                break;
+            }
+            last_stored = Some(entry.time).filter(|it| it.0 > 0).or(last_stored);
+        }
+        Ok(last_stored.map(|last_stored| Cut { offset, last_stored }))
+    }
+
+    async fn plan_cut(&self, nth: usize, cut: Cut) -> Result<RestorePlan> {
+        let generation = &self.generations()[nth];
+        let (first, log) = (generation.first(), &generation.log);
+        let log = &log[..log.partition_point(|it| it.from.offset < cut.offset)];
+        let (mut needed, mut file_size) = ((first.offset == 0).then_some(0), 1);
+        for &name in log.iter().rev() {
+            let head = self.objects.head(name).await?;
+            file_size = head.file_size;
+            if let Some(needs) = head.needs.filter(|needs| needs.as_of <= cut.offset) {
+                needed = Some(needs.from);
+                break;
+            }
+        }
+        let (mut latest, mut rows) = (first.is_root().then_some(first.offset), None);
+        for index in generation.indexes.iter().rev().filter(|it| it.to.offset <= cut.offset) {
+            rows = intact(self.objects.rows(*index).await)?;
+            if rows.is_some() {
+                // The new broker finds its objects by the end of this index, so its log must have that end.
+                latest = Some(index.to.offset - 1);
+                break;
+            }
+        }
+        let from =
+            needed.zip(latest).map(|(needed, latest)| needed.min(latest) / file_size * file_size);
+        let Some(from) = from.filter(|from| *from >= first.offset) else {
+            if generation.has_gap {
+                return Err(TieredError::Gap(first.offset));
+            }
+            return refuse(format!(
+                "at that moment, the broker needed records from before physical offset {}, which the \
+                 object store does not have. Choose a later time",
+                first.offset
+            ));
+        };
+        Ok(RestorePlan {
+            generation: nth,
+            from: PhysicalOffset(from),
+            to: PhysicalOffset(cut.offset),
+            last_stored: cut.last_stored,
+            file_size,
+            segments: log.iter().copied().filter(|it| it.from.offset >= from).collect(),
+            rows,
+        })
+    }
+
+    /// Writes a store into an empty folder. `progress` gets the bytes of the log that are written, and
+    /// the bytes of the plan. After a failure, no broker starts on that folder.
+    pub async fn restore(
+        &self,
+        plan: &RestorePlan,
+        target: RestoreTarget,
+        mut progress: impl FnMut(u64, u64),
+    ) -> Result<()> {
+        let (host, objects, own_plan) = (&*self.objects.host, &self.objects, plan.clone());
+        // The tails first, because a running master soon replaces them.
+        let (tails, segments): (Vec<_>, Vec<_>) =
+            plan.segments.iter().copied().partition(|it| it.kind == Kind::Tail);
+        let mut fetched_tails = BTreeMap::new();
+        for tail in tails {
+            fetched_tails.insert(tail, objects.whole(tail).await?);
+        }
+        let now = host.now();
+        let mut writer = blocking(host, move || Writer::create(target, &own_plan, now)).await?;
+        let mut fetched = stream::iter(segments).map(|it| objects.whole(it)).buffered(FETCHES_MAX);
+        for name in &plan.segments {
+            let segment = match fetched_tails.remove(name) {
+                Some(tail) => tail,
+                None => fetched.next().await.expect("each other object is a segment")?,
+            };
+            let to = plan.to.0;
+            writer = blocking(host, move || writer.append(&segment, to).map(|()| writer)).await?;
+            progress(name.to.offset.min(to) - plan.from.0, to - plan.from.0);
+        }
+        let plan = plan.clone();
+        blocking(host, move || writer.finish(&plan)).await
+    }
+}
+
+/// A store that is being restored.
+struct Writer {
+    store: Store,
+    disk: Arc<dyn Disk>,
+    root: PathBuf,
+    topic_changes: TopicChanges,
+    /// The last deletion of each topic in the restored part of the log.
+    deletions: BTreeMap<String, u64>,
+    batch_topics: BTreeSet<String>,
+}
+
+impl Writer {
+    fn create(target: RestoreTarget, plan: &RestorePlan, now: Millis) -> Result<Self> {
+        let RestoreTarget { mut options, disk, topic_changes } = target;
+        let root = options.root.clone();
+        for folder in [&root, &options.commit_log].into_iter().chain(&options.commit_log_more) {
+            let is_in_use =
+                |name: &str| name != "lost+found" && folder.join(name) != options.commit_log;
+            if disk.list(folder)?.iter().any(|entry| is_in_use(&entry.name)) {
+                let folder = folder.display();
+                return refuse(format!("{folder} is not empty. Move its content away first"));
+            }
+        }
+        if matches!(options.commit_log_file_size, FileSize::Exactly(size) if size != plan.file_size)
+        {
+            return refuse(format!("the backup needs mappedFileSizeCommitLog={}", plan.file_size));
+        }
+        disk.create_dir(&root)?;
+        disk.replace(&root.join(IMPORT_MARK), b"skua backup restore\n")?;
+        options.commit_log_file_size = FileSize::Exactly(plan.file_size);
+        // The first start makes the files of the timer, from the log and the progress in its tables.
+        (options.is_copy, options.continues_import, options.timer) = (true, true, None);
+        let store = Store::open(options, disk.clone(), now)?;
+        store.begin_at(plan.from)?;
+        let (deletions, batch_topics) = Default::default();
+        Ok(Self { store, disk, root, topic_changes, deletions, batch_topics })
+    }
+
+    /// Appends the records of a segment that are before the physical offset `to`.
+    fn append(&mut self, segment: &Object, to: u64) -> Result<()> {
+        let (mut at, mut piece) = (segment.name.from.offset, Vec::new());
+        for entry in in_log_order(segment).into_iter().take_while(|entry| entry.position < to) {
+            if piece.len() >= PIECE_LEN {
+                self.store.append_copy(PhysicalOffset(at), &piece)?;
+                at = entry.position;
+                piece.clear();
+            }
+            piece.extend_from_slice(entry.bytes);
+            if entry.topic == TABLES_TOPIC
+                && let Ok(record) = Record::parse(entry.bytes)
+            {
+                for (topic, change) in (self.topic_changes)(&record) {
+                    self.batch_topics.remove(&topic);
+                    if change == TopicChange::Deleted {
+                        self.deletions.insert(topic, entry.position);
+                    } else if change == (TopicChange::Exists { has_batch_queues: true }) {
+                        self.batch_topics.insert(topic);
+                    }
+                }
+            }
+        }
+        // Zeros follow a filler.
+        piece.resize((segment.name.to.offset.min(to) - at) as usize, 0);
+        self.store.append_copy(PhysicalOffset(at), &piece)?;
+        Ok(self.store.flush_now()?)
+    }
+
+    fn finish(self, plan: &RestorePlan) -> Result<()> {
+        let Self { store, disk, root, deletions, batch_topics, .. } = self;
+        // Dispatch comes last, because the snapshot of the tables can follow the messages of a topic.
+        batch_topics.iter().for_each(|topic| store.set_batch_topic(topic));
+        while store.dispatch() > 0 {}
+        if let Some(failure) = store.failure() {
+            return refuse(failure.to_string());
+        }
+        if store.dispatched() != plan.to {
+            let (at, to) = (store.dispatched().0, plan.to.0);
+            return refuse(format!(
+                "the restored log can be read only up to offset {at}, not {to}"
+            ));
+        }
+        for row in plan.rows.iter().flatten().flat_map(|page| rows(page)) {
+            let (topic, queue) = (row.topic, QueueId(row.queue));
+            if !deletions.contains_key(topic) && store.end_of_queue(topic, queue)?.0 == 0 {
+                store.continue_queue_at(topic, queue, QueueOffset(row.state.end))?;
+            }
+        }
+        for (topic, position) in deletions {
+            store.empty_deleted_topic(&topic, PhysicalOffset(position))?;
+        }
+        store.sign()?;
+        store.close()?;
+        if plan.rows.is_some() {
+            Mark::new(&disk, &root).note_copied()?;
+        }
+        // Consumers may have read further, so the broker must begin with a pause.
+        note_possible_loss(&*disk, &root)?;
+        // A start refuses a store without any file in this folder.
+        let note = format!("up to physical offset {} and time {}\n", plan.to.0, plan.last_stored.0);
+        disk.create_dir(&root.join("config"))?;
+        disk.replace(&root.join("config/restored"), note.as_bytes())?;
+        disk.remove(&root.join(IMPORT_MARK))?;
+        Ok(disk.sync_dir(&root)?)
+    }
+}

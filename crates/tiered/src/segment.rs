@@ -1,0 +1,343 @@
+//! Segments: parts of the commit log, sorted by queue. The log can be rebuilt from them byte by byte.
+//!
+//! ```text
+//! a page of records has runs:  | 2 n | n topic | 4 queue id | 4 number of entries | entries |
+//! an entry:  | 4 position in the segment | 8 queue offset | 2 messages | 8 store time | 4 n | n bytes |
+//! ```
+//! Bytes that are in no queue have an empty topic. An entry without bytes is a *link*: its record is in
+//! another queue of the segment, as for light queues.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::{BufMut, Bytes};
+use skua_protocol::properties::{KEYS, TAGS, UNIQ_KEY, index_keys};
+use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, MAGIC_V2, Record};
+use skua_protocol::{Millis, PhysicalOffset};
+use skua_store::{KeyKind, Store};
+
+use crate::error::{Result, TieredError};
+use crate::name::{Kind, ObjectName, Point};
+use crate::object::{Encoded, Head, Input, Object, PageKey, PageKind, PageWriter, put_text, slot};
+use crate::options::Sizes;
+
+/// The bytes of an entry without its record.
+const ENTRY_LEN: usize = 26;
+/// Size and magic of a record, or of the filler that ends a file.
+const HEAD_LEN: usize = 8;
+/// A segment ends after so many keys and entries, because one message can have thousands.
+const ENTRIES_MAX: usize = 1 << 19;
+
+/// The hash of a key in the slots of segments and indexes.
+pub(crate) fn key_hash(topic: &str, kind: KeyKind, key: &str) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    for part in [topic.as_bytes(), &[kind as u8], key.as_bytes()] {
+        hasher.update(part);
+    }
+    hasher.finalize()
+}
+
+fn continue_checksum(checksum: u32, bytes: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new_with_initial(checksum);
+    hasher.update(bytes);
+    hasher.finalize()
+}
+
+/// Bytes of the local log, within one file.
+pub(crate) struct Piece {
+    from: Point,
+    bytes: Bytes,
+    /// A record ends here, and the log is final up to here.
+    end: u64,
+    file_end: u64,
+}
+
+/// The content of a [`Piece`] at one position.
+enum Part<'a> {
+    Record(Record<'a>),
+    Filler,
+    /// A record that ends after the piece.
+    Unfinished,
+    Damage,
+}
+
+impl Piece {
+    /// Reads the dispatched log up to `limit`, but at least one record. Waits for the disk.
+    pub fn read(store: &Store, from: Point, limit: u64) -> Result<Self> {
+        let file_size = store.commit_log_file_size();
+        let file_end = (from.offset / file_size + 1) * file_size;
+        let end = store.dispatched().0.min(file_end);
+        let read = |to: u64| {
+            let len = to.min(end).saturating_sub(from.offset);
+            store.log_bytes(PhysicalOffset(from.offset), len as usize)
+        };
+        let mut piece = Self { from, bytes: read(limit)?, end, file_end };
+        if let (Part::Unfinished, Some(size)) = (piece.part_at(0), Input(&piece.bytes).u32()) {
+            piece.bytes = read(from.offset + u64::from(size))?;
+        }
+        Ok(piece)
+    }
+
+    fn part_at(&self, at: usize) -> Part<'_> {
+        let (rest, position) = (&self.bytes[at..], self.from.offset + at as u64);
+        let mut input = Input(rest);
+        let (Some(size), Some(magic)) = (input.u32(), input.u32()) else {
+            let has_more = position + (rest.len() as u64) < self.end;
+            return if has_more { Part::Unfinished } else { Part::Damage };
+        };
+        let ends = position + u64::from(size);
+        match magic {
+            MAGIC_END_OF_FILE if ends == self.file_end => Part::Filler,
+            MAGIC_V1 | MAGIC_V2 if size as usize > rest.len() && ends <= self.end => {
+                Part::Unfinished
+            }
+            MAGIC_V1 | MAGIC_V2 => match Record::parse(rest) {
+                Ok(record) if record.physical_offset() as u64 == position => Part::Record(record),
+                _ => Part::Damage,
+            },
+            _ => Part::Damage,
+        }
+    }
+
+    /// Gives each record to `visit` until that returns false, and returns where it has stopped. Other
+    /// bytes come without a record, so that damage in the log cannot stop the copying.
+    fn walk<'a>(
+        &'a self,
+        mut visit: impl FnMut(Range<usize>, Option<Record<'a>>) -> bool,
+    ) -> Point {
+        let (mut at, mut is_closed, mut goes_on) = (0, false, true);
+        while goes_on && !is_closed && at < self.bytes.len() {
+            let (len, record) = match self.part_at(at) {
+                Part::Record(record) => (record.size(), Some(record)),
+                Part::Unfinished => break,
+                Part::Filler => {
+                    is_closed = true;
+                    (HEAD_LEN, None)
+                }
+                Part::Damage => {
+                    let is_intact = |at: &usize| !matches!(self.part_at(*at), Part::Damage);
+                    (
+                        (at + 1..self.bytes.len()).find(is_intact).unwrap_or(self.bytes.len()) - at,
+                        None,
+                    )
+                }
+            };
+            goes_on = visit(at..at + len, record);
+            at += len;
+        }
+        // Replicas may have different bytes after a filler, so those do not count.
+        Point {
+            offset: if is_closed { self.file_end } else { self.from.offset + at as u64 },
+            checksum: continue_checksum(self.from.checksum, &self.bytes[..at]),
+        }
+    }
+
+    /// Whether the local log has the content of a segment. Waits for the disk.
+    pub fn is_in_log(store: &Store, name: ObjectName) -> Result<bool> {
+        let (from, to) = (name.from.offset, name.to.offset);
+        if from < store.min_physical_offset().0 || to > store.dispatched().0 {
+            return Ok(false);
+        }
+        Ok(Self::read(store, name.from, to.min(from + name.len))?.walk(|_, _| true) == name.to)
+    }
+
+    /// Makes a segment or a tail. `head` gets the end of the piece, and returns the object's head.
+    pub fn encode(
+        &self,
+        store: &Store,
+        kind: Kind,
+        sizes: Sizes,
+        head: impl FnOnce(u64) -> Head,
+    ) -> Result<Encoded> {
+        let mut queues = BTreeMap::<(&str, u32), Vec<Item>>::new();
+        let (mut hashes, mut count, mut last_time) = (Vec::new(), 0, Millis(0));
+        let to = self.walk(|range, record| {
+            let (at, len) = (range.start as u32, range.len() as u32);
+            let mut item = Item { at, len, ..Item::default() };
+            let mut own = ("", 0);
+            if let Some(record) = &record {
+                last_time = record.store_timestamp();
+                item.time = last_time;
+            }
+            if let Some(record) = record
+                && let Some(entries) = store.queue_entries_of(&record)
+            {
+                own = (record.topic(), record.queue_id() as u32);
+                (item.offset, item.messages) = (record.queue_offset() as u64, entries.messages);
+                let first = hashes.len() as u32;
+                add_hashes(&record, &mut hashes);
+                item.hashes = first..hashes.len() as u32;
+                for (queue, offset) in entries.further {
+                    let link = Item { at, offset, messages: 1, time: item.time, ..Item::default() };
+                    queues.entry((queue.topic, queue.queue.0)).or_default().push(link);
+                    count += 1;
+                }
+            }
+            queues.entry(own).or_default().push(item);
+            count += 1;
+            count + hashes.len() < ENTRIES_MAX
+        });
+        if to.offset == self.from.offset {
+            let at = to.offset;
+            return Err(TieredError::Other(format!("the commit log has no record at offset {at}")));
+        }
+
+        let names_len: usize = queues.keys().map(|(topic, _)| topic.len() + ENTRY_LEN).sum();
+        let runs_len = self.bytes.len() / sizes.page * 300;
+        let mut pages =
+            PageWriter::with_capacity(self.bytes.len() + count * ENTRY_LEN + names_len + runs_len);
+        let (mut positions, mut keys) =
+            (Vec::with_capacity(count), Vec::with_capacity(hashes.len()));
+        for (&(topic, queue), items) in &queues {
+            // Only small queues share a page, so a reader fetches little that it does not want.
+            let is_large = items.iter().map(Item::encoded_len).sum::<usize>() >= sizes.small_page();
+            let mut rest = &items[..];
+            while !rest.is_empty() {
+                if is_large || pages.open.len() >= sizes.small_page() {
+                    pages.close(PageKind::Records);
+                }
+                let run;
+                (run, rest) = rest.split_at(fitting(rest, sizes.page));
+                let page = pages.number();
+                for item in run.iter().filter(|item| item.len > 0) {
+                    let own = &hashes[item.hashes.start as usize..item.hashes.end as usize];
+                    keys.extend(own.iter().map(|hash| slot(*hash, page)));
+                    positions.push(slot(item.at, page));
+                }
+                self.write_run(&mut pages, (topic, queue), run);
+            }
+            if is_large {
+                pages.close(PageKind::Records);
+            }
+        }
+        pages.close(PageKind::Records);
+        pages.add_slots(PageKind::Positions, positions, sizes.small_page());
+        pages.add_slots(PageKind::Keys, keys, sizes.small_page());
+        Ok(pages.finish(ObjectName::new(kind, self.from, to, last_time), head(to.offset)))
+    }
+
+    fn write_run(&self, pages: &mut PageWriter, (topic, queue): (&str, u32), run: &[Item]) {
+        let out = &mut pages.open;
+        put_text(out, topic);
+        out.put_u32(queue);
+        out.put_u32(run.len() as u32);
+        for item in run {
+            out.put_u32(item.at);
+            out.put_u64(item.offset);
+            out.put_u16(item.messages);
+            out.put_i64(item.time.0);
+            out.put_u32(item.len);
+            out.put_slice(&self.bytes[item.at as usize..][..item.len as usize]);
+        }
+        if let Some(last) = run.last() {
+            let position = self.from.offset + u64::from(last.at);
+            let end = last.offset.saturating_add(last.messages.into());
+            pages.last = PageKey { topic: topic.into(), queue, position, end, time: last.time };
+        }
+    }
+}
+
+/// An entry before it is written.
+#[derive(Default)]
+struct Item {
+    at: u32,
+    len: u32,
+    offset: u64,
+    messages: u16,
+    time: Millis,
+    /// Its part of the hashes of all keys.
+    hashes: Range<u32>,
+}
+
+impl Item {
+    fn encoded_len(&self) -> usize {
+        ENTRY_LEN + self.len as usize
+    }
+}
+
+/// The number of items that fill a page. It is at least 1.
+fn fitting(items: &[Item], page_len: usize) -> usize {
+    let mut len = 0;
+    let fills = |item: &Item| {
+        len += item.encoded_len();
+        len >= page_len
+    };
+    items.iter().position(fills).map_or(items.len(), |last| last + 1)
+}
+
+fn add_hashes(record: &Record<'_>, hashes: &mut Vec<u32>) {
+    let [unique, keys, tag] = record.properties().get_each([UNIQ_KEY, KEYS, TAGS]);
+    let keys = unique.into_iter().chain(index_keys(keys.unwrap_or_default()));
+    hashes.extend(keys.map(|key| key_hash(record.topic(), KeyKind::Key, key)));
+    hashes.extend(tag.map(|tag| key_hash(record.topic(), KeyKind::Tag, tag)));
+}
+
+/// An entry in a page of records.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stored<'a> {
+    pub topic: &'a str,
+    pub queue: u32,
+    /// The physical offset.
+    pub position: u64,
+    pub offset: u64,
+    pub messages: u16,
+    pub time: Millis,
+    pub bytes: &'a [u8],
+}
+
+impl Stored<'_> {
+    /// The queue offset after this entry.
+    pub fn end(&self) -> u64 {
+        self.offset.saturating_add(self.messages.into())
+    }
+}
+
+/// The entries in a page of a segment.
+pub(crate) fn entries(segment: ObjectName, page: &[u8]) -> impl Iterator<Item = Stored<'_>> {
+    let (mut input, mut topic, mut queue, mut left) = (Input(page), "", 0, 0);
+    std::iter::from_fn(move || {
+        while left == 0 {
+            (topic, queue, left) = (input.text()?, input.u32()?, input.u32()?);
+        }
+        left -= 1;
+        let position = segment.from.offset + u64::from(input.u32()?);
+        let (offset, messages, time, len) =
+            (input.u64()?, input.u16()?, input.time()?, input.u32()?);
+        let bytes = input.take(len as usize)?;
+        Some(Stored { topic, queue, position, offset, messages, time, bytes })
+    })
+}
+
+/// All entries of a segment, sorted by queue.
+pub(crate) fn all_entries(segment: &Object) -> impl Iterator<Item = Stored<'_>> {
+    segment.pages(PageKind::Records).flat_map(|page| entries(segment.name, page))
+}
+
+/// The entries of a segment in the order of the log, without links.
+pub(crate) fn in_log_order(segment: &Object) -> Vec<Stored<'_>> {
+    let mut log: Vec<_> = all_entries(segment).filter(|entry| !entry.bytes.is_empty()).collect();
+    log.sort_by_key(|entry| entry.position);
+    log
+}
+
+/// The point in a segment at `offset`. `None` if its entries do not form a log that has this point.
+pub(crate) fn point_at(segment: &Object, offset: u64) -> Option<Point> {
+    let mut point = segment.name.from;
+    for Stored { position, bytes, .. } in in_log_order(segment) {
+        if position != point.offset || position >= offset {
+            break;
+        }
+        let mut head = Input(bytes);
+        let len = match (head.u32(), head.u32()) {
+            (Some(size), Some(MAGIC_END_OF_FILE))
+                if position + u64::from(size) == segment.name.to.offset =>
+            {
+                u64::from(size)
+            }
+            _ => bytes.len() as u64,
+        };
+        point =
+            Point { offset: position + len, checksum: continue_checksum(point.checksum, bytes) };
+    }
+    (point.offset == offset).then_some(point)
+}

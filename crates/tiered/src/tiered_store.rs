@@ -1,0 +1,366 @@
+//! The object store as a running broker reads it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::future::ready;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use skua_protocol::body::TieredState;
+use skua_protocol::service::BoxFuture;
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use skua_store::{Disk, KeyQuery, Store};
+use smol_str::SmolStr;
+
+use crate::bucket::{Bucket, Host, within};
+use crate::cache::{Cache, yield_once};
+use crate::catalog::{Catalog, KeptQueue};
+use crate::error::{Result, TieredError};
+use crate::lookup::{Lookup, Message, Pins, Target, indexes_for};
+use crate::objects::{LIST_MS, Objects};
+use crate::options::TieredOptions;
+
+/// This file in a store's root says that the object store has worked. It has the text [`COPIED`] once
+/// the store may have deleted files that only the object store has.
+const MARK: &str = "tieredStore";
+const COPIED: &[u8] = b"copied\n";
+
+/// The longest wait of a reader. Lite pull consumers give up after 10 s.
+const READ_MS: i64 = 8000;
+/// How long a start waits for an object store that has worked before.
+const RESTART_MS: i64 = 5000;
+/// The pause between two looks for the catalog.
+const CATALOG_MS: i64 = 20;
+/// Another master counts as active for so many times `tieredStoreCopyMillis` after its last object.
+const OTHER_WRITER_ROUNDS: i64 = 10;
+
+/// The most results of searches that are remembered.
+const FIRSTS_MAX: usize = 16_384;
+
+/// The physical offset at which a queue begins, its id and topic, and the offset and time of a search.
+type Search = (u64, u32, SmolStr, u64, Millis);
+
+/// The file [`MARK`].
+#[derive(Clone)]
+pub(crate) struct Mark {
+    disk: Arc<dyn Disk>,
+    pub path: PathBuf,
+}
+
+impl Mark {
+    pub fn new(disk: &Arc<dyn Disk>, root: &Path) -> Self {
+        Self { disk: disk.clone(), path: root.join(MARK) }
+    }
+
+    pub fn says_copied(&self) -> Result<bool> {
+        Ok(self.disk.read_whole(&self.path)?.is_some_and(|content| !content.is_empty()))
+    }
+
+    pub fn note_copied(&self) -> Result<()> {
+        if !self.says_copied()? {
+            self.disk.replace(&self.path, COPIED)?;
+        }
+        Ok(())
+    }
+}
+
+/// For a start without `tieredStoreUrl`. Fails if consumers would skip the messages in the object store.
+pub fn check_switched_off(disk: &Arc<dyn Disk>, root: &Path, store: &Store) -> Result<()> {
+    let (mark, start) = (Mark::new(disk, root), store.min_physical_offset().0);
+    if mark.says_copied()? && start > 0 {
+        return Err(TieredError::Other(format!(
+            "tieredStoreUrl is not set, but the messages before physical offset {start} are only in an \
+             object store. Set the key again. If nobody needs these messages, delete the file {}",
+            mark.path.display()
+        )));
+    }
+    if disk.exists(&mark.path) {
+        disk.remove(&mark.path)?;
+    }
+    Ok(())
+}
+
+/// The state of the copier. Times are monotonic, unless their comment says otherwise.
+#[derive(Default)]
+pub(crate) struct Status {
+    pub is_master: bool,
+    /// The end of the copy; `None` while a master does not know it.
+    pub copied: Option<u64>,
+    /// The copy has all records from before this time of the wall clock.
+    pub copied_at: Millis,
+    /// The error of the last round, and the time of the first round that failed.
+    pub failure: Option<(TieredError, Millis)>,
+    /// Another master, and when its newest object was found.
+    pub other_writer: Option<(String, Millis)>,
+}
+
+/// A read that needs the object store. Nothing is fetched until it is awaited or started.
+pub struct Pending {
+    tiered: Arc<TieredStore>,
+    pins: Pins,
+    /// The lock only makes errors with a pending read `Sync`.
+    search: Mutex<BoxFuture<Result<()>>>,
+}
+
+impl fmt::Debug for Pending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Pending")
+    }
+}
+
+impl Pending {
+    /// Fetches what the read needs. The read then succeeds at once, as long as the result is kept.
+    pub async fn wait(self) -> Result<Pins> {
+        let search = self.search.into_inner().unwrap_or_else(PoisonError::into_inner);
+        self.tiered.in_time(search).await?;
+        Ok(self.pins)
+    }
+
+    /// Fetches in the background, for a caller that tries again later.
+    pub fn start(self) {
+        let host = self.tiered.objects.host.clone();
+        host.spawn(Box::pin(self.wait().map(drop)));
+    }
+}
+
+/// A broker's messages in the object store. No method waits. A read whose pages are not in memory
+/// returns a [`Pending`], and the caller repeats the read after that.
+pub struct TieredStore {
+    pub(crate) options: TieredOptions,
+    pub(crate) objects: Arc<Objects>,
+    pub(crate) store: Arc<Store>,
+    pub(crate) mark: Mark,
+    cache: Arc<Cache>,
+    /// `None` until the copier has found this log's objects.
+    catalog: Mutex<Option<Arc<Catalog>>>,
+    pub(crate) status: Mutex<Status>,
+    /// Results of [`first_message`](Self::first_message). A request for all queues of a topic needs more
+    /// pages than the cache holds.
+    firsts: Mutex<BTreeMap<Search, (QueueOffset, Millis)>>,
+}
+
+impl TieredStore {
+    /// Tries the object store with a real object, and keeps the store's files until they are copied.
+    /// A server that fails or is silent is an error only if it has never worked for this store.
+    pub async fn open(
+        options: TieredOptions,
+        (bucket, host): (Arc<dyn Bucket>, Arc<dyn Host>),
+        store: Arc<Store>,
+        (disk, root): (&Arc<dyn Disk>, &Path),
+    ) -> Result<Arc<Self>> {
+        store.keep_uncopied(PhysicalOffset(0));
+        let objects = Arc::new(Objects::new(bucket, host.clone(), &options.folder, LIST_MS));
+        let (mark, probe) = (Mark::new(disk, root), objects.probe(&options.writer));
+        if !disk.exists(&mark.path) {
+            probe.await?;
+            disk.replace(&mark.path, b"")?;
+        } else if let Some(Err(error @ TieredError::Refused(_))) =
+            within(&*host, RESTART_MS, probe).await
+        {
+            return Err(error);
+        }
+        let status = Mutex::new(Status { copied_at: host.now(), ..Status::default() });
+        let cache = Arc::new(Cache::new(objects.clone(), options.sizes.cache));
+        Ok(Arc::new(Self {
+            options,
+            objects,
+            store,
+            mark,
+            cache,
+            catalog: Mutex::default(),
+            firsts: Mutex::default(),
+            status,
+        }))
+    }
+
+    /// The catalog, if it has all messages that the local log lacks.
+    pub(crate) fn catalog(&self) -> Option<Arc<Catalog>> {
+        let catalog = lock(&self.catalog).clone();
+        catalog.filter(|it| self.store.min_physical_offset().0 <= it.valid_until)
+    }
+
+    pub(crate) fn set_catalog(&self, catalog: Option<Catalog>) {
+        *lock(&self.catalog) = catalog.map(Arc::new);
+        self.allow_deletions();
+    }
+
+    /// Lets the store delete the files whose copies are not known to be lost. The file with the end of the
+    /// last index stays, because a broker finds its objects by comparing that index with its log.
+    pub(crate) fn allow_deletions(&self) {
+        let (catalog, log_start) =
+            (self.catalog().unwrap_or_default(), self.store.min_physical_offset().0);
+        let end = catalog.end().map_or(0, |end| end.offset - 1);
+        let gap =
+            catalog.start().filter(|start| catalog.has_gap && start.offset > log_start).map(|_| 0);
+        let damaged = self.objects.damaged().into_keys().filter(|it| it.to.offset > log_start);
+        let until = damaged.map(|name| name.from.offset).chain(gap).fold(end, u64::min);
+        self.store.keep_uncopied(PhysicalOffset(until));
+    }
+
+    pub(crate) fn other_writer(&self) -> Option<String> {
+        let (writer, found) = lock(&self.status).other_writer.clone()?;
+        let age = self.objects.host.monotonic().since(found);
+        (age < OTHER_WRITER_ROUNDS * self.options.copy_ms).then_some(writer)
+    }
+
+    /// The time after which old messages are hidden, unless their topic has its own.
+    pub fn keep_ms(&self) -> Option<i64> {
+        self.options.keep_ms
+    }
+
+    pub fn state(&self) -> TieredState {
+        let (host, catalog, other_writer) =
+            (&self.objects.host, self.catalog(), self.other_writer());
+        let stored = catalog.as_ref().and_then(|it| Some(it.end()?.offset - it.start()?.offset));
+        let gap = catalog.as_ref().filter(|it| it.has_gap).and_then(|it| it.start());
+        let gap = gap.map(|start| TieredError::Gap(start.offset));
+        let damaged = self.objects.damaged().into_values().chain(gap);
+        let (start, end) = (self.store.min_physical_offset().0, self.store.dispatched().0);
+        let (requests, status) = (self.objects.requests(), lock(&self.status));
+        let behind = end.saturating_sub(status.copied.unwrap_or(start));
+        let age = if behind == 0 { 0 } else { host.now().since(status.copied_at).max(0) };
+        let failing = status.failure.as_ref().map(|(_, since)| host.monotonic().since(*since));
+        TieredState {
+            behind_millis: status.is_master.then_some(age as u64),
+            behind_bytes: status.is_master.then_some(behind),
+            copy_millis: self.options.copy_ms as u64,
+            damaged: damaged.map(|error| error.to_string()).collect(),
+            error: status.failure.as_ref().map(|(error, _)| error.to_string()),
+            failing_millis: failing.unwrap_or(0) as u64,
+            other_writer,
+            stored_bytes: stored.unwrap_or(0),
+            requests,
+        }
+    }
+
+    async fn in_time<T>(&self, search: impl Future<Output = Result<T>>) -> Result<T> {
+        within(&*self.objects.host, READ_MS, search).await.unwrap_or_else(|| {
+            let failure = lock(&self.status).failure.clone();
+            let late = || TieredError::Failed(format!("answer a read within {READ_MS} ms"));
+            Err(failure.map_or_else(late, |(error, _)| error))
+        })
+    }
+
+    async fn lookup(&self, pins: Pins) -> Lookup {
+        loop {
+            if let Some(catalog) = self.catalog() {
+                return Lookup { cache: self.cache.clone(), catalog, pins };
+            }
+            yield_once().await;
+            self.objects.host.sleep(CATALOG_MS).await;
+        }
+    }
+
+    /// Runs a search as far as the cache takes it.
+    fn attempt<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
+        self: &Arc<Self>,
+        search: impl FnOnce(Lookup) -> F + Send + 'static,
+    ) -> std::result::Result<T, Pending> {
+        let (tiered, pins) = (self.clone(), Pins::default());
+        let own = pins.clone();
+        let mut search = Box::pin(async move { search(tiered.lookup(own).await).await });
+        let rest: BoxFuture<Result<()>> = match search.as_mut().now_or_never() {
+            Some(Ok(found)) => return Ok(found),
+            Some(Err(error)) => Box::pin(ready(Err(error))),
+            None => Box::pin(search.map(|found| found.map(drop))),
+        };
+        Err(Pending { tiered: self.clone(), pins, search: Mutex::new(rest) })
+    }
+
+    /// A queue; `None` if the object store has no message of it. This is pending only shortly after a
+    /// start, or while the object store has not answered since.
+    pub fn queue(
+        self: &Arc<Self>,
+        topic: &str,
+        queue: QueueId,
+    ) -> std::result::Result<Option<KeptQueue>, Pending> {
+        let catalog = match self.catalog() {
+            Some(catalog) => catalog,
+            None => self.attempt(|lookup| ready(Ok(lookup.catalog)))?,
+        };
+        Ok(catalog.queue(topic, queue).filter(|it| !it.offsets().is_empty()).cloned())
+    }
+
+    /// Some records of a queue, from the one with this queue offset on. Also starts to fetch the queue's
+    /// next page, because a consumer will want it soon.
+    pub fn messages(
+        self: &Arc<Self>,
+        queue: &KeptQueue,
+        QueueOffset(from): QueueOffset,
+    ) -> std::result::Result<Vec<Message>, Pending> {
+        let read = |offset| {
+            let queue = queue.clone();
+            self.attempt(move |lookup| async move {
+                let mut found = lookup.find(&queue, Target::at(offset)).await?;
+                lookup.follow_links(&mut found.messages).await?;
+                Ok(found)
+            })
+        };
+        let found = read(from)?;
+        if found.page_end > from
+            && let Err(next) = read(found.page_end)
+        {
+            next.start();
+        }
+        Ok(found.messages)
+    }
+
+    /// The queue offset and the store time of the first record from `from` on that was stored at `time`
+    /// or later.
+    pub fn first_message(
+        self: &Arc<Self>,
+        queue: &KeptQueue,
+        QueueOffset(offset): QueueOffset,
+        time: Millis,
+    ) -> std::result::Result<Option<(QueueOffset, Millis)>, Pending> {
+        let (queue, tiered) = (queue.clone(), self.clone());
+        let key = (
+            queue.state.start,
+            queue.queue,
+            queue.topic.clone(),
+            offset.max(queue.offsets().start),
+            time,
+        );
+        if let Some(first) = lock(&self.firsts).get(&key) {
+            return Ok(Some(*first));
+        }
+        self.attempt(move |lookup| async move {
+            let found = lookup.find(&queue, Target { offset, time }).await?;
+            let first = found.messages.first().map(|first| (first.queue_offset, first.store_time));
+            let mut firsts = lock(&tiered.firsts);
+            if firsts.len() >= FIRSTS_MAX {
+                firsts.clear();
+            }
+            firsts.extend(first.map(|first| (key, first)));
+            Ok(first)
+        })
+    }
+
+    /// The record that the broker has stored at this offset, unless its topic was deleted since.
+    pub fn record_at(
+        self: &Arc<Self>,
+        PhysicalOffset(position): PhysicalOffset,
+    ) -> std::result::Result<Option<Bytes>, Pending> {
+        self.attempt(move |lookup| async move { lookup.record_at(position).await })
+    }
+
+    /// Whether [`find_by_key`](Self::find_by_key) could find anything.
+    pub fn may_have(&self, query: &KeyQuery<'_>, PhysicalOffset(before): PhysicalOffset) -> bool {
+        before > 0
+            && self.catalog().is_none_or(|it| !indexes_for(&it.indexes, query, before).is_empty())
+    }
+
+    /// The newest matching records before a physical offset, oldest first.
+    pub async fn find_by_key(
+        &self,
+        query: KeyQuery<'_>,
+        before: PhysicalOffset,
+    ) -> Result<Vec<Bytes>> {
+        let search =
+            async { self.lookup(Pins::default()).await.find_by_key(query, before.0).await };
+        Ok(self.in_time(search).await?.into_values().collect())
+    }
+}
