@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use skua_broker::Conditions;
 use skua_protocol::record::Record;
-use skua_protocol::{Millis, QueueId, ResponseCode};
+use skua_protocol::{Millis, QueueId, RequestCode as Code, ResponseCode};
 use skua_store::Store;
 
 use crate::bucket::Health;
@@ -22,7 +22,7 @@ use crate::cluster::Cluster;
 use crate::machine::{Machine, Running};
 use crate::plan::{Brokers, Fault, Plan};
 use crate::run::{Outcome, run_with};
-use crate::scenario::{message, pull};
+use crate::scenario::{message, pull, request};
 use crate::world::{OPERATOR, World};
 
 const URL: &str = "s3://bucket";
@@ -80,8 +80,37 @@ async fn fail(cluster: Rc<Cluster>) {
     store.health.set(Good);
 }
 
+/// Gives each group an offset. A new group starts at the end of a queue whose first file is deleted, but
+/// the checker expects it to start at the first message.
+async fn commit_starts(cluster: &Cluster, client: &Client) {
+    let succeeds =
+        async |asked| client.link.call(asked, 3000).await.is_ok_and(|answer| answer.code == 0);
+    for group in &cluster.plan.groups {
+        for (topic, queues) in &cluster.plan.topics {
+            for queue in 0..*queues {
+                let key = format!("consumerGroup={} topic={topic} queueId={queue}", group.name);
+                let commit = format!("{key} commitOffset=0 onlyForward=true");
+                // The query puts the offset into the log.
+                while !(succeeds(request(Code::UpdateConsumerOffset, &commit)).await
+                    && succeeds(request(Code::QueryConsumerOffset, &key)).await)
+                {
+                    // A pull creates the group.
+                    let mut asked = pull(topic, queue, 0);
+                    asked.fields.set("consumerGroup", group.name.clone());
+                    succeeds(asked).await;
+                    cluster.world().sleep(20).await;
+                    if cluster.sending_ends.get() {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+}
+
 async fn fill(cluster: Rc<Cluster>) {
     let (world, client) = (cluster.world(), Client::new(&cluster.route));
+    commit_starts(&cluster, &client).await;
     for nth in 0..BULK_MESSAGES {
         if cluster.sending_ends.get() {
             return;
@@ -174,7 +203,13 @@ async fn consume_all(cluster: Rc<Cluster>, broker: Rc<Machine>) -> Vec<Vec<Bytes
             loop {
                 let asked = pull(topic, queue, records.len());
                 let answer = cluster.tools.link.call_at(broker.addr(), asked, 30_000).await;
-                let answer = answer.expect("a broker without faults answers");
+                // A connection or a call to the object store may still be broken by the last fault.
+                let Some(answer) =
+                    answer.ok().filter(|it| it.code != ResponseCode::SystemError as i32)
+                else {
+                    cluster.world().sleep(1000).await;
+                    continue;
+                };
                 match ResponseCode::from_i32(answer.code) {
                     Some(ResponseCode::Success) => {}
                     Some(ResponseCode::PullNotFound | ResponseCode::TopicNotExist) => break,
@@ -209,6 +244,7 @@ fn finish<T: 'static>(world: &World, future: impl Future<Output = T> + 'static) 
 /// Returns true if the master has deleted local files.
 fn check(cluster: &Rc<Cluster>, moments: &[Moment]) -> bool {
     let (world, stores) = (cluster.world(), &cluster.route.site.ports.object_stores);
+    world.run_until(world.now().plus(LIMIT_MS), || master(cluster).is_some());
     let master = master(cluster).expect("a history without broken promises ends with a master");
     let expected = finish(world, consume_all(cluster.clone(), master.clone()));
     let running = master.running().expect("it runs");

@@ -25,7 +25,7 @@ pub struct Generation {
     pub writer: String,
     /// A chain of segments and tails, which is never empty.
     pub(crate) log: Vec<ObjectName>,
-    /// The indexes that end at a point of that chain.
+    /// The indexes that end at a point of that chain, and the indexes before them.
     pub(crate) indexes: Vec<ObjectName>,
     /// When the last object was stored, by the clock of the object store.
     pub(crate) modified: Millis,
@@ -123,9 +123,15 @@ impl Backup {
         for end in links.ends().filter(|end| !continued.contains(end)) {
             let chain = links.chain_to(end);
             let (Some(first), Some(last)) = (chain.first(), chain.last()) else { continue };
-            let points: BTreeSet<_> = chain.iter().map(|it| it.to).collect();
-            let mut own: Vec<_> =
-                indexes.iter().copied().filter(|it| points.contains(&it.to)).collect();
+            let (mut points, mut own) =
+                (BTreeSet::from_iter(chain.iter().map(|it| it.to)), Vec::new());
+            for &index in indexes.iter().rev() {
+                if points.contains(&index.to) {
+                    // Two masters may have divided the same records differently, so the chain can lack this point.
+                    points.insert(index.from);
+                    own.push(index);
+                }
+            }
             own.sort_by_key(|index| index.to);
             generations.push(Generation {
                 writer: String::new(),

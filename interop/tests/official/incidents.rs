@@ -116,8 +116,6 @@ fn consumers_and_settings_of_a_single_broker() {
         fs::write(&certificate, params.self_signed(&key).expect("signed").pem()).expect("a file");
     };
     issue(365);
-    let bucket_disk = Volume::mount(&site.scene.folder("objects"), LARGE);
-    let bucket = site.scene.folder("objects/bucket");
     let broker = site.broker(
         "broker",
         &[
@@ -127,8 +125,6 @@ fn consumers_and_settings_of_a_single_broker() {
             "transactionCheckMax=1",
             "transactionCheckInterval=1000",
             "transactionTimeOut=1000",
-            &format!("tieredStoreUrl=file://{}", bucket.display()),
-            "tieredStoreCopyMillis=2000",
         ],
     );
     let addr = &*broker.addr;
@@ -146,10 +142,6 @@ fn consumers_and_settings_of_a_single_broker() {
     java.run("consumer eu group=regions topic=news kind=concurrent tags=eu");
     grpc.run("consumer new group=both topic=news kind=simple");
 
-    site.begin(&OBJECT_STORE, "broker-a:0", addr);
-    fs::write(bucket.with_file_name("ballast"), vec![b'b'; MIB]).expect("there is space");
-    bucket_disk.squeeze(0);
-    assert_eq!(send(addr, "pulse", 0, 500_000)["code"], 0);
     site.begin(&UNORDERED, "audit", addr);
     grpc.run("consumer audit group=audit topic=ledger kind=simple");
     site.begin(&STUCK, "billing", addr);
@@ -183,8 +175,6 @@ fn consumers_and_settings_of_a_single_broker() {
     site.undo(&DESCRIPTORS, "raise the limit");
     limit_files(8192);
     drop(idle);
-    site.undo(&OBJECT_STORE, "give it space");
-    bucket_disk.resize(LARGE);
     // The Java client commits only every 5 s, so the finding names the right offset only after that.
     wait_for(|| match site.finding(&STUCK)["command"].to_string() {
         command if command.contains("--offset 2") => Ok(()),
@@ -220,6 +210,7 @@ fn a_disk_fills_while_other_brokers_fail() {
     thread::scope(|scope| {
         scope.spawn(a_disk_fills);
         scope.spawn(a_disk_is_full_and_a_master_has_a_twin);
+        scope.spawn(an_object_store_is_full);
         clock_store_and_name_server_fail();
     });
 }
@@ -276,6 +267,24 @@ fn a_disk_is_full_and_a_master_has_a_twin() {
     site.wait_named();
     site.undo(&TWO_MASTERS, "stop one of them");
     twin.stop();
+    site.wait_over();
+}
+
+fn an_object_store_is_full() {
+    let mut site = Site::new();
+    let disk = Volume::mount(&site.scene.folder("objects"), LARGE);
+    let bucket = site.scene.folder("objects/bucket");
+    let url = format!("tieredStoreUrl=file://{}", bucket.display());
+    let broker = site.broker("broker", &[&url, "tieredStoreCopyMillis=2000"]);
+    site.watch();
+    site.run("topic create clicks --queues 1");
+    site.begin(&OBJECT_STORE, "broker-a:0", &broker.addr);
+    fs::write(bucket.with_file_name("ballast"), vec![b'b'; MIB]).expect("there is space");
+    disk.squeeze(0);
+    assert_eq!(send(&broker.addr, "clicks", 0, 500_000)["code"], 0);
+    site.wait_named();
+    site.undo(&OBJECT_STORE, "give it space");
+    disk.resize(LARGE);
     site.wait_over();
 }
 

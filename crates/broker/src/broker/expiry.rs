@@ -107,6 +107,10 @@ impl Expiry<'_> {
             None => {}
         }
         if self.messages.is_tiered() {
+            // A pause finds the ends of its queues only among local records.
+            if self.tables.pause.log_end().is_some_and(|paused| paused < end) {
+                return Some(KeptFor::Other);
+            }
             // The popped messages stay readable, so only their check points must stay.
             let is_needed = self.pops.first_unsettled().is_some_and(|first| first < end);
             return is_needed.then_some(KeptFor::PoppedMessages);
@@ -126,12 +130,14 @@ impl Expiry<'_> {
         (!is_free).then_some(KeptFor::PoppedMessages)
     }
 
-    /// The first delayed message, half message or check point that still waits. Reads the disk.
+    /// The first delayed message, half message or check point that still waits, or the first message that
+    /// waits for the end of a pause. Reads the disk.
     pub(crate) fn first_waiting(&self) -> Option<PhysicalOffset> {
         let position = |(topic, queue, next): (&str, QueueId, i64)| {
             self.store.physical_offset(topic, queue, QueueOffset(next.max(0) as u64))
         };
-        self.waiting_queues().filter_map(position).chain(self.pops.first_unsettled()).min()
+        let others = [self.pops.first_unsettled(), self.tables.pause.log_end()];
+        self.waiting_queues().map(position).chain(others).flatten().min()
     }
 
     /// Whether this broker counts the unread messages of deleted files. With an object store, none are lost.

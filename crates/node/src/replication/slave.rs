@@ -69,7 +69,7 @@ pub(super) async fn follow(
                 continue;
             }
             Cut::Refused(why) => {
-                match slave.refill(&end) {
+                match block_in_place(|| slave.refill(&end)) {
                     Ok(false) => {}
                     Ok(true) => {
                         slave.shared.restart.notify_one();

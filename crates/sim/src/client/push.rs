@@ -240,8 +240,7 @@ impl PushConsumer {
         if answer.code != ResponseCode::QueryNotFound as i32 {
             return None;
         }
-        // The user of a pull consumer chooses its start, and no history lets messages expire.
-        if topic.starts_with("%RETRY%") || self.habits.is_pull {
+        if topic.starts_with("%RETRY%") {
             return Some(0);
         }
         let request = Command::request(&GetMaxOffset {

@@ -607,6 +607,22 @@ fn a_restore_brings_a_deleted_topic_back_and_consumers_skip_nothing() {
 }
 
 #[test]
+fn a_pause_protects_consumers_while_files_are_deleted() {
+    scenario(|sim| {
+        let broker = sim.broker(&keys("pauseAfterLossMillis=35000"));
+        broker.send_many(TOPIC, 5, 10);
+        broker.stop();
+        broker.restore_backup(None).expect("restored");
+        broker.start();
+        broker.send_many(TOPIC, 5, 20);
+        broker.send_many("filler", 14, 30_000);
+        sim.sleep(15_000);
+        assert_eq!(broker.call(pull(TOPIC, 0, 8)).fields.get("nextBeginOffset"), Some("5"));
+        sim.until("deleted files", || log_start(&broker) > 0);
+    });
+}
+
+#[test]
 fn batch_queues_and_compacted_topics_are_restored() {
     scenario(|sim| {
         let broker = sim.broker(&keys("mapperFileSizeBatchConsumeQueue=4600"));
