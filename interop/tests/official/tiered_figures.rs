@@ -252,11 +252,10 @@ fn write_and_read(site: &Site) {
 #[ignore = "a long measurement; `./test figures` runs it"]
 fn rates_requests_and_memory_with_and_without_an_object_store() {
     send_rates();
-    for copies in [false, true] {
-        let (title, more) = match copies {
-            true => ("only the object store has the topics", &[tiered::EXPIRE_AT_ONCE][..]),
-            false => ("without an object store", &[][..]),
-        };
+    for (copies, title, more) in [
+        (false, "without an object store", &[][..]),
+        (true, "only the object store has the topics", &[tiered::EXPIRE_AT_ONCE][..]),
+    ] {
         println!("\n| {title} | |\n|---|---|");
         let site = Site::start(copies, more);
         let ((), memory) = site.with_peak_memory(|| write_and_read(&site));
