@@ -217,7 +217,7 @@ impl Broker {
                 }
                 let mut command = skua();
                 command.args(["broker", "-n", namesrv, "-c"]).arg(dir.join("broker.conf"));
-                command.current_dir(dir).envs(s3::CREDENTIALS);
+                s3::give_access(command.current_dir(dir), dir);
                 command
             }
         };

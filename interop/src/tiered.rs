@@ -48,7 +48,8 @@ pub fn refused_start(scene: &Scene, url: &str, variables: &[(&str, &str)]) -> St
     fs::write(dir.join("broker.conf"), keys).expect("a configuration file");
     let mut command = skua();
     command.args(["broker", "-c", "broker.conf"]).current_dir(&dir);
-    command.envs(s3::CREDENTIALS).envs(variables.iter().copied());
+    s3::give_access(&mut command, &dir);
+    command.envs(variables.iter().copied());
     let mut process = Process::start(&mut command, dir.join("broker.log"));
     let status = process.wait(LIMIT);
     let output = process.output();
@@ -80,7 +81,8 @@ pub fn wait_gone_from_disk(broker: &Broker, physical_offset: i64) {
 pub fn backup(broker: &Broker, arguments: &[&str]) -> Output {
     let mut command = skua();
     command.arg("backup").args(arguments).arg("-c").arg(broker.config_file());
-    command.envs(s3::CREDENTIALS).output().expect("skua runs")
+    s3::give_access(&mut command, broker.config_file().parent().expect("a folder"));
+    command.output().expect("skua runs")
 }
 
 /// Like [`backup`], for a command that must succeed. Returns its standard output.

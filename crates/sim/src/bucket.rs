@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use send_wrapper::SendWrapper;
 use skua_protocol::Millis;
 use skua_protocol::service::BoxFuture;
@@ -67,6 +67,8 @@ pub struct ObjectStore {
     pub health: Cell<Health>,
     /// Milliseconds by which its clock is ahead.
     pub clock_error_ms: Cell<i64>,
+    /// The most objects in one listing.
+    pub longest_listing: Cell<usize>,
 }
 
 impl ObjectStore {
@@ -127,13 +129,14 @@ impl Bucket for SimBucket {
         })
     }
 
-    fn get(&self, path: &str, range: Range<u64>) -> Called<Bytes> {
+    fn get(&self, path: &str, range: Range<u64>, mut room: BytesMut) -> Called<Bytes> {
         let path = path.to_owned();
         self.call(move |store, _| {
             let found = store.objects.borrow().get(&path).map(|(content, _)| content.clone());
             let content = found.ok_or(BucketError::NotFound(path))?;
             let within = |at: u64| content.len().min(at as usize);
-            Ok(content.slice(within(range.start)..within(range.end)))
+            room.extend_from_slice(&content[within(range.start)..within(range.end)]);
+            Ok(room.freeze())
         })
     }
 
@@ -148,7 +151,9 @@ impl Bucket for SimBucket {
                 len: content.len() as u64,
                 modified: *modified,
             });
-            Ok(listed.collect())
+            let listed: Vec<_> = listed.collect();
+            store.longest_listing.update(|longest| longest.max(listed.len()));
+            Ok(listed)
         })
     }
 

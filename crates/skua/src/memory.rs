@@ -28,7 +28,8 @@ impl Memory {
         let Self { budget, source, .. } =
             MEMORY.get_or_init(|| Self::find(config.memory_limit_mib));
         if budget.is_small() {
-            return_large_blocks();
+            // Answers of the usual 256 KiB stay below this, so they need no system call.
+            return_large_blocks(512 << 10, 128 << 10);
         }
         tracing::info!(
             mib = budget.0 >> 20,
@@ -39,6 +40,13 @@ impl Memory {
             connections = budget.connections(),
             "memory budget"
         );
+    }
+
+    /// For a process that handles the segments of an object store. Messages of 4 MiB need no system call.
+    pub fn expect_segments(&self) {
+        if !self.budget.is_small() {
+            return_large_blocks(5 << 20, 6 << 20);
+        }
     }
 
     fn find(given_mib: u32) -> Self {
@@ -57,19 +65,22 @@ impl Memory {
     }
 }
 
-/// Makes the allocator give freed messages back to the kernel at once. By default each thread
-/// keeps the most that it has ever held, so the pools would not limit the process.
-fn return_large_blocks() {
+/// Makes the allocator give freed blocks of `block_len` bytes or more back to the kernel at once. A thread
+/// keeps `kept_len` free bytes. By default it keeps the most that it has ever held, so the pools would not
+/// limit the process.
+#[cfg_attr(not(target_env = "gnu"), expect(unused_variables))]
+fn return_large_blocks(block_len: i32, kept_len: i32) {
     #[cfg(target_env = "gnu")]
     {
         use std::ffi::c_int;
+        const M_TRIM_THRESHOLD: c_int = -1;
         const M_MMAP_THRESHOLD: c_int = -3;
         // SAFETY: this is the declaration of glibc's `malloc.h`, and the function accepts all values.
         unsafe extern "C" {
             safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
         }
-        // Answers of the usual 256 KiB stay below it, so they need no system call.
-        mallopt(M_MMAP_THRESHOLD, 512 << 10);
+        mallopt(M_MMAP_THRESHOLD, block_len);
+        mallopt(M_TRIM_THRESHOLD, kept_len);
     }
 }
 

@@ -6,20 +6,22 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::TryStreamExt;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{Error, ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::{Error, GetOptions, GetResultPayload, ObjectStore, ObjectStoreExt, RetryConfig};
 use skua_protocol::Millis;
 use skua_protocol::service::BoxFuture;
 use skua_tiered::{Bucket, BucketError, Listed};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use url::{Host, Url};
+
+use crate::memory::Memory;
 
 /// The most characters of an error that are shown, because a proxy may answer with a whole page.
 const CAUSE_LEN_MAX: usize = 900;
@@ -37,6 +39,7 @@ struct Remote {
 pub fn open(text: &str) -> anyhow::Result<Arc<dyn Bucket>> {
     let url = Url::parse(text)?;
     let threads = threads()?;
+    Memory::get().expect_segments();
     if url.scheme() == "file" {
         let folder = url.to_file_path().ok().context("write a folder as file:///FOLDER")?;
         anyhow::ensure!(folder.is_dir(), "the folder {} does not exist", folder.display());
@@ -74,7 +77,15 @@ pub fn open(text: &str) -> anyhow::Result<Arc<dyn Bucket>> {
             let asks_for_path = url.query_pairs().any(|(key, value)| {
                 key.ends_with("virtual_hosted_style_request") && value == "false"
             });
-            Arc::new(addressed(builder, bucket, asks_for_path)?.build()?)
+            let mut builder = addressed(builder, bucket, asks_for_path)?;
+            // TLS protects the content, and its hash for the signature would double the cost of a copy.
+            let endpoint = builder.get_config_value(&AmazonS3ConfigKey::Endpoint);
+            if endpoint.is_none_or(|it| it.starts_with("https://"))
+                && !url.query_pairs().any(|(key, _)| key.ends_with("unsigned_payload"))
+            {
+                builder = builder.with_unsigned_payload(true);
+            }
+            Arc::new(builder.build()?)
         }
         "gs" => Arc::new(
             configured!(GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket)).build()?,
@@ -197,8 +208,22 @@ impl Bucket for Remote {
         })
     }
 
-    fn get(&self, path: &str, range: Range<u64>) -> BoxFuture<Result<Bytes, BucketError>> {
-        self.call(path, |own, path| async move { own.store.get_range(&path, range).await })
+    fn get(
+        &self,
+        path: &str,
+        range: Range<u64>,
+        mut room: BytesMut,
+    ) -> BoxFuture<Result<Bytes, BucketError>> {
+        let len = (range.end - range.start) as usize;
+        self.call(path, |own, path| async move {
+            let got = own.store.get_opts(&path, GetOptions::new().with_range(Some(range))).await?;
+            let GetResultPayload::Stream(mut parts) = got.payload else { return got.bytes().await };
+            room.reserve(len);
+            while let Some(part) = parts.try_next().await? {
+                room.extend_from_slice(&part[..part.len().min(len - room.len())]);
+            }
+            Ok(room.freeze())
+        })
     }
 
     fn list(

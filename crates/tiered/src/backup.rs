@@ -80,7 +80,7 @@ impl Backup {
     pub async fn open(bucket: Arc<dyn Bucket>, host: Arc<dyn Host>, folder: &str) -> Result<Self> {
         let objects = Objects::new(bucket, host, folder, LIST_MS);
         // The indexes first, because their segments are older than they are.
-        let indexes = objects.list(Kind::Index, 0..u64::MAX).await?;
+        let indexes = objects.list_indexes(0..u64::MAX).await?;
         let log = objects.list(Kind::Segment, 0..u64::MAX).await?;
         let mut backup = Self { objects, generations: Vec::new() };
         let mut all = backup.find_generations(&indexes, &log).await?;

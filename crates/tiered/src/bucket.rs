@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::pin::pin;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::future::{Either, select};
 use skua_protocol::Millis;
 use skua_protocol::service::BoxFuture;
@@ -16,8 +16,8 @@ use crate::error::{Result, TieredError};
 pub trait Bucket: Send + Sync {
     /// Stores the concatenated `content`. Readers see the whole object or none.
     fn put(&self, path: &str, content: Vec<Bytes>) -> Called<()>;
-    /// Returns fewer bytes if the object ends within the range.
-    fn get(&self, path: &str, range: Range<u64>) -> Called<Bytes>;
+    /// Returns fewer bytes if the object ends within the range. `room` is empty memory for the result.
+    fn get(&self, path: &str, range: Range<u64>, room: BytesMut) -> Called<Bytes>;
     /// The objects in a folder whose names are in the range, in any order.
     fn list(&self, folder: &str, names: Range<String>) -> Called<Vec<Listed>>;
     fn delete(&self, path: &str) -> Called<()>;

@@ -134,8 +134,7 @@ impl Cache {
         let fetched = match page {
             None => self.objects.head(key.0).await.map(|head| Cached::Head(Arc::new(head))),
             Some(page) => {
-                // A copy, because the buffer of the answer can be much larger than the page.
-                self.objects.pages(key.0, &[page]).await.map(|it| Cached::Page(it.concat().into()))
+                self.objects.pages(key.0, &[page]).await.map(|mut it| Cached::Page(it.remove(0)))
             }
         };
         let (fetched, mut state) = (fetched.map(Arc::new), lock(&self.state));

@@ -9,11 +9,13 @@ use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use futures_util::future::{Either, join, select};
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
 use crate::bucket::blocking;
+use crate::buffer::Buffer;
 use crate::catalog::Catalog;
 use crate::error::{Result, TieredError};
 use crate::index::IndexBuilder;
@@ -50,11 +52,21 @@ struct Log {
 struct OpenEnd {
     uploader: Uploader,
     indexer: Indexer,
+    buffers: Buffers,
     /// The next listing begins here. That is one index back, because tails may be left there.
     list_from: u64,
     /// For each object of the last listing, whether its content is in this log. `None` if that was not
     /// checked.
     listed: BTreeMap<ObjectName, Option<bool>>,
+}
+
+/// The memory of a master that has something to copy.
+#[derive(Default)]
+struct Buffers {
+    /// For the part of the log that is encoded, and then for the segment that is read back.
+    input: Buffer,
+    /// For the object that is put.
+    output: Buffer,
 }
 
 struct Uploader {
@@ -63,7 +75,7 @@ struct Uploader {
     /// The chain from there on: first segments, then tails.
     segments: Vec<ObjectName>,
     tails: Vec<ObjectName>,
-    /// An object whose put has failed. It is repeated unchanged, because the put may have worked.
+    /// The next object. A failed put is repeated unchanged, because it may have worked.
     unsent: Option<Encoded>,
     /// A result of [`Source::needed_from`] for the first object that reaches its end of the log.
     needs: Option<Needs>,
@@ -128,6 +140,7 @@ impl Copier {
             if !std::mem::replace(&mut status.is_master, is_master) {
                 (status.copied, status.copied_at) = (None, tiered.objects.host.now());
             }
+            status.other_writer.take_if(|_| !is_master);
         }
         let result = self.round(is_master).await;
         tiered.allow_deletions();
@@ -162,10 +175,22 @@ impl Copier {
             return Ok(false);
         };
         let (start, segments) = (open.uploader.start, open.uploader.segments.clone());
-        let indexing = open.indexer.step(&log, &catalog, start, &segments);
-        let (uploaded, indexed) = join(open.uploader.step(&log), indexing).await;
+        let (now, dispatched) = (host.now(), tiered.store.dispatched().0);
+        let prepared = open.uploader.prepare(&log, dispatched, &mut open.buffers).await;
+        let indexing = open.indexer.step(&log, &catalog, start, &segments, &mut open.buffers.input);
+        let (uploaded, indexed) = join(open.uploader.put(&log), indexing).await;
+        let (uploaded, is_complete) =
+            (prepared.and(uploaded), open.uploader.end().offset >= dispatched);
+        if is_complete {
+            lock(&tiered.status).copied_at = now;
+        }
         match indexed? {
-            Indexed::Nothing => return uploaded,
+            Indexed::Nothing => {
+                if is_complete {
+                    open.buffers = Buffers::default();
+                }
+                return uploaded;
+            }
             Indexed::Segment => {}
             Indexed::Damaged(name, error) => {
                 open.uploader.store_again(&log, name).await?;
@@ -188,13 +213,29 @@ impl Copier {
     async fn find_catalog(&mut self, is_master: bool) -> Result<()> {
         let (log, tiered) = (self.log.clone(), self.log.tiered.clone());
         let (start, end) = (tiered.store.min_physical_offset().0, tiered.store.dispatched().0);
-        let listed = tiered.objects.list(Kind::Index, 0..u64::MAX).await?;
-        self.rejected.retain(|name| listed.contains_key(name));
         let known = tiered.catalog().unwrap_or_default();
+        // An intact catalog has the indexes of deleted files, so this work does not grow with the kept log.
+        let is_known =
+            !known.indexes.is_empty() && !known.has_gap && tiered.objects.damaged().is_empty();
+        let from =
+            if is_known { start.saturating_sub(tiered.store.commit_log_file_size()) } else { 0 };
+        let listed = tiered.objects.list_indexes(from..u64::MAX).await?;
+        self.rejected.retain(|name| listed.contains_key(name));
         let is_candidate =
             |it: &ObjectName| it.kind == Kind::Index && (start..=end).contains(&it.to.offset);
         let mut candidates: Vec<_> = listed.keys().copied().filter(is_candidate).collect();
-        candidates.sort_by_key(|it| (it.to.offset, known.indexes.last() == Some(it)));
+        // An index after a lost one comes last, so that a master makes the lost one again from its log.
+        let starts = listed.keys().filter(|it| it.kind == Kind::Start);
+        let mut reached: BTreeSet<_> = starts.map(|it| it.to).collect();
+        for ObjectName { from, to, .. } in &candidates {
+            if from.offset <= start || from.is_root() || reached.contains(from) {
+                reached.insert(*to);
+            }
+        }
+        let rank = |it: &ObjectName| {
+            (reached.contains(&it.to), it.to.offset, known.indexes.last() == Some(it))
+        };
+        candidates.sort_by_key(rank);
         for &index in candidates.iter().rev() {
             if self.rejected.contains(&index) {
                 continue;
@@ -221,7 +262,7 @@ impl Copier {
             )));
         }
         // A new replica cannot tell whether these objects are its own, until it has copied more.
-        let may_be_own = candidates.first().is_some_and(|index| index.to.offset == start);
+        let may_be_own = candidates.iter().any(|index| index.to.offset == start);
         if is_master && self.open.is_none() && !listed.is_empty() {
             tracing::warn!(
                 "the object store has another log with this broker's names, so this log becomes a new \
@@ -346,12 +387,13 @@ impl Log {
         from: Point,
         limit: u64,
         needs: Option<Needs>,
+        (input, output): (BytesMut, BytesMut),
     ) -> Result<Encoded> {
         let log = self.clone();
         let encode = move || {
             let (store, sizes) = (&log.tiered.store, log.tiered.options.sizes);
             let head = |end| log.head(needs.filter(|needs| needs.as_of <= end));
-            Piece::read(store, from, limit)?.encode(store, kind, sizes, head)
+            Piece::read(store, from, limit, input)?.encode(store, kind, sizes, output, head)
         };
         blocking(&*self.tiered.objects.host, encode).await
     }
@@ -409,7 +451,8 @@ impl OpenEnd {
         let mut status = lock(&log.tiered.status);
         (status.copied, status.copied_at) = (Some(copied), last.unwrap_or(status.copied_at));
         tracing::info!(from = copied, "this master copies the commit log to the object store");
-        Ok(Self { uploader, indexer: Indexer::default(), list_from: start.offset, listed: checked })
+        let (indexer, buffers) = Default::default();
+        Ok(Self { uploader, indexer, buffers, list_from: start.offset, listed: checked })
     }
 
     /// Compares new objects with the log. A former master may have stored one late, but only a second
@@ -432,10 +475,9 @@ impl OpenEnd {
         let Some(foreign) = foreign else { return Ok(()) };
         let writer =
             objects.head(foreign).await.map_or_else(|_| "unknown".to_owned(), |it| it.writer);
-        if log.tiered.other_writer().is_none() {
+        if lock(&log.tiered.status).other_writer.replace(writer.clone()).is_none() {
             tracing::error!(writer, "another master copies another log to the same object store");
         }
-        lock(&log.tiered.status).other_writer = Some((writer, objects.host.monotonic()));
         Ok(())
     }
 
@@ -476,41 +518,40 @@ impl Uploader {
         self.tails.last().map_or(self.sealed(), |last| last.to)
     }
 
-    /// Stores one object if one is due. Returns false if none is.
-    async fn step(&mut self, log: &Log) -> Result<bool> {
-        let TieredStore { objects, store, options, status, .. } = &*log.tiered;
-        let (now, began, dispatched) =
-            (objects.host.now(), objects.host.monotonic(), store.dispatched().0);
-        let object = match self.unsent.clone() {
-            Some(object) => object,
-            None => {
-                let (sealed, file_size) = (self.sealed(), store.commit_log_file_size());
-                let file_end = (sealed.offset / file_size + 1) * file_size;
-                let limit = file_end.min(sealed.offset + options.sizes.segment);
-                let has_news = dispatched > self.end().offset;
-                let (kind, from) = match self.tails.len() {
-                    _ if dispatched >= limit => (Kind::Segment, sealed),
-                    _ if !has_news => {
-                        lock(status).copied_at = now;
-                        return Ok(false);
-                    }
-                    _ if began < self.next_tail => return Ok(false),
-                    tails if tails >= options.sizes.tails => (Kind::Segment, sealed),
-                    _ => (Kind::Tail, self.end()),
-                };
-                if dispatched < limit {
-                    self.next_tail = began.plus(options.copy_ms / 2);
-                }
-                if self.needs.is_none() {
-                    self.needs = Some(log.needs().await?);
-                }
-                let object = log.encode(kind, from, limit, self.needs).await?;
-                self.needs.take_if(|needs| needs.as_of <= object.name.to.offset);
-                self.unsent.insert(object).clone()
-            }
+    /// Makes the next object, if one is due for a log that ends at `dispatched`.
+    async fn prepare(&mut self, log: &Log, dispatched: u64, buffers: &mut Buffers) -> Result<()> {
+        let TieredStore { objects, store, options, .. } = &*log.tiered;
+        let (now, sealed, file_size) =
+            (objects.host.monotonic(), self.sealed(), store.commit_log_file_size());
+        let file_end = (sealed.offset / file_size + 1) * file_size;
+        let limit = file_end.min(sealed.offset + options.sizes.segment);
+        let (kind, from) = match self.tails.len() {
+            _ if self.unsent.is_some() => return Ok(()),
+            _ if dispatched >= limit => (Kind::Segment, sealed),
+            _ if dispatched <= self.end().offset || now < self.next_tail => return Ok(()),
+            tails if tails >= options.sizes.tails => (Kind::Segment, sealed),
+            _ => (Kind::Tail, self.end()),
         };
+        if dispatched < limit {
+            self.next_tail = now.plus(options.copy_ms / 2);
+        }
+        if self.needs.is_none() {
+            self.needs = Some(log.needs().await?);
+        }
+        // An object is longer than its part of the log. Room that is not used costs no memory.
+        let len = 2 * dispatched.min(limit).saturating_sub(from.offset);
+        let room = (buffers.input.take(len), buffers.output.take(len));
+        let object = log.encode(kind, from, limit, self.needs, room).await?;
+        self.needs.take_if(|needs| needs.as_of <= object.name.to.offset);
+        self.unsent = Some(object);
+        Ok(())
+    }
+
+    /// Stores the next object. Returns false if there is none.
+    async fn put(&mut self, log: &Log) -> Result<bool> {
+        let Some(object) = self.unsent.clone() else { return Ok(false) };
         let name = object.name;
-        objects.put(object).await?;
+        log.tiered.objects.put(object).await?;
         self.unsent = None;
         self.own.push(name);
         if name.kind == Kind::Segment {
@@ -519,11 +560,9 @@ impl Uploader {
         } else {
             self.tails.push(name);
         }
-        let mut status = lock(status);
+        let mut status = lock(&log.tiered.status);
         status.copied = Some(name.to.offset);
-        if name.to.offset >= dispatched {
-            status.copied_at = now;
-        } else if name.has_records() {
+        if name.has_records() {
             status.copied_at = name.time;
         }
         Ok(true)
@@ -533,7 +572,8 @@ impl Uploader {
     async fn store_again(&mut self, log: &Log, old: ObjectName) -> Result<()> {
         let objects = &log.tiered.objects;
         let needs = log.needs().await?;
-        let object = log.encode(old.kind, old.from, old.to.offset, Some(needs)).await?;
+        let object =
+            log.encode(old.kind, old.from, old.to.offset, Some(needs), <_>::default()).await?;
         let new = object.name;
         if new.to != old.to {
             let path = objects.path(old);
@@ -563,6 +603,7 @@ impl Indexer {
         catalog: &Catalog,
         start: Point,
         segments: &[ObjectName],
+        buffer: &mut Buffer,
     ) -> Result<Indexed> {
         let TieredStore { objects, store, options, .. } = &*log.tiered;
         // A segment that was stored again has a new name.
@@ -571,12 +612,12 @@ impl Indexer {
         if let Some((index, own)) = self.unsent.clone() {
             let name = index.name;
             objects.put(index).await?;
-            objects.whole(name).await?;
+            objects.whole_in(name, buffer.take(name.len)).await?;
             return Ok(Indexed::Index(name, own.len()));
         }
         let done = self.builder.as_ref().map_or(0, |builder| builder.segments().len());
         let Some(&next) = segments.get(done) else { return Ok(Indexed::Nothing) };
-        let segment = match objects.whole(next).await {
+        let segment = match objects.whole_in(next, buffer.take(next.len)).await {
             Err(error) if error.is_of_object() => return Ok(Indexed::Damaged(next, error)),
             segment => segment?,
         };

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use bytes::BufMut;
+use bytes::{BufMut, BytesMut};
 use skua_protocol::Millis;
 use skua_protocol::names::TABLES_TOPIC;
 use skua_protocol::record::Record;
@@ -172,7 +172,7 @@ impl IndexBuilder {
         let last = self.segments.iter().rfind(|segment| segment.has_records());
         let time = last.map_or(Millis(0), |last| last.time);
         let name = ObjectName::new(Kind::Index, self.from, self.end(), time);
-        let mut pages = PageWriter::with_capacity(0);
+        let mut pages = PageWriter::new(BytesMut::new());
         for ((topic, queue), OpenRow { state, before, runs }) in self.rows {
             let out = &mut pages.open;
             put_text(out, &topic);

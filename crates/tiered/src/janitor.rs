@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use skua_protocol::Millis;
+use skua_protocol::sync::lock;
 
 use crate::bucket::blocking;
 use crate::catalog::Catalog;
@@ -53,7 +54,7 @@ impl Janitor {
             return Ok(());
         }
         // The other master may need these objects, and may have a longer time to keep them.
-        if self.tiered.other_writer().is_none() {
+        if lock(&self.tiered.status).other_writer.is_none() {
             self.expire(catalog).await?;
         }
         self.check_next_index(catalog).await
@@ -133,7 +134,7 @@ impl Janitor {
     /// Deletes the objects of all generations that end before `start` and before `time`.
     async fn sweep(&self, start: Point, time: Millis) -> Result<()> {
         let objects = &self.tiered.objects;
-        let listed = objects.list(Kind::Index, 0..start.offset + 1).await?;
+        let listed = objects.list_indexes(0..start.offset).await?;
         if !Links::of(listed.keys().copied()).has_expired_before(start) {
             return Ok(());
         }

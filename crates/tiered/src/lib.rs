@@ -9,6 +9,7 @@
 
 mod backup;
 mod bucket;
+mod buffer;
 mod cache;
 mod catalog;
 mod copier;

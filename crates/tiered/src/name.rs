@@ -55,7 +55,8 @@ impl Kind {
     pub fn folder(self) -> &'static str {
         match self {
             Self::Segment | Self::Tail => "log",
-            Self::Index | Self::Start => "index",
+            Self::Index => "index",
+            Self::Start => "start",
         }
     }
 }

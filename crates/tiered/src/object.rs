@@ -183,9 +183,8 @@ pub(crate) struct PageWriter {
 }
 
 impl PageWriter {
-    pub fn with_capacity(len: usize) -> Self {
-        let open = BytesMut::with_capacity(len);
-        Self { open, last: PageKey::default(), pages: Vec::new(), content: Vec::new() }
+    pub fn new(room: BytesMut) -> Self {
+        Self { open: room, last: PageKey::default(), pages: Vec::new(), content: Vec::new() }
     }
 
     /// The number of the open page.
@@ -299,7 +298,7 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_and_every_cut_is_noticed() {
-        let mut pages = PageWriter::with_capacity(0);
+        let mut pages = PageWriter::new(BytesMut::new());
         pages.open.put_slice(b"some records");
         pages.close(PageKind::Records);
         pages.add_slots(PageKind::Keys, (0..9).map(|key| slot(key, 1)).collect(), 12);

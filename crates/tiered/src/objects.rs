@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use skua_protocol::Millis;
 use skua_protocol::body::TieredRequests;
 use skua_protocol::service::BoxFuture;
@@ -108,10 +108,10 @@ impl Objects {
         Ok(())
     }
 
-    async fn get_at(&self, path: &str, range: Range<u64>) -> Result<Bytes> {
+    async fn get_at(&self, path: &str, range: Range<u64>, room: BytesMut) -> Result<Bytes> {
         let limit_ms = limit_for(range.end - range.start);
         lock(&self.requests).gets += 1;
-        let bytes = self.call(("get", path), limit_ms, self.bucket.get(path, range)).await?;
+        let bytes = self.call(("get", path), limit_ms, self.bucket.get(path, range, room)).await?;
         lock(&self.requests).download_bytes += bytes.len() as u64;
         Ok(bytes)
     }
@@ -155,15 +155,23 @@ impl Objects {
         Ok(listed.into_iter().filter_map(read).collect())
     }
 
-    async fn get(&self, name: ObjectName, range: Range<u64>) -> Result<Bytes> {
-        match self.get_at(&self.path(name), range).await {
+    /// The indexes that begin in a range of physical offsets, and all starts. The starts are listed last,
+    /// because a start is stored before the indexes that it replaces are deleted.
+    pub async fn list_indexes(&self, offsets: Range<u64>) -> Result<Listing> {
+        let mut listed = self.list(Kind::Index, offsets).await?;
+        listed.append(&mut self.list(Kind::Start, 0..u64::MAX).await?);
+        Ok(listed)
+    }
+
+    async fn get(&self, name: ObjectName, range: Range<u64>, room: BytesMut) -> Result<Bytes> {
+        match self.get_at(&self.path(name), range, room).await {
             Err(TieredError::Missing(_)) => Err(self.note_missing(name)),
             got => got,
         }
     }
 
     pub async fn head(&self, name: ObjectName) -> Result<Head> {
-        let bytes = self.get(name, 0..name.head_len.into()).await?;
+        let bytes = self.get(name, 0..name.head_len.into(), BytesMut::new()).await?;
         Head::decode(name, &bytes).ok_or_else(|| self.note_damaged(name))
     }
 
@@ -172,7 +180,8 @@ impl Objects {
         let (Some(first), Some(last)) = (pages.first(), pages.last()) else {
             return Ok(Vec::new());
         };
-        let mut rest = self.get(name, first.range_in(name).start..last.range_in(name).end).await?;
+        let range = first.range_in(name).start..last.range_in(name).end;
+        let mut rest = self.get(name, range, BytesMut::new()).await?;
         let split = |page: &Page| {
             let Range { start, end } = page.range_in(name);
             let bytes = rest.split_to(rest.len().min((end - start) as usize));
@@ -189,7 +198,12 @@ impl Objects {
 
     /// Fetches an object and checks all of it. A segment must give the log that its name promises.
     pub async fn whole(&self, name: ObjectName) -> Result<Object> {
-        let bytes = self.get(name, 0..name.len).await?;
+        self.whole_in(name, BytesMut::new()).await
+    }
+
+    /// Like [`whole`](Self::whole), in the given memory.
+    pub async fn whole_in(&self, name: ObjectName, room: BytesMut) -> Result<Object> {
+        let bytes = self.get(name, 0..name.len, room).await?;
         let is_whole = move |object: &Object| {
             name.kind == Kind::Index || point_at(object, name.to.offset) == Some(name.to)
         };
@@ -206,7 +220,7 @@ impl Objects {
         let name = writer.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         let path = format!("{}/probe/{name}", self.folder);
         self.put_at(&path, vec![Bytes::from_static(CONTENT)]).await?;
-        let part = self.get_at(&path, 5..10).await?;
+        let part = self.get_at(&path, 5..10, BytesMut::new()).await?;
         let listed = self.list_at("probe", "!".to_owned().."~".to_owned()).await?;
         self.delete_at(&path).await?;
         let own = listed.into_iter().find(|it| it.name == name).filter(|_| part == CONTENT[5..10]);

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use bytes::{BufMut, Bytes};
+use bytes::{BufMut, BytesMut};
 use skua_protocol::properties::{KEYS, TAGS, UNIQ_KEY, index_keys};
 use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, MAGIC_V2, Record};
 use skua_protocol::{Millis, PhysicalOffset};
@@ -27,6 +27,8 @@ const ENTRY_LEN: usize = 26;
 const HEAD_LEN: usize = 8;
 /// A segment ends after so many keys and entries, because one message can have thousands.
 const ENTRIES_MAX: usize = 1 << 19;
+/// The log is read in steps that fit into the processor's cache, because the store checks the bytes.
+const READ_LEN: u64 = 128 << 10;
 
 /// The hash of a key in the slots of segments and indexes.
 pub(crate) fn key_hash(topic: &str, kind: KeyKind, key: &str) -> u32 {
@@ -46,7 +48,7 @@ fn continue_checksum(checksum: u32, bytes: &[u8]) -> u32 {
 /// Bytes of the local log, within one file.
 pub(crate) struct Piece {
     from: Point,
-    bytes: Bytes,
+    bytes: BytesMut,
     /// A record ends here, and the log is final up to here.
     end: u64,
     file_end: u64,
@@ -62,20 +64,28 @@ enum Part<'a> {
 }
 
 impl Piece {
-    /// Reads the dispatched log up to `limit`, but at least one record. Waits for the disk.
-    pub fn read(store: &Store, from: Point, limit: u64) -> Result<Self> {
+    /// Reads the dispatched log up to `limit` into `room`, but at least one record. Waits for the disk.
+    pub fn read(store: &Store, from: Point, limit: u64, room: BytesMut) -> Result<Self> {
         let file_size = store.commit_log_file_size();
         let file_end = (from.offset / file_size + 1) * file_size;
         let end = store.dispatched().0.min(file_end);
-        let read = |to: u64| {
-            let len = to.min(end).saturating_sub(from.offset);
-            store.log_bytes(PhysicalOffset(from.offset), len as usize)
-        };
-        let mut piece = Self { from, bytes: read(limit)?, end, file_end };
+        let mut piece = Self { from, bytes: room, end, file_end };
+        piece.extend(store, limit)?;
         if let (Part::Unfinished, Some(size)) = (piece.part_at(0), Input(&piece.bytes).u32()) {
-            piece.bytes = read(from.offset + u64::from(size))?;
+            piece.extend(store, from.offset + u64::from(size))?;
         }
         Ok(piece)
+    }
+
+    fn extend(&mut self, store: &Store, to: u64) -> Result<()> {
+        let (mut at, to) = (self.from.offset + self.bytes.len() as u64, to.min(self.end));
+        self.bytes.reserve(to.saturating_sub(at) as usize);
+        while at < to {
+            let next = to.min((at + 1).next_multiple_of(READ_LEN));
+            self.bytes.put_slice(&store.log_bytes(PhysicalOffset(at), (next - at) as usize)?);
+            at = next;
+        }
+        Ok(())
     }
 
     fn part_at(&self, at: usize) -> Part<'_> {
@@ -138,15 +148,17 @@ impl Piece {
         if from < store.min_physical_offset().0 || to > store.dispatched().0 {
             return Ok(false);
         }
-        Ok(Self::read(store, name.from, to.min(from + name.len))?.walk(|_, _| true) == name.to)
+        let piece = Self::read(store, name.from, to.min(from + name.len), BytesMut::new())?;
+        Ok(piece.walk(|_, _| true) == name.to)
     }
 
-    /// Makes a segment or a tail. `head` gets the end of the piece, and returns the object's head.
+    /// Makes a segment or a tail in `room`. `head` gets the end of the piece, and returns the object's head.
     pub fn encode(
         &self,
         store: &Store,
         kind: Kind,
         sizes: Sizes,
+        mut room: BytesMut,
         head: impl FnOnce(u64) -> Head,
     ) -> Result<Encoded> {
         let mut queues = BTreeMap::<(&str, u32), Vec<Item>>::new();
@@ -184,8 +196,8 @@ impl Piece {
 
         let names_len: usize = queues.keys().map(|(topic, _)| topic.len() + ENTRY_LEN).sum();
         let runs_len = self.bytes.len() / sizes.page * 300;
-        let mut pages =
-            PageWriter::with_capacity(self.bytes.len() + count * ENTRY_LEN + names_len + runs_len);
+        room.reserve(self.bytes.len() + count * ENTRY_LEN + names_len + runs_len);
+        let mut pages = PageWriter::new(room);
         let (mut positions, mut keys) =
             (Vec::with_capacity(count), Vec::with_capacity(hashes.len()));
         for (&(topic, queue), items) in &queues {

@@ -34,8 +34,6 @@ const READ_MS: i64 = 8000;
 const RESTART_MS: i64 = 5000;
 /// The pause between two looks for the catalog.
 const CATALOG_MS: i64 = 20;
-/// Another master counts as active for so many times `tieredStoreCopyMillis` after its last object.
-const OTHER_WRITER_ROUNDS: i64 = 10;
 
 /// The most results of searches that are remembered.
 const FIRSTS_MAX: usize = 16_384;
@@ -93,8 +91,9 @@ pub(crate) struct Status {
     pub copied_at: Millis,
     /// The error of the last round, and the time of the first round that failed.
     pub failure: Option<(TieredError, Millis)>,
-    /// Another master, and when its newest object was found.
-    pub other_writer: Option<(String, Millis)>,
+    /// Another master that has written since this broker became master. It is never forgotten, because a
+    /// quiet master looks like one that has stopped.
+    pub other_writer: Option<String>,
 }
 
 /// A read that needs the object store. Nothing is fetched until it is awaited or started.
@@ -200,20 +199,13 @@ impl TieredStore {
         self.store.keep_uncopied(PhysicalOffset(until));
     }
 
-    pub(crate) fn other_writer(&self) -> Option<String> {
-        let (writer, found) = lock(&self.status).other_writer.clone()?;
-        let age = self.objects.host.monotonic().since(found);
-        (age < OTHER_WRITER_ROUNDS * self.options.copy_ms).then_some(writer)
-    }
-
     /// The time after which old messages are hidden, unless their topic has its own.
     pub fn keep_ms(&self) -> Option<i64> {
         self.options.keep_ms
     }
 
     pub fn state(&self) -> TieredState {
-        let (host, catalog, other_writer) =
-            (&self.objects.host, self.catalog(), self.other_writer());
+        let (host, catalog) = (&self.objects.host, self.catalog());
         let stored = catalog.as_ref().and_then(|it| Some(it.end()?.offset - it.start()?.offset));
         let gap = catalog.as_ref().filter(|it| it.has_gap).and_then(|it| it.start());
         let gap = gap.map(|start| TieredError::Gap(start.offset));
@@ -230,7 +222,7 @@ impl TieredStore {
             damaged: damaged.map(|error| error.to_string()).collect(),
             error: status.failure.as_ref().map(|(error, _)| error.to_string()),
             failing_millis: failing.unwrap_or(0) as u64,
-            other_writer,
+            other_writer: status.other_writer.clone(),
             stored_bytes: stored.unwrap_or(0),
             requests,
         }

@@ -125,9 +125,9 @@ fn start_consumers(scene: &Scene, namesrv: &str, broker: &str) -> [Driver; 3] {
 }
 
 /// `outage` is the time for which the restarted broker has no S3 server.
-fn old_messages_are_read_through_faults(admin: Admin, outage: Duration) {
+fn old_messages_are_read_through_faults(admin: Admin, scheme: &str, outage: Duration) {
     let scene = Scene::new();
-    let s3 = S3Server::start(&scene);
+    let s3 = S3Server::start(&scene, scheme);
     let namesrv = Namesrv::start(&scene, Kind::Skua);
     let mut broker = tiered::start_broker(&scene, &namesrv.addr, &s3.url(S3Server::BUCKET), &[]);
     let client = RawClient::new(&broker.addr);
@@ -187,23 +187,32 @@ fn old_messages_are_read_through_faults(admin: Admin, outage: Duration) {
 
 #[test]
 fn consumers_skip_no_old_message_through_a_crash_and_seconds_without_the_server() {
-    old_messages_are_read_through_faults(Admin::Skua, Duration::from_secs(10));
+    old_messages_are_read_through_faults(Admin::Skua, "https", Duration::from_secs(10));
 }
 
 #[test]
 #[ignore = "takes more than a minute; `./test slow` runs it"]
 fn consumers_skip_no_old_message_through_a_crash_and_a_minute_without_the_server() {
-    old_messages_are_read_through_faults(Admin::java(), Duration::from_secs(60));
+    old_messages_are_read_through_faults(Admin::java(), "http", Duration::from_secs(60));
 }
 
 #[test]
 fn wrong_credentials_and_a_missing_bucket_stop_the_start_and_are_named() {
     let scene = Scene::new();
-    let s3 = S3Server::start(&scene);
+    let s3 = S3Server::start(&scene, "http");
     let wrong = "not-the-secret";
     let variables = [("AWS_SECRET_ACCESS_KEY", wrong)];
     let output = tiered::refused_start(&scene, &s3.url(S3Server::BUCKET), &variables);
     assert!(output.contains("SignatureDoesNotMatch") && !output.contains(wrong), "{output}");
     let output = tiered::refused_start(&scene, &s3.url("missing"), &[]);
     assert!(output.contains("NoSuchBucket"), "{output}");
+}
+
+#[test]
+fn an_unknown_certificate_stops_the_start_and_is_named() {
+    // A broker trusts only the server of its own scene.
+    let (scene, other) = (Scene::new(), Scene::new());
+    let s3 = S3Server::start(&other, "https");
+    let output = tiered::refused_start(&scene, &s3.url(S3Server::BUCKET), &[]);
+    assert!(output.contains("invalid peer certificate"), "{output}");
 }

@@ -1,13 +1,13 @@
 //! The costs of an object store, as Markdown tables: rates, requests, bytes and memory. The
-//! files have their default size. This needs a quiet machine, 6 GB of disk and about three minutes:
+//! files have their default size. This needs a quiet machine, 6 GB of disk and about four minutes:
 //!
 //! ```text
 //! ./test figures tiered_figures
 //! ```
 //!
-//! - `TIERED_ROUNDS` (4), `TIERED_SECONDS` (4): the rounds of sends, and the length of each.
+//! - `TIERED_ROUNDS` (6), `TIERED_SECONDS` (3): the rounds of sends, and the length of each.
 //! - `S3_PERCENT` (20): the share of one core that the S3 server gets in these rounds.
-//! - `S3_OPTIONS`: more text for the URL, for example `&unsigned_payload=true`.
+//! - `S3_SCHEME` (`https`): with `http`, the broker signs the content of each put.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,7 +16,7 @@ use std::{env, fs, thread};
 
 use serde_json::Value;
 use skua_interop::{
-    Broker, Kind, Namesrv, RawClient, S3Server, Scene, Tuning, skua, tiered, wait_until,
+    Broker, Kind, Namesrv, Process, RawClient, S3Server, Scene, Tuning, skua, tiered, wait_until,
 };
 use skua_seeds::number;
 
@@ -70,19 +70,20 @@ struct Site {
     broker: Broker,
     namesrv: Namesrv,
     s3: Option<S3Server>,
+    busy_loop: Option<Process>,
     cgroup: Option<Cgroup>,
     client: RawClient,
-    _scene: Scene,
+    scene: Scene,
 }
 
 impl Site {
     fn start(copies: bool, more: &[&'static str]) -> Self {
         let scene = Scene::new();
-        let s3 = copies.then(|| S3Server::start(&scene));
+        let scheme = env::var("S3_SCHEME").unwrap_or("https".to_owned());
+        let s3 = copies.then(|| S3Server::start(&scene, &scheme));
         let mut keys = format!("mappedFileSizeCommitLog={FILE_SIZE}");
         if let Some(s3) = &s3 {
-            let options = env::var("S3_OPTIONS").unwrap_or_default();
-            keys += &format!("\ntieredStoreUrl={}{options}", s3.url(S3Server::BUCKET));
+            keys += &format!("\ntieredStoreUrl={}", s3.url(S3Server::BUCKET));
         }
         let keys: &'static str = keys.leak();
         let tuning = Tuning { settings: [&[keys][..], more].concat(), java_options: None };
@@ -90,7 +91,7 @@ impl Site {
         let mut broker = Broker::start_tuned(&scene, Kind::Skua, "broker-a", &namesrv.addr, tuning);
         broker.wait_registered();
         let client = RawClient::new(&broker.addr);
-        Self { broker, namesrv, s3, cgroup: None, client, _scene: scene }
+        Self { broker, namesrv, s3, busy_loop: None, cgroup: None, client, scene }
     }
 
     /// Runs `skua bench LOAD`, and returns its report. Bodies have 1 KiB.
@@ -146,21 +147,38 @@ fn figure(report: &Value, name: &str) -> f64 {
     report[name].as_f64().unwrap_or_else(|| panic!("no {name} in {report}"))
 }
 
+/// The process that runs beside the broker and its producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Beside {
+    Nothing,
+    /// It takes the S3 server's share, because a real object store needs no processor of the broker.
+    BusyLoop,
+    S3Server,
+}
+
 /// Sends as fast as possible, prints a row and returns the rate. Each round has a new broker,
 /// because a copy that catches up would take processor time from the next round.
-fn send_round(name: &str, copies: bool) -> f64 {
+fn send_round(name: &str, beside: Beside) -> f64 {
+    let copies = beside == Beside::S3Server;
     let mut site = Site::start(copies, &[]);
+    if beside == Beside::BusyLoop {
+        let mut command = Command::new("sh");
+        command.args(["-c", "while :; do :; done"]);
+        site.busy_loop = Some(Process::start(&mut command, site.scene.unused("loop.log")));
+    }
     let percent = number("S3_PERCENT").unwrap_or(20);
-    let mut server = "none".to_owned();
-    if let Some(process) = site.s3.as_ref().map(|s3| s3.process.id()) {
+    let mut server = format!("{beside:?}");
+    let process = site.s3.as_ref().map(|s3| &s3.process).or(site.busy_loop.as_ref());
+    if let Some(process) = process.map(Process::id) {
         site.cgroup = Cgroup::hold(process, percent);
-        server = format!("{percent} % of a core");
-        if site.cgroup.is_none() {
+        if site.cgroup.is_some() {
+            server += &format!(", {percent} % of a core");
+        } else {
             renice(process);
-            server = "nice 19".to_owned();
+            server += ", nice 19";
         }
     }
-    let load = format!("produce -t usual -w 1 -d {}", number("TIERED_SECONDS").unwrap_or(4));
+    let load = format!("produce -t usual -w 1 -d {}", number("TIERED_SECONDS").unwrap_or(3));
     let (report, memory) = site.with_peak_memory(|| site.bench(&load));
     let mut behind = "-".to_owned();
     if copies {
@@ -175,19 +193,23 @@ fn send_round(name: &str, copies: bool) -> f64 {
 
 fn send_rates() {
     println!(
-        "\n| round | S3 server | sends/s | log MiB | the copy is behind | peak anonymous MiB |\n\
+        "\n| round | beside the broker | sends/s | log MiB | the copy is behind | peak anonymous MiB |\n\
          |---|---|---|---|---|---|"
     );
     // The first round also pays for memory that the machine has not used before.
-    send_round("warm-up", false);
-    let mut sums = [0.0_f64; 2];
-    for round in 1..=number("TIERED_ROUNDS").unwrap_or(4) {
-        let copies_first = round.is_multiple_of(2);
-        for copies in [copies_first, !copies_first] {
-            sums[usize::from(copies)] += send_round(&round.to_string(), copies);
+    send_round("warm-up", Beside::Nothing);
+    let (mut order, mut sums) = ([Beside::Nothing, Beside::BusyLoop, Beside::S3Server], [0.0; 3]);
+    for round in 1..=number("TIERED_ROUNDS").unwrap_or(6) {
+        for beside in order {
+            sums[beside as usize] += send_round(&round.to_string(), beside);
         }
+        order.rotate_left(1);
     }
-    println!("\nThe send rate with copying is {:.2} of the rate without.", sums[1] / sums[0]);
+    let [of_whole_machine, of_same_share] = [sums[0], sums[1]].map(|without| sums[2] / without);
+    println!(
+        "\nThe send rate with copying is {of_same_share:.2} of the rate without, on the same share of the \
+         processors. It is {of_whole_machine:.2} of the rate on the whole machine."
+    );
 }
 
 /// Writes two topics and then so much that their file may be deleted. Then reads both topics. The
@@ -215,6 +237,13 @@ fn write_and_read(site: &Site) {
             (site.behind_bytes() <= BEHIND_BYTES_MAX).then_some(())
         });
         tiered::wait_gone_from_disk(&site.broker, end_of_topics as i64 - 1);
+        // The master reads its last segments back, and that must not count as a consumer's download.
+        wait_until("the checks of the copy", Duration::from_secs(300), || {
+            let gets = || tiered::state(&site.client).requests.gets;
+            let before = gets();
+            thread::sleep(Duration::from_secs(2));
+            (gets() == before).then_some(())
+        });
     }
     let gib = |bytes: u64| bytes as f64 / MIB / 1024.0;
     let cpu = site.cpu_seconds() / gib(site.log_end());

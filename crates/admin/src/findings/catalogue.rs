@@ -998,12 +998,12 @@ catalogue! {
             "恢复 {of} 时可能得到另一个主节点的消息",
         ],
         why: [
-            "The master at {other} has the same cluster and broker name, and writes another log to the same URL. Both logs are kept, and nothing expires there meanwhile.",
-            "位于 {other} 的主节点具有相同的集群名称和 Broker 名称，并向同一 URL 写入另一份 CommitLog。两份数据都会保留，在此期间其中的数据不会过期。",
+            "The master at {other} has the same cluster and broker name, and has written another log to the same URL. Both logs are kept, and this master lets nothing expire there.",
+            "位于 {other} 的主节点具有相同的集群名称和 Broker 名称，并已向同一 URL 写入另一份 CommitLog。两份数据都会保留，本主节点不会让其中的数据过期。",
         ],
         advice: [
-            "Stop one of the masters, or give it another tieredStoreUrl. `skua backup list -c broker.conf` shows both logs.",
-            "请停止其中一个主节点，或为它设置另一个 tieredStoreUrl。`skua backup list -c broker.conf` 会列出这两份数据。",
+            "Stop one of the masters, or give it another tieredStoreUrl. Then restart the other one. `skua backup list -c broker.conf` shows both logs.",
+            "请停止其中一个主节点，或为它设置另一个 tieredStoreUrl，然后重启另一个主节点。`skua backup list -c broker.conf` 会列出这两份数据。",
         ],
         help: "docs/run/object-store.md#when-something-fails",
         hidden_by: &[Peer(&BROKER_DUPLICATE)],

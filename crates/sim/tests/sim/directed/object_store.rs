@@ -470,6 +470,9 @@ fn two_masters_destroy_nothing_and_are_reported() {
             move_out(sim, master, &[]);
             wait_copied(sim, master);
         }
+        // The other master is only quiet.
+        sim.sleep(60_000);
+        assert!(reports(&old, &new) || reports(&new, &old));
         old.send_many("filler", 1, 10);
         let expected = [&old, &new].map(|master| master.bodies(TOPIC));
         assert_eq!(expected.each_ref().map(Vec::len), [8, 11]);
@@ -484,6 +487,41 @@ fn two_masters_destroy_nothing_and_are_reported() {
             broker.bodies(TOPIC)
         });
         assert_eq!(BTreeSet::from(restored), BTreeSet::from(expected));
+    });
+}
+
+#[test]
+fn a_restart_ends_the_report_of_another_master_that_has_stopped() {
+    scenario(|sim| {
+        let [old, new] = sim.pair("ASYNC_MASTER", &keys(""));
+        move_out(sim, &old, &[&new]);
+        old.wait_followed();
+        promote_by_hand(&new);
+        sim.until("a report", || {
+            new.send_many(TOPIC, 2, 30);
+            old.send_many(TOPIC, 1, 20);
+            state(&new).other_writer.is_some()
+        });
+        old.stop();
+        sim.sleep(60_000);
+        assert!(state(&new).other_writer.is_some());
+        new.stop();
+        new.start();
+        move_out(sim, &new, &[]);
+        assert_eq!(state(&new).other_writer, None);
+    });
+}
+
+#[test]
+fn a_running_broker_does_not_list_the_indexes_of_deleted_files() {
+    scenario(|sim| {
+        let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+        (0..20).for_each(|_| move_out(sim, &broker, &[]));
+        sim.sleep(10_000);
+        bucket.longest_listing.set(0);
+        sim.sleep(10_000);
+        let (listed, all) = (bucket.longest_listing.get(), bucket.paths(".index").len());
+        assert!(listed < all / 2, "{listed} of {all}");
     });
 }
 
@@ -660,32 +698,60 @@ fn batch_queues_and_compacted_topics_are_restored() {
     });
 }
 
+/// Starts a broker that has four files, and whose object store has lost the `nth` object of a kind.
+fn after_the_loss_of(sim: &Scenario, kind: &str, nth: usize) -> Server {
+    sim.object_stores().sizes.set(Some(Sizes::default()));
+    let (broker, bucket) = (sim.broker(COPIES), sim.object_stores().at(URL));
+    broker.send_many(TOPIC, 16, 30_000);
+    sim.until("three indexes", || bucket.paths(".index").len() >= 3);
+    broker.stop();
+    let lost = bucket.paths(kind).remove(nth);
+    bucket.objects.borrow_mut().remove(&lost);
+    broker.start();
+    broker
+}
+
+fn delete_at_once(broker: &Server) {
+    broker
+        .must(request(Code::UpdateBrokerConfig, "").with_body(DELETES_AT_ONCE.replace(' ', "\n")));
+}
+
 #[test]
 fn a_file_whose_copy_is_lost_stays_and_is_copied_again() {
-    for kind in [".segment", ".index"] {
-        scenario(|sim| {
-            sim.object_stores().sizes.set(Some(Sizes::default()));
-            let (broker, bucket) = (sim.broker(COPIES), sim.object_stores().at(URL));
-            broker.send_many(TOPIC, 16, 30_000);
-            sim.until("three indexes", || bucket.paths(".index").len() >= 3);
-            broker.stop();
-            let lost = bucket.paths(kind).remove(1);
-            bucket.objects.borrow_mut().remove(&lost);
-            broker.start();
-            sim.until("the finding", || !state(&broker).damaged.is_empty());
-            broker.must(
-                request(Code::UpdateBrokerConfig, "").with_body(DELETES_AT_ONCE.replace(' ', "\n")),
-            );
-            sim.sleep(20_000);
-            assert!(log_start(&broker) <= LOG_FILE, "the only copy is deleted");
-            // The advice of the documents.
-            for index in &bucket.paths(".index")[1..] {
-                bucket.objects.borrow_mut().remove(index);
-            }
-            move_out(sim, &broker, &[]);
-            assert_eq!((broker.bodies(TOPIC).len(), broker.verify_backup()), (16, (1, vec![])));
-        });
-    }
+    scenario(|sim| {
+        let (broker, bucket) = (after_the_loss_of(sim, ".segment", 1), sim.object_stores().at(URL));
+        sim.until("the finding", || !state(&broker).damaged.is_empty());
+        delete_at_once(&broker);
+        sim.sleep(20_000);
+        assert!(log_start(&broker) <= LOG_FILE, "the only copy is deleted");
+        // The advice of the documents. The master may write its next index before it notices.
+        for index in &bucket.paths(".index")[1..] {
+            bucket.objects.borrow_mut().remove(index);
+        }
+        move_out(sim, &broker, &[]);
+        assert_eq!((broker.bodies(TOPIC).len(), broker.verify_backup()), (16, (1, vec![])));
+    });
+}
+
+#[test]
+fn a_lost_index_of_a_local_file_is_made_again() {
+    scenario(|sim| {
+        let broker = after_the_loss_of(sim, ".index", 1);
+        delete_at_once(&broker);
+        move_out(sim, &broker, &[]);
+        assert_eq!((broker.bodies(TOPIC).len(), broker.verify_backup()), (16, (1, vec![])));
+    });
+}
+
+#[test]
+fn the_oldest_file_stays_if_its_index_is_lost() {
+    scenario(|sim| {
+        let broker = after_the_loss_of(sim, ".index", 0);
+        sim.until("the finding", || !state(&broker).damaged.is_empty());
+        delete_at_once(&broker);
+        sim.sleep(20_000);
+        assert_eq!(log_start(&broker), 0);
+    });
 }
 
 #[test]
