@@ -41,6 +41,7 @@ pub fn open(text: &str) -> anyhow::Result<Arc<dyn Bucket>> {
     let threads = threads()?;
     Memory::get().expect_segments();
     if url.scheme() == "file" {
+        anyhow::ensure!(url.query().is_none(), "a folder has no options");
         let folder = url.to_file_path().ok().context("write a folder as file:///FOLDER")?;
         anyhow::ensure!(folder.is_dir(), "the folder {} does not exist", folder.display());
         let store = Arc::new(LocalFileSystem::new_with_prefix(&folder)?.with_fsync(true));
@@ -63,6 +64,9 @@ pub fn open(text: &str) -> anyhow::Result<Arc<dyn Bucket>> {
             // Each call has its own time limit, which depends on its size.
             builder = builder.with_config("timeout".parse()?, "1h");
             for (key, value) in url.query_pairs() {
+                if key.ends_with("endpoint") {
+                    parse_endpoint(&value)?;
+                }
                 if value.starts_with("http://") {
                     builder = builder.with_config("allow_http".parse()?, "true");
                 }
@@ -114,13 +118,24 @@ fn addressed(
     Ok(builder.with_endpoint(endpoint).with_virtual_hosted_style_request(is_in_host))
 }
 
+/// The library would panic at its first call with any other text.
+fn parse_endpoint(text: &str) -> anyhow::Result<Url> {
+    let is_plain = |url: &Url| {
+        matches!(url.scheme(), "http" | "https")
+            && url.username().is_empty()
+            && url.password().is_none()
+    };
+    let url = Url::parse(text).ok().filter(is_plain);
+    url.context("write the endpoint as https://HOST or http://HOST:PORT, without credentials")
+}
+
 /// The endpoint for a bucket, and whether its host name has the bucket.
 fn endpoint_for(
     endpoint: &str,
     bucket: &str,
     asks_for_path: bool,
 ) -> anyhow::Result<(String, bool)> {
-    let mut url = Url::parse(endpoint).with_context(|| format!("the endpoint {endpoint}"))?;
+    let mut url = parse_endpoint(endpoint)?;
     // A port or a name without dots belongs to a server of one's own, which has no DNS name for buckets.
     let domain = match url.host() {
         Some(Host::Domain(name))
@@ -281,7 +296,14 @@ mod tests {
         for url in ["s3://b/p?region=eu-west-1", "gs://b", "az://c/p?account_name=a"] {
             open(url).map(drop).expect(url);
         }
-        let error = open("s3://b?regoin=x").map(drop).expect_err("no such option");
-        assert!(error.to_string().contains("regoin"), "{error}");
+        for (url, named) in [
+            ("s3://b?regoin=x", "regoin"),
+            ("file:///?regoin=x", "no options"),
+            ("s3://b?endpoint=localhost:9000", "http://HOST"),
+            ("az://c?endpoint=http://user:word@host", "without credentials"),
+        ] {
+            let error = open(url).map(drop).expect_err(url);
+            assert!(error.to_string().contains(named), "{error}");
+        }
     }
 }

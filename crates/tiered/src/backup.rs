@@ -73,6 +73,8 @@ impl Generation {
 pub struct Backup {
     pub(crate) objects: Objects,
     generations: Vec<Generation>,
+    /// The objects of the wrong length. They belong to no generation.
+    cut: Vec<ObjectName>,
 }
 
 impl Backup {
@@ -80,9 +82,11 @@ impl Backup {
     pub async fn open(bucket: Arc<dyn Bucket>, host: Arc<dyn Host>, folder: &str) -> Result<Self> {
         let objects = Objects::new(bucket, host, folder, LIST_MS);
         // The indexes first, because their segments are older than they are.
-        let indexes = objects.list_indexes(0..u64::MAX).await?;
-        let log = objects.list(Kind::Segment, 0..u64::MAX).await?;
-        let mut backup = Self { objects, generations: Vec::new() };
+        let (mut cut, all) = (Vec::new(), 0..u64::MAX);
+        let mut indexes = objects.list_with_cut(Kind::Index, all.clone(), &mut cut).await?;
+        let log = objects.list_with_cut(Kind::Segment, all.clone(), &mut cut).await?;
+        indexes.append(&mut objects.list(Kind::Start, all).await?);
+        let mut backup = Self { objects, generations: Vec::new(), cut };
         let mut all = backup.find_generations(&indexes, &log).await?;
         all.sort_by_key(|it| it.to());
         while let Some(mut next) = all.pop() {
@@ -99,6 +103,11 @@ impl Backup {
     /// The generations, sorted by the time of their last record.
     pub fn generations(&self) -> &[Generation] {
         &self.generations
+    }
+
+    /// The damage that the listing alone shows. A generation may end early because of it.
+    pub fn listed_damage(&self) -> Vec<TieredError> {
+        self.cut.iter().map(|name| TieredError::Damaged(self.objects.path(*name))).collect()
     }
 
     /// Makes a generation of each end of a chain.
@@ -137,7 +146,7 @@ impl Backup {
                 writer: String::new(),
                 indexes: own,
                 modified: log.get(last).copied().unwrap_or_default(),
-                has_gap: links.is_gap(first.from),
+                has_gap: links.is_gap(*first),
                 log: chain,
             });
         }
@@ -163,7 +172,7 @@ impl Backup {
     /// Reads every object of every generation. Returns the missing and damaged ones. `progress` gets the
     /// bytes that are checked, and the bytes of all objects.
     pub async fn verify(&self, mut progress: impl FnMut(u64, u64)) -> Result<Vec<TieredError>> {
-        let (mut names, mut faults) = (BTreeSet::new(), Vec::new());
+        let (mut names, mut faults) = (BTreeSet::new(), self.listed_damage());
         for generation in &self.generations {
             names.extend(generation.log.iter().chain(&generation.indexes).copied());
             let first = generation.first().offset;
@@ -192,6 +201,7 @@ impl Backup {
                     }
                     // A running master has replaced it since the listing.
                     Err(TieredError::Missing(_)) if name.kind == Kind::Tail => {}
+                    Err(_) if self.cut.contains(&name) => {}
                     Err(error) if error.is_of_object() => faults.push(error),
                     Err(error) => return Err(error),
                 }

@@ -7,7 +7,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::Shared;
+use futures_util::future::WeakShared;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::sync::lock;
 use tokio::sync::Semaphore;
@@ -40,7 +40,8 @@ impl Cached {
 
 /// An object, and the position of a page in it. The head is at 0.
 type Key = (ObjectName, u64);
-type Fetch = Shared<BoxFuture<Result<Arc<Cached>>>>;
+/// Weak, because the call refers to the cache.
+type Fetch = WeakShared<BoxFuture<Result<Arc<Cached>>>>;
 
 pub(crate) struct Cache {
     pub objects: Arc<Objects>,
@@ -114,13 +115,16 @@ impl Cache {
             if let Some(cached) = state.get(key) {
                 return Ok(cached);
             }
-            let is_new = !state.fetches.contains_key(&key);
+            let running = state.fetches.get(&key).and_then(Fetch::upgrade);
+            let is_new = running.is_none();
             if is_new && state.fetches.len() >= WAITING_MAX {
                 let text = format!("{WAITING_MAX} reads already wait for the object store");
                 return Err(TieredError::Other(text));
             }
-            let start = || self.clone().fetch(key, page.cloned()).boxed().shared();
-            (state.fetches.entry(key).or_insert_with(start).clone(), is_new)
+            let fetch =
+                running.unwrap_or_else(|| self.clone().fetch(key, page.cloned()).boxed().shared());
+            state.fetches.extend(fetch.downgrade().map(|weak| (key, weak)));
+            (fetch, is_new)
         };
         if is_new {
             // The call goes on if its reader gives up, so the reader's next attempt can succeed.

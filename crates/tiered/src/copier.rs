@@ -17,6 +17,7 @@ use skua_protocol::sync::lock;
 use crate::bucket::blocking;
 use crate::buffer::Buffer;
 use crate::catalog::Catalog;
+use crate::deletion_guard::DeletionGuard;
 use crate::error::{Result, TieredError};
 use crate::index::IndexBuilder;
 use crate::janitor::Janitor;
@@ -112,8 +113,10 @@ impl Copier {
     pub async fn run(mut self, stop: impl Future<Output = ()>) {
         let Log { tiered, source } = self.log.clone();
         let janitor = pin!(Janitor::new(tiered.clone(), source).run());
+        let pause_ms = ROUND_MS.min(tiered.options.copy_ms / 4);
+        let guard = pin!(DeletionGuard::new(tiered.clone()).run(pause_ms));
         let copier = pin!(async move {
-            let (mut stop, pause_ms) = (pin!(stop), ROUND_MS.min(tiered.options.copy_ms / 4));
+            let mut stop = pin!(stop);
             loop {
                 let pause_ms = if self.reported_round().await { 0 } else { pause_ms };
                 if let Either::Left(_) =
@@ -129,7 +132,7 @@ impl Copier {
                 }
             }
         });
-        select(copier, janitor).await;
+        select(copier, select(janitor, guard)).await;
     }
 
     /// Returns true if the next round should follow at once.
@@ -224,7 +227,7 @@ impl Copier {
         let is_candidate =
             |it: &ObjectName| it.kind == Kind::Index && (start..=end).contains(&it.to.offset);
         let mut candidates: Vec<_> = listed.keys().copied().filter(is_candidate).collect();
-        // An index after a lost one comes last, so that a master makes the lost one again from its log.
+        // At a master, an index after a lost one comes last, so that the lost one is made again.
         let starts = listed.keys().filter(|it| it.kind == Kind::Start);
         let mut reached: BTreeSet<_> = starts.map(|it| it.to).collect();
         for ObjectName { from, to, .. } in &candidates {
@@ -233,7 +236,7 @@ impl Copier {
             }
         }
         let rank = |it: &ObjectName| {
-            (reached.contains(&it.to), it.to.offset, known.indexes.last() == Some(it))
+            (is_master && reached.contains(&it.to), it.to.offset, known.indexes.last() == Some(it))
         };
         candidates.sort_by_key(rank);
         for &index in candidates.iter().rev() {
@@ -356,7 +359,7 @@ impl Log {
         let links = Links::of(listed.keys().chain(&known.indexes).copied());
         let mut indexes = links.chain_to(index.from);
         indexes.push(index);
-        let has_gap = links.is_gap(indexes[0].from);
+        let has_gap = links.is_gap(indexes[0]);
         if (&indexes, has_gap) != (&known.indexes, known.has_gap) {
             self.adopt(indexes, has_gap).await?;
         }

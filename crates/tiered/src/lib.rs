@@ -13,6 +13,7 @@ mod buffer;
 mod cache;
 mod catalog;
 mod copier;
+mod deletion_guard;
 mod error;
 mod index;
 mod janitor;

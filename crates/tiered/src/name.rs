@@ -131,8 +131,8 @@ impl fmt::Display for ObjectName {
 #[derive(Default)]
 pub(crate) struct Links {
     by_end: BTreeMap<Point, ObjectName>,
-    /// The points before which the chain has expired.
-    starts: Vec<Point>,
+    /// A chain has expired before each of these.
+    starts: Vec<ObjectName>,
 }
 
 impl Links {
@@ -145,7 +145,7 @@ impl Links {
     /// If two objects have the same end, a segment counts, or else the first one.
     pub fn add(&mut self, name: ObjectName) {
         if name.kind == Kind::Start {
-            return self.starts.push(name.to);
+            return self.starts.push(name);
         }
         let known = self.by_end.entry(name.to).or_insert(name);
         if name.kind < known.kind {
@@ -171,18 +171,23 @@ impl Links {
     }
 
     pub fn has_expired_before(&self, point: Point) -> bool {
-        self.starts.contains(&point)
+        self.starts.iter().any(|start| start.to == point)
     }
 
     /// Whether an object lies before the start of some chain.
     pub fn is_expired(&self, name: ObjectName) -> bool {
-        self.starts.iter().any(|start| name.to.offset <= start.offset)
+        self.starts.iter().any(|start| name.to.offset <= start.to.offset)
     }
 
-    /// Whether objects are missing before a chain that begins at this point. Another generation may
-    /// have let them expire, and its start is then at a later offset.
-    pub fn is_gap(&self, first: Point) -> bool {
-        !first.is_root() && self.starts.iter().all(|start| start.offset < first.offset)
+    /// Whether objects are missing before the first one of a chain. Another generation may have let them
+    /// expire. Its start is then later in the log, and later in time.
+    pub fn is_gap(&self, first: ObjectName) -> bool {
+        let is_later = |start: &ObjectName| {
+            start.to.offset >= first.from.offset && first.has_records() && start.time >= first.time
+        };
+        !(first.from.is_root()
+            || self.has_expired_before(first.from)
+            || self.starts.iter().any(is_later))
     }
 }
 

@@ -145,14 +145,25 @@ impl Objects {
     /// The objects in the folder of `kind` that begin in a range of physical offsets. An object of the
     /// wrong length counts as missing.
     pub async fn list(&self, kind: Kind, offsets: Range<u64>) -> Result<Listing> {
+        self.list_with_cut(kind, offsets, &mut Vec::new()).await
+    }
+
+    /// Like [`list`](Self::list). Adds the objects of the wrong length to `cut`.
+    pub async fn list_with_cut(
+        &self,
+        kind: Kind,
+        offsets: Range<u64>,
+        cut: &mut Vec<ObjectName>,
+    ) -> Result<Listing> {
         let names = format!("{:020}", offsets.start)..format!("{:020}", offsets.end);
-        let listed = self.list_at(kind.folder(), names).await?;
-        let read = |it: Listed| {
-            let name = ObjectName::parse(&it.name)?;
-            (name.kind.folder() == kind.folder() && name.len == it.len)
-                .then_some((name, it.modified))
-        };
-        Ok(listed.into_iter().filter_map(read).collect())
+        let mut listing = Listing::new();
+        for Listed { name, len, modified } in self.list_at(kind.folder(), names).await? {
+            match ObjectName::parse(&name).filter(|it| it.kind.folder() == kind.folder()) {
+                Some(name) if name.len == len => drop(listing.insert(name, modified)),
+                name => cut.extend(name),
+            }
+        }
+        Ok(listing)
     }
 
     /// The indexes that begin in a range of physical offsets, and all starts. The starts are listed last,

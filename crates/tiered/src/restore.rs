@@ -79,13 +79,19 @@ impl Backup {
             );
         };
         let chosen = &self.generations()[nth];
+        let mut others = Vec::new();
         for (&other_nth, other_cut) in cuts.iter().filter(|(other, _)| **other != nth) {
             let other = &self.generations()[other_nth];
-            let is_replaced = match self.fork(chosen, other).await? {
+            others.push((other_nth, other, other_cut, self.fork(chosen, other).await?));
+        }
+        // The time of the first record that no other generation has.
+        let began = others.iter().filter_map(|(.., fork)| fork.map(|(_, time)| time)).max();
+        for (other_nth, other, other_cut, fork) in others {
+            let is_replaced = match fork {
                 Some((offset, _)) if other_cut.offset <= offset => true,
                 // The second condition is for a broker whose clock was wrong.
-                Some((_, forked)) => {
-                    other_cut.last_stored <= forked
+                Some(_) => {
+                    Some(other_cut.last_stored) <= began
                         && (time.is_some() || other.modified <= chosen.modified)
                 }
                 // For example, a broker has started with an empty disk.

@@ -89,6 +89,8 @@ pub(crate) struct Status {
     pub copied: Option<u64>,
     /// The copy has all records from before this time of the wall clock.
     pub copied_at: Millis,
+    /// No file after this physical offset may be deleted, because its objects may be lost.
+    pub present_until: u64,
     /// The error of the last round, and the time of the first round that failed.
     pub failure: Option<(TieredError, Millis)>,
     /// Another master that has written since this broker became master. It is never forgotten, because a
@@ -191,7 +193,8 @@ impl TieredStore {
     pub(crate) fn allow_deletions(&self) {
         let (catalog, log_start) =
             (self.catalog().unwrap_or_default(), self.store.min_physical_offset().0);
-        let end = catalog.end().map_or(0, |end| end.offset - 1);
+        let end =
+            catalog.end().map_or(0, |end| end.offset - 1).min(lock(&self.status).present_until);
         let gap =
             catalog.start().filter(|start| catalog.has_gap && start.offset > log_start).map(|_| 0);
         let damaged = self.objects.damaged().into_keys().filter(|it| it.to.offset > log_start);

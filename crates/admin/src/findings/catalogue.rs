@@ -981,12 +981,12 @@ catalogue! {
             "{of} 的部分旧消息无法读取或恢复",
         ],
         why: [
-            "Objects in its object store are missing or damaged. Consumers that need them get errors.",
-            "其对象存储中有对象丢失或损坏。需要这些对象的消费者会收到错误。",
+            "Objects in its object store are missing or damaged. Consumers that need them get errors. Local files without a copy stay, so the disk can fill up.",
+            "其对象存储中有对象丢失或损坏。需要这些对象的消费者会收到错误。没有副本的文件会被保留，因此磁盘可能写满。",
         ],
         advice: [
-            "List them with `skua backup verify -c broker.conf`. Put them back from the versions of the bucket, or from another copy. Without a copy, reset the offsets of the groups to a later message.",
-            "请用 `skua backup verify -c broker.conf` 列出这些对象，并从存储桶的历史版本或其他副本中恢复它们。如果没有副本，请将消费组的位点重置到之后的消息。",
+            "List them with `skua backup verify -c broker.conf`. Put them back from the versions of the bucket, or from another copy. If the master still has their files, let it copy them again. Otherwise, reset the offsets of the groups to a later message.",
+            "请用 `skua backup verify -c broker.conf` 列出这些对象，并从存储桶的历史版本或其他副本中恢复它们。如果主节点仍有对应的文件，请让它重新复制。否则请将消费组的位点重置到之后的消息。",
         ],
         help: "docs/run/object-store.md#when-something-fails",
         hidden_by: &[Equal],
@@ -1002,8 +1002,8 @@ catalogue! {
             "位于 {other} 的主节点具有相同的集群名称和 Broker 名称，并已向同一 URL 写入另一份 CommitLog。两份数据都会保留，本主节点不会让其中的数据过期。",
         ],
         advice: [
-            "Stop one of the masters, or give it another tieredStoreUrl. Then restart the other one. `skua backup list -c broker.conf` shows both logs.",
-            "请停止其中一个主节点，或为它设置另一个 tieredStoreUrl，然后重启另一个主节点。`skua backup list -c broker.conf` 会列出这两份数据。",
+            "Stop one of the masters. Then restart the other one. `skua backup list -c broker.conf` shows both logs.",
+            "请停止其中一个主节点，然后重启另一个主节点。`skua backup list -c broker.conf` 会列出这两份数据。",
         ],
         help: "docs/run/object-store.md#when-something-fails",
         hidden_by: &[Peer(&BROKER_DUPLICATE)],

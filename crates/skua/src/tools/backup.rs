@@ -138,6 +138,10 @@ async fn restore(
     let (generation, count) =
         (args.generation.map(|it| it as usize - 1), backup.generations().len());
     anyhow::ensure!(generation < Some(count), "the backup has only the generations 1 to {count}");
+    backup
+        .listed_damage()
+        .iter()
+        .for_each(|damage| tell!("{damage}, so later records may be missing"));
     let plan = backup.plan(generation, args.time).await?;
     tell!(
         "restores generation {} of {count} up to {}: {} of the commit log, from physical offset {} to {}",

@@ -1,5 +1,6 @@
 //! Adds entries to the queues. Only dispatch does this.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -50,7 +51,7 @@ impl Queues {
                     "record with a damaged queue offset is in no queue");
                 return Ok(());
             }
-            max = self.bridge(queue, state, max, first)?;
+            max = self.bridge(queue, state, max..first, first)?;
         }
         let passed = (max - first).min(slots.len() as u64);
         if passed > 0 && !self.recovering.load(Ordering::Relaxed) {
@@ -144,7 +145,8 @@ impl Queues {
         let mut state = queue.state();
         let max = queue.max();
         if max < next {
-            self.bridge(queue, &mut state, max, next)?;
+            // No entry follows, so only a blank entry can tell the next start where the queue ends.
+            self.bridge(queue, &mut state, max..next, next - 1)?;
             self.names.insert(&queue.topic);
         }
         Ok(())
@@ -155,16 +157,17 @@ impl Queues {
         first - max > self.file_size / ENTRY_LEN as u64
     }
 
-    /// Fills the gap from the queue's end `max` to `first` with blank entries. Returns the new end.
+    /// Fills the gap from the queue's end `max` to `first` with blank entries. After a wide gap, the queue
+    /// begins with the file of the entry `kept`. Returns the new end.
     fn bridge(
         &self,
         queue: &Arc<Queue>,
         state: &mut QueueState,
-        max: u64,
-        first: u64,
+        Range { start: max, end: first }: Range<u64>,
+        kept: u64,
     ) -> DiskResult<u64> {
         self.write_out(queue, state)?;
-        let file_start = self.base(queue, first * ENTRY_LEN as u64) / ENTRY_LEN as u64;
+        let file_start = self.base(queue, kept * ENTRY_LEN as u64) / ENTRY_LEN as u64;
         let from = if state.files.is_empty() || self.is_wide(max, first) {
             if max > 0 {
                 tracing::warn!(topic = %queue.topic, queue = queue.id.0, max, first,

@@ -186,6 +186,19 @@ fn entries_wait_in_memory_for_the_flush_or_for_as_many_as_are_kept() {
 }
 
 #[test]
+fn a_continued_queue_keeps_its_end_also_at_the_border_of_a_file() {
+    for next in 1..=11 {
+        let disk = SimDisk::new(1);
+        let before = queues(&disk);
+        let queue = before.get("TopicA", QUEUE).expect("readable");
+        before.continue_queue_at(&queue, next).expect("nothing fails");
+        before.flush(9).expect("nothing fails");
+        let queue = queues(&disk).get("TopicA", QUEUE).expect("readable");
+        assert_eq!((queue.min(), queue.max()), (next, next));
+    }
+}
+
+#[test]
 fn the_first_offset_follows_the_log_into_what_is_in_memory_alone() {
     let disk = SimDisk::new(1);
     let queues = queues_of_log(&disk, 0);

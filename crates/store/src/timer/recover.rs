@@ -14,7 +14,7 @@ use skua_protocol::record::Record;
 
 use super::flush::Flusher;
 use super::layout::{
-    NONE, TimerCheckpoint, TimerUnit, is_marked_damaged, mark_damaged, read_relocated,
+    NONE, TimerCheckpoint, TimerUnit, WheelSlot, is_marked_damaged, mark_damaged, read_relocated,
 };
 use super::log::TimerLog;
 use super::metrics::Metrics;
@@ -228,7 +228,10 @@ fn update_slot(wheel: &mut Wheel, tick: i64, units: &[(u64, i32)]) -> DiskResult
     };
     let is_missing = |position: u64| slot.last > *last as i64 || position as i64 > slot.last;
     let missing = units.iter().filter(|(position, _)| is_missing(*position));
-    wheel.add(slot, *last, missing.map(|(_, counts)| counts).sum());
+    // Units before `first` count as delivered, so their files could be deleted without a copy.
+    let oldest = missing.clone().map(|(position, _)| *position).fold(*last, u64::min) as i64;
+    let first = if (0..oldest).contains(&slot.first) { slot.first } else { oldest };
+    wheel.add(WheelSlot { first, ..slot }, *last, missing.map(|(_, counts)| counts).sum());
     Ok(())
 }
 
@@ -273,4 +276,24 @@ fn snapshots(disk: &dyn Disk, root: &Path) -> Result<Vec<String>, DiskError> {
             .is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_digit()))
     };
     Ok(listed.filter(is_snapshot).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::SimDisk;
+
+    #[test]
+    fn a_recovered_slot_begins_with_its_oldest_unit() {
+        let disk = SimDisk::new(0);
+        disk.create_dir("/store".as_ref()).expect("a folder");
+        let (mut wheel, _) = Wheel::open(&disk, "/store/timerwheel".as_ref(), 8).expect("a wheel");
+        for (units, expected) in
+            [(&[(52, 1), (104, 1)][..], (52, 104, 2)), (&[(104, 1), (156, 1)], (52, 156, 3))]
+        {
+            update_slot(&mut wheel, 3, units).expect("nothing fails");
+            let slot = wheel.get(3).expect("a slot");
+            assert_eq!((slot.first, slot.last, slot.count), expected);
+        }
+    }
 }

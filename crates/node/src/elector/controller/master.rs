@@ -28,6 +28,8 @@ const INVITE: Duration = Duration::from_secs(1);
 const SLAVES_COME_MS: i64 = 2_000;
 /// How long a broker waits for silent replicas if it has no sign of a loss.
 const SHORT_WAIT_MS: u64 = 5_000;
+/// The offset of a handover by a master that has lost the end of its log.
+pub(super) const LOST_END: i64 = i64::MAX;
 
 /// Finds the replica with the most records, if it has more than this broker. The controller does not
 /// know that a member has lost its disk or the end of its log, and may elect it. Fails while a
@@ -36,7 +38,7 @@ pub(super) async fn longer_log(
     shared: &Shared,
     (epoch, elected_at): (i32, Instant),
     may_have_lost_power: bool,
-) -> anyhow::Result<Option<i64>> {
+) -> anyhow::Result<Option<ReplicaIdentity>> {
     let runtime = &shared.parts.runtime;
     let Parts { broker, store, log, .. } = &shared.parts;
     if log.is_complete() {
@@ -59,7 +61,7 @@ pub(super) async fn longer_log(
         other.rank > own && other.rank.1 > end && (!other.is_learner || end == 0)
     };
     let best = logs.iter().flatten().filter(has_more).max_by_key(|other| other.rank);
-    let best = best.map(|other| other.id);
+    let best = best.and_then(|best| others.into_iter().find(|other| other.broker_id == best.id));
     match logs.into_iter().find_map(Result::err) {
         Some(error) if runtime.elapsed(elected_at) < Duration::from_millis(wait_ms) => {
             Err(error.context(format!(
@@ -139,9 +141,10 @@ pub(super) async fn begin(shared: &Arc<Shared>, id: i64, view: View) -> anyhow::
     let may_lag = !broker.current_settings().store.all_ack_in_sync_state_set && epoch > 1;
     // During a takeover, consumers get their messages from this broker.
     let takes_over = broker.leadership().takeover == Some(Takeover::Holding);
-    let succession = if role.handed_over_at.swap(u64::MAX, Ordering::SeqCst) == end || takes_over {
+    let handed_over_at = role.handed_over_at.swap(u64::MAX, Ordering::SeqCst);
+    let succession = if handed_over_at == end || takes_over {
         Succession::Clean
-    } else if view.is_unclean || may_lag {
+    } else if view.is_unclean || may_lag || handed_over_at == LOST_END as u64 {
         Succession::MayLackRecords
     } else {
         role.last_run.succession()

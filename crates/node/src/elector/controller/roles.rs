@@ -165,11 +165,15 @@ impl Roles {
         let is_in_doubt = shared.parts.role.last_run.may_lack_records();
         if let Some(better) = master::longer_log(&shared, self.epoch, is_in_doubt).await? {
             tracing::warn!(
-                better,
+                better = better.broker_id,
                 "this broker leaves the role of master to one with more records"
             );
             let mut set = view.set;
-            set.sync_state_set.insert(better);
+            if set.sync_state_set.insert(better.broker_id) {
+                // Consumers may have seen records that only this broker had, so the other one must pause.
+                let notice = Command::request(&self.take_over(master::LOST_END));
+                shared.client.call(&better.broker_address, notice, CALL_MS).await?;
+            }
             let altered = shared.alter(id, view.epoch, set).await;
             if !altered.as_ref().is_err_and(has_no_effect) {
                 self.resign(id).await;
@@ -309,6 +313,12 @@ impl Roles {
         elected.map_err(|error| anyhow!("{error}"))
     }
 
+    /// Tells a successor where the log of this master has ended.
+    fn take_over(&self, offset: i64) -> TakeOver {
+        let master_address = self.shared.identity.address.as_str().into();
+        TakeOver { master_address, offset, broker_role: "SYNC_MASTER".into() }
+    }
+
     /// Has the controller elect a member of the sync-state set that has the closed log.
     async fn appoint(
         &self,
@@ -325,11 +335,7 @@ impl Roles {
         let nobody = "no member of the sync-state set has the whole log";
         let successor = ready().ok_or(HandoverError::NothingDone(nobody.to_owned()))?;
         // A Skua broker learns that it lacks nothing. A Java broker does not know the request.
-        let notice = TakeOver {
-            master_address: shared.identity.address.as_str().into(),
-            offset: closed.end.0 as i64,
-            broker_role: "SYNC_MASTER".into(),
-        };
+        let notice = self.take_over(closed.end.0 as i64);
         let _ = shared
             .client
             .request(&successor.broker_address, &notice, STEP.as_millis() as u64)

@@ -148,8 +148,13 @@ fn a_replica_that_has_lost_records_does_not_wipe_the_others() {
                     master.stop();
                 }
             }
+            let pauses = slave.logged("only after a pause");
             slave.launch();
             assert_eq!(cluster.wait_in_sync(2), *slave);
+            assert!(
+                slave.logged("only after a pause") > pauses,
+                "a consumer may have the lost message"
+            );
             cluster.brokers.iter().for_each(|broker| wait_visible(sim, broker, 2 * round));
         }
 

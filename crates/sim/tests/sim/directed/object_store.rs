@@ -628,9 +628,10 @@ fn a_restore_brings_a_deleted_topic_back_and_consumers_skip_nothing() {
         assert_eq!(broker.call(pull(TOPIC, 0, 8)).fields.get("nextBeginOffset"), Some("5"));
         move_out(sim, &broker, &[]);
         broker.stop();
-        assert!(
-            before.iter().all(|(path, object)| bucket.objects.borrow().get(path) == Some(object))
-        );
+        // An index without records is stored again with the same bytes, because no log can prove it.
+        for (path, (content, _)) in &before {
+            assert!(bucket.objects.borrow().get(path).is_some_and(|it| it.0 == *content), "{path}");
+        }
         assert_eq!(broker.verify_backup(), (2, vec![]));
 
         broker.restore_backup(None).expect("restored");
@@ -723,7 +724,9 @@ fn a_file_whose_copy_is_lost_stays_and_is_copied_again() {
         sim.until("the finding", || !state(&broker).damaged.is_empty());
         delete_at_once(&broker);
         sim.sleep(20_000);
-        assert!(log_start(&broker) <= LOG_FILE, "the only copy is deleted");
+        broker.crash();
+        sim.sleep(20_000);
+        assert_eq!(log_start(&broker), 0, "the advice needs the file before the lost part");
         // The advice of the documents. The master may write its next index before it notices.
         for index in &bucket.paths(".index")[1..] {
             bucket.objects.borrow_mut().remove(index);
@@ -740,6 +743,97 @@ fn a_lost_index_of_a_local_file_is_made_again() {
         delete_at_once(&broker);
         move_out(sim, &broker, &[]);
         assert_eq!((broker.bodies(TOPIC).len(), broker.verify_backup()), (16, (1, vec![])));
+    });
+}
+
+#[test]
+fn a_file_whose_copy_is_lost_stays_after_many_other_losses() {
+    scenario(|sim| {
+        sim.object_stores().sizes.set(Some(Sizes::default()));
+        let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+        (0..7).for_each(|_| move_out(sim, &broker, &[]));
+        broker.must(request(Code::UpdateBrokerConfig, "").with_body("fileReservedTime=72"));
+        sim.sleep(5000);
+        let (start, lose) =
+            (log_start(&broker), |path: &String| drop(bucket.objects.borrow_mut().remove(path)));
+        bucket.paths(".segment")[..16].iter().for_each(lose);
+        sim.within(200_000, "16 findings", || state(&broker).damaged.len() == 16);
+        broker.send_many(TOPIC, 24, 30_000);
+        sim.sleep(5000);
+        let lost = start / LOG_FILE + 3;
+        lose(
+            &bucket
+                .paths(".segment")
+                .into_iter()
+                .find(|it| it.contains(&format!("/{:020}", lost * LOG_FILE)))
+                .expect("a segment"),
+        );
+        sim.sleep(5000);
+        delete_at_once(&broker);
+        sim.sleep(20_000);
+        assert_eq!(log_start(&broker), (lost - 1) * LOG_FILE);
+    });
+}
+
+#[test]
+fn the_expiry_of_another_log_does_not_hide_a_lost_index() {
+    scenario(|sim| {
+        sim.object_stores().sizes.set(Some(Sizes::default()));
+        let broker = sim.broker(&keys("tieredStoreFileReservedTime=1"));
+        let bucket = sim.object_stores().at(URL);
+        (0..3).for_each(|_| move_out(sim, &broker, &[]));
+        broker.set_clock_error(2 * HOUR);
+        bucket.clock_error_ms.set(2 * HOUR);
+        sim.sleep(20_000);
+        assert_eq!(bucket.paths(".start").len(), 1);
+        broker.lose_store();
+        broker.start();
+        broker.send_many(TOPIC, 5, 10);
+        move_out(sim, &broker, &[]);
+        broker.stop();
+        let first = bucket.paths(".index").remove(0);
+        bucket.objects.borrow_mut().remove(&first);
+        broker.start();
+        let answer = broker.call(pull(TOPIC, 0, 0));
+        assert!(answer.code == 1 && !state(&broker).damaged.is_empty(), "{answer:?}");
+    });
+}
+
+#[test]
+fn verify_names_a_last_object_of_the_wrong_length() {
+    scenario(|sim| {
+        let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+        broker.send_many(TOPIC, 5, 10);
+        broker.stop();
+        let last = bucket.paths(".tail").pop().expect("a tail");
+        bucket.objects.borrow_mut().entry(last.clone()).and_modify(|it| it.0.truncate(9));
+        assert!(broker.verify_backup().1.concat().contains(&last));
+    });
+}
+
+#[test]
+fn the_last_of_two_restores_to_a_moment_is_the_newest_generation() {
+    scenario(|sim| {
+        let broker = sim.broker(&keys(""));
+        let send = |count| {
+            broker.send_many(TOPIC, count, 10);
+            sim.sleep(1000);
+            let moment = sim.now();
+            sim.sleep(10);
+            moment
+        };
+        let moments = [send(1), send(2)];
+        send(4);
+        for (moment, count) in moments.into_iter().zip([8, 16]) {
+            broker.stop();
+            broker.restore_backup(Some(moment)).expect("restored");
+            broker.start();
+            send(count);
+        }
+        broker.stop();
+        broker.restore_backup(None).expect("restored");
+        broker.start();
+        sim.until("the end of the pause", || broker.bodies(TOPIC).len() == 1 + 2 + 16);
     });
 }
 
