@@ -172,7 +172,9 @@ impl Process {
             disk.set_time(process.host.now());
             RUNNING_HOST.set(Some(process.host.ip));
             let polled = match state.take().expect("a task that has ended is not polled") {
-                Ok(task) if process.may_block() => threads::poll(task, context.waker().clone()),
+                Ok(task) if process.may_block() => {
+                    threads::poll(task, context.waker().clone(), stall_ends.get().is_some())
+                }
                 Ok(mut task) => {
                     let polled = task.as_mut().poll(context);
                     Polled::Returned(task, polled)

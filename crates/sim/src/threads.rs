@@ -22,8 +22,8 @@ pub type Task = Pin<Box<dyn Future<Output = ()>>>;
 thread_local! {
     /// Belongs to the poll that runs now; null if that has no stack of its own.
     static YIELDER: Cell<*const Yielder<(), ()>> = const { Cell::new(ptr::null()) };
-    /// True if the poll that runs now was blocked before.
-    static HAS_WAITED: Cell<bool> = const { Cell::new(false) };
+    /// True if the poll that runs now was blocked before, or has started after the stall.
+    static IS_EXCUSED: Cell<bool> = const { Cell::new(false) };
     static FREE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -35,14 +35,14 @@ pub enum Polled {
     Returned(Task, Poll<()>),
 }
 
-/// Polls a task once, on a stack of its own.
-pub fn poll(mut task: Task, waker: Waker) -> Polled {
+/// Polls a task once, on a stack of its own. `is_stalled`: the disk stalls now.
+pub fn poll(mut task: Task, waker: Waker, is_stalled: bool) -> Polled {
     skua_protocol::sync::simulate_threads(switch);
     let stack = FREE_STACKS.with_borrow_mut(Vec::pop);
     let stack = stack.unwrap_or_else(|| DefaultStack::new(STACK_LEN).expect("there is memory"));
     let poll = move |yielder: &Yielder<(), ()>, ()| {
         YIELDER.set(yielder);
-        HAS_WAITED.set(false);
+        IS_EXCUSED.set(!is_stalled);
         let polled = task.as_mut().poll(&mut Context::from_waker(&waker));
         (task, polled)
     };
@@ -74,9 +74,9 @@ impl Blocked {
 fn switch() {
     let yielder = YIELDER.get();
     assert!(!yielder.is_null(), "the simulation itself waits for a server whose disk stalls");
-    // A wait is judged when it begins. Its cause can end before the lock is free, because the tasks of a
+    // A wait is judged if it begins during a stall. Its cause can end before the lock is free, because the tasks of a
     // chain of locks go on in any order.
-    if !HAS_WAITED.get() {
+    if !IS_EXCUSED.get() {
         assert_may_wait_for_lock();
     }
     // SAFETY: The pointer is set only while the coroutine that owns the yielder runs, so this
@@ -85,7 +85,7 @@ fn switch() {
     // Each real thread has its own notes. These calls keep them while other tasks run.
     as_deadline_thread(None, || note_appends(|| note_new_topics(suspend)));
     YIELDER.set(yielder);
-    HAS_WAITED.set(true);
+    IS_EXCUSED.set(true);
 }
 
 #[cfg(test)]
@@ -109,7 +109,7 @@ mod tests {
                 }
                 order.push(number);
             };
-            poll(Box::pin(task), Waker::noop().clone())
+            poll(Box::pin(task), Waker::noop().clone(), true)
         };
         let (Polled::Blocked(first), Polled::Blocked(second)) = (start(1), start(2)) else {
             panic!("both must wait")
