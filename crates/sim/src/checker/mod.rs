@@ -407,7 +407,11 @@ impl Checker {
         for &(_, start) in self.starts.iter().filter(is_own).rev() {
             let mut ends = self.ends.iter().filter(is_own).map(|(_, end)| *end);
             end = ends.find(|ended| *ended >= start).unwrap_or(end);
-            if end - start > promises::FLUSHED_WITHIN_MS {
+            // A process flushes nothing while its disk stalls.
+            let stalled = |&(from, to): &(i64, i64)| (to.min(end) - from.max(start)).max(0);
+            if end - start - self.stalls.iter().map(stalled).sum::<i64>()
+                > promises::FLUSHED_WITHIN_MS
+            {
                 break;
             }
         }
