@@ -1,7 +1,7 @@
 //! Looks for the copies of the oldest local files, because an object may have been lost since it was
 //! verified. Every broker does this for its own files.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
 
 use skua_protocol::Millis;
@@ -68,9 +68,9 @@ impl DeletionGuard {
         let listed = objects.list(Kind::Segment, offsets).await?;
         self.segments.retain(|index, _| indexes.contains(index));
         for &index in indexes {
-            if !self.segments.contains_key(&index) {
+            if let Entry::Vacant(entry) = self.segments.entry(index) {
                 let Some(head) = intact(objects.head(index).await)? else { return Ok(Some(index)) };
-                self.segments.insert(index, head.segments);
+                entry.insert(head.segments);
             }
             if let Some(&missing) = self.segments[&index].iter().find(|it| !listed.contains_key(it))
             {
