@@ -25,16 +25,20 @@ pub(crate) fn object_store_url(text: &str) -> Result<(), String> {
         text.is_empty() || has_scheme,
         "a URL that begins with s3://, gs://, az:// or file:///",
     )?;
-    let (base, query) = text.split_once('?').unwrap_or((text, ""));
+    require(
+        !has_credentials(text),
+        "a URL without credentials; give them in variables such as AWS_ACCESS_KEY_ID",
+    )
+}
+
+/// Any `@` counts, because a password can have a `/`. Only a folder may have one in its name.
+pub(crate) fn has_credentials(url: &str) -> bool {
+    let (_, query) = url.split_once('?').unwrap_or_default();
     let mut options = query.split('&').filter_map(|option| option.split('=').next());
     let is_secret =
         |name: &str| ["key", "secret", "token", "sas"].iter().any(|it| name.contains(it));
-    let has_secret = options.any(|name| is_secret(name) && !name.contains("kms"))
-        || base.split('/').nth(2).is_some_and(|host| host.contains('@'));
-    require(
-        !has_secret,
-        "a URL without credentials; give them in variables such as AWS_ACCESS_KEY_ID",
-    )
+    options.any(|name| is_secret(&name.to_ascii_lowercase()) && !name.contains("kms"))
+        || url.contains('@') && !url.starts_with("file:///")
 }
 
 pub(crate) fn memory_limit(text: &str) -> Result<(), String> {

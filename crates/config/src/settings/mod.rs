@@ -357,7 +357,9 @@ impl Settings {
 
 /// The value of a key for messages and listings.
 fn shown<'a>(key: &str, value: &'a str) -> &'a str {
-    if SECRETS.contains(&key) && !value.is_empty() { HIDDEN } else { value }
+    let is_secret =
+        SECRETS.contains(&key) || key == "tieredStoreUrl" && crate::check::has_credentials(value);
+    if is_secret && !value.is_empty() { HIDDEN } else { value }
 }
 
 fn bad_value(place: &str, key: &str, given: &str, accepted: String) -> ConfigError {
