@@ -39,12 +39,6 @@ pub(crate) fn key_hash(topic: &str, kind: KeyKind, key: &str) -> u32 {
     hasher.finalize()
 }
 
-fn continue_checksum(checksum: u32, bytes: &[u8]) -> u32 {
-    let mut hasher = crc32fast::Hasher::new_with_initial(checksum);
-    hasher.update(bytes);
-    hasher.finalize()
-}
-
 /// Bytes of the local log, within one file.
 pub(crate) struct Piece {
     from: Point,
@@ -116,6 +110,7 @@ impl Piece {
         mut visit: impl FnMut(Range<usize>, Option<Record<'a>>) -> bool,
     ) -> Point {
         let (mut at, mut is_closed, mut goes_on) = (0, false, true);
+        let mut checksum = crc32fast::Hasher::new_with_initial(self.from.checksum);
         while goes_on && !is_closed && at < self.bytes.len() {
             let (len, record) = match self.part_at(at) {
                 Part::Record(record) => (record.size(), Some(record)),
@@ -132,13 +127,15 @@ impl Piece {
                     )
                 }
             };
+            // This also brings the record into the processor's cache for `visit`.
+            checksum.update(&self.bytes[at..at + len]);
             goes_on = visit(at..at + len, record);
             at += len;
         }
         // Replicas may have different bytes after a filler, so those do not count.
         Point {
             offset: if is_closed { self.file_end } else { self.from.offset + at as u64 },
-            checksum: continue_checksum(self.from.checksum, &self.bytes[..at]),
+            checksum: checksum.finalize(),
         }
     }
 
@@ -334,13 +331,15 @@ pub(crate) fn in_log_order(segment: &Object) -> Vec<Stored<'_>> {
 
 /// The point in a segment at `offset`. `None` if its entries do not form a log that has this point.
 pub(crate) fn point_at(segment: &Object, offset: u64) -> Option<Point> {
-    let mut point = segment.name.from;
+    let Point { offset: mut end, checksum } = segment.name.from;
+    let mut checksum = crc32fast::Hasher::new_with_initial(checksum);
     for Stored { position, bytes, .. } in in_log_order(segment) {
-        if position != point.offset || position >= offset {
+        if position != end || position >= offset {
             break;
         }
+        checksum.update(bytes);
         let mut head = Input(bytes);
-        let len = match (head.u32(), head.u32()) {
+        end += match (head.u32(), head.u32()) {
             (Some(size), Some(MAGIC_END_OF_FILE))
                 if position + u64::from(size) == segment.name.to.offset =>
             {
@@ -348,8 +347,6 @@ pub(crate) fn point_at(segment: &Object, offset: u64) -> Option<Point> {
             }
             _ => bytes.len() as u64,
         };
-        point =
-            Point { offset: position + len, checksum: continue_checksum(point.checksum, bytes) };
     }
-    (point.offset == offset).then_some(point)
+    (end == offset).then(|| Point { offset, checksum: checksum.finalize() })
 }

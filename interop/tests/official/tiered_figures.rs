@@ -1,11 +1,11 @@
 //! The costs of an object store, as Markdown tables: rates, requests, bytes and memory. The
-//! files have their default size. This needs a quiet machine, 6 GB of disk and about four minutes:
+//! files have their default size. This needs a quiet machine, 6 GB of disk and about six minutes:
 //!
 //! ```text
 //! ./test figures tiered_figures
 //! ```
 //!
-//! - `TIERED_ROUNDS` (6), `TIERED_SECONDS` (3): the rounds of sends, and the length of each.
+//! - `TIERED_ROUNDS` (8): the rounds of sends. Each has new brokers.
 //! - `S3_PERCENT` (20): the share of one core that the S3 server gets in these rounds.
 //! - `S3_SCHEME` (`https`): with `http`, the broker signs the content of each put.
 
@@ -27,6 +27,10 @@ const FILE_SIZE: u64 = 1 << 30;
 const RARE: u64 = 8000;
 /// The copy counts as complete with this lag, because the open end is copied only every 30 s.
 const BEHIND_BYTES_MAX: u64 = 32 << 20;
+
+/// The brokers of a round take so many turns of half a second. Longer turns would be compared at
+/// different speeds of a shared machine.
+const TURNS: usize = 15;
 
 /// A cgroup that limits processor time. It is removed when the value is dropped.
 struct Cgroup(PathBuf);
@@ -109,6 +113,12 @@ impl Site {
         report
     }
 
+    /// The broker, and the process beside it.
+    fn processes(&self) -> impl Iterator<Item = &Process> {
+        let s3 = self.s3.iter().map(|s3| &s3.process);
+        [&self.broker.process].into_iter().chain(s3).chain(&self.busy_loop)
+    }
+
     fn log_end(&self) -> u64 {
         self.client.runtime_info("commitLogMaxOffset").parse().expect("a number")
     }
@@ -143,7 +153,7 @@ impl Site {
     }
 }
 
-fn figure(report: &Value, name: &str) -> f64 {
+fn field(report: &Value, name: &str) -> f64 {
     report[name].as_f64().unwrap_or_else(|| panic!("no {name} in {report}"))
 }
 
@@ -156,59 +166,94 @@ enum Beside {
     S3Server,
 }
 
-/// Sends as fast as possible, prints a row and returns the rate. Each round has a new broker,
-/// because a copy that catches up would take processor time from the next round.
-fn send_round(name: &str, beside: Beside) -> f64 {
-    let copies = beside == Beside::S3Server;
-    let mut site = Site::start(copies, &[]);
-    if beside == Beside::BusyLoop {
-        let mut command = Command::new("sh");
-        command.args(["-c", "while :; do :; done"]);
-        site.busy_loop = Some(Process::start(&mut command, site.scene.unused("loop.log")));
-    }
-    let percent = number("S3_PERCENT").unwrap_or(20);
-    let mut server = format!("{beside:?}");
-    let process = site.s3.as_ref().map(|s3| &s3.process).or(site.busy_loop.as_ref());
-    if let Some(process) = process.map(Process::id) {
-        site.cgroup = Cgroup::hold(process, percent);
-        if site.cgroup.is_some() {
-            server += &format!(", {percent} % of a core");
-        } else {
-            renice(process);
-            server += ", nice 19";
+/// A broker in a round of sends. Its processes stand still between its turns, because a copy that
+/// catches up would take processor time from another broker.
+struct Trial {
+    site: Site,
+    beside: Beside,
+    /// How the process beside the broker is limited.
+    limit: String,
+    rates: Vec<f64>,
+    peak_mib: f64,
+}
+
+impl Trial {
+    fn start(beside: Beside) -> Self {
+        let mut site = Site::start(beside == Beside::S3Server, &[]);
+        if beside == Beside::BusyLoop {
+            let mut command = Command::new("sh");
+            command.args(["-c", "while :; do :; done"]);
+            site.busy_loop = Some(Process::start(&mut command, site.scene.unused("loop.log")));
         }
+        let (percent, mut limit) = (number("S3_PERCENT").unwrap_or(20), String::new());
+        let process = site.processes().nth(1).map(Process::id);
+        if let Some(process) = process {
+            site.cgroup = Cgroup::hold(process, percent);
+            limit = format!(", {percent} % of a core");
+            if site.cgroup.is_none() {
+                renice(process);
+                limit = ", nice 19".to_owned();
+            }
+        }
+        site.bench("produce -t usual -w 0 -d 1");
+        site.processes().for_each(Process::freeze);
+        Self { site, beside, limit, rates: Vec::new(), peak_mib: 0.0 }
     }
-    let load = format!("produce -t usual -w 1 -d {}", number("TIERED_SECONDS").unwrap_or(3));
-    let (report, memory) = site.with_peak_memory(|| site.bench(&load));
-    let mut behind = "-".to_owned();
-    if copies {
-        let state = tiered::state(&site.client);
-        let mib = state.behind_bytes.unwrap_or(0) as f64 / MIB;
-        behind = format!("{mib:.0} MiB, {} ms", state.behind_millis.unwrap_or(0));
+
+    /// Sends as fast as possible.
+    fn take_turn(&mut self) {
+        let site = &self.site;
+        site.processes().for_each(Process::thaw);
+        let (report, mib) = site.with_peak_memory(|| site.bench("produce -t usual -w 0 -d 0.5"));
+        site.processes().for_each(Process::freeze);
+        self.rates.push(field(&report, "messagesPerSecond"));
+        self.peak_mib = self.peak_mib.max(mib);
     }
-    let (rate, log) = (figure(&report, "messagesPerSecond"), site.log_end() as f64 / MIB);
-    println!("| {name} | {server} | {rate:.0} | {log:.0} | {behind} | {memory:.0} |");
-    rate
+
+    /// Prints a row, and returns the mean rate.
+    fn finish(self, round: u64) -> f64 {
+        let Self { site, beside, limit, rates, peak_mib } = self;
+        site.processes().for_each(Process::thaw);
+        let log = site.log_end() as f64 / MIB;
+        let copied = if site.s3.is_some() { log - site.behind_bytes() as f64 / MIB } else { 0.0 };
+        let rate = mean(&rates);
+        println!(
+            "| {round} | {beside:?}{limit} | {rate:.0} | {log:.0} | {copied:.0} | {peak_mib:.0} |"
+        );
+        rate
+    }
+}
+
+fn mean(values: &[f64]) -> f64 {
+    values.iter().sum::<f64>() / values.len() as f64
+}
+
+/// The mean and its standard error.
+fn with_error(values: &[f64]) -> String {
+    let squares: Vec<_> = values.iter().map(|it| (it - mean(values)).powi(2)).collect();
+    format!("{:.3} ± {:.3}", mean(values), (mean(&squares) / (values.len() - 1) as f64).sqrt())
 }
 
 fn send_rates() {
     println!(
-        "\n| round | beside the broker | sends/s | log MiB | the copy is behind | peak anonymous MiB |\n\
+        "\n| round | beside the broker | sends/s | log MiB | copied MiB | peak anonymous MiB |\n\
          |---|---|---|---|---|---|"
     );
-    // The first round also pays for memory that the machine has not used before.
-    send_round("warm-up", Beside::Nothing);
-    let (mut order, mut sums) = ([Beside::Nothing, Beside::BusyLoop, Beside::S3Server], [0.0; 3]);
-    for round in 1..=number("TIERED_ROUNDS").unwrap_or(6) {
-        for beside in order {
-            sums[beside as usize] += send_round(&round.to_string(), beside);
+    let (mut of_whole_machine, mut of_same_share) = (Vec::new(), Vec::new());
+    for round in 1..=number("TIERED_ROUNDS").unwrap_or(8) {
+        let mut all = [Beside::Nothing, Beside::BusyLoop, Beside::S3Server].map(Trial::start);
+        for turn in 0..TURNS {
+            (0..all.len()).for_each(|nth| all[(turn + nth) % all.len()].take_turn());
         }
-        order.rotate_left(1);
+        let [alone, with_loop, with_copy] = all.map(|it| it.finish(round));
+        of_whole_machine.push(with_copy / alone);
+        of_same_share.push(with_copy / with_loop);
     }
-    let [of_whole_machine, of_same_share] = [sums[0], sums[1]].map(|without| sums[2] / without);
     println!(
-        "\nThe send rate with copying is {of_same_share:.2} of the rate without, on the same share of the \
-         processors. It is {of_whole_machine:.2} of the rate on the whole machine."
+        "\nThe send rate with copying is {} of the rate without, on the same share of the processors. \
+         It is {} of the rate on the whole machine.",
+        with_error(&of_same_share),
+        with_error(&of_whole_machine)
     );
 }
 
@@ -266,10 +311,10 @@ fn write_and_read(site: &Site) {
         let (before, report, after) = (requests(), site.consume(topic, sent), requests());
         let what = format!("consumer of a topic with {share} % of the traffic");
         let [rate, megabytes] =
-            ["messagesPerSecond", "megabytesPerSecond"].map(|name| figure(&report, name));
+            ["messagesPerSecond", "megabytesPerSecond"].map(|name| field(&report, name));
         row(&what, format!("{rate:.0} messages/s, {megabytes:.0} MB/s"));
         if let (Some(before), Some(after)) = (before, after) {
-            let read = figure(&report, "messages") * figure(&report, "messageBytes") / MIB;
+            let read = field(&report, "messages") * field(&report, "messageBytes") / MIB;
             let down = (after.download_bytes - before.download_bytes) as f64 / MIB;
             let gets = after.gets - before.gets;
             row("its downloads", format!("{down:.1} MiB in {gets} gets, for {read:.1} MiB read"));
