@@ -106,6 +106,13 @@ pub(crate) async fn open(
         "protectUnconsumedData does not hold objects back that expire by \
          tieredStoreFileReservedTime={hours}. Remove one of the two keys"
     );
+    // Such a replica finds its objects only after a part of its own log is copied.
+    anyhow::ensure!(
+        !keys.sync_from_last_file,
+        "with syncFromLastFile=true, consumers could skip the messages in the object store \
+         (tieredStoreUrl) after a change of the master. Remove syncFromLastFile. A new replica copies \
+         only the files on its master's disk anyway"
+    );
     if let Some(warning) = missing_in_backup(settings) {
         tracing::warn!("{warning}");
     }

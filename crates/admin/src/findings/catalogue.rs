@@ -991,6 +991,22 @@ catalogue! {
         help: "docs/run/object-store.md#when-something-fails",
         hidden_by: &[Equal],
     }
+    OBJECT_STORE_DIFFERS = "object-store-differs", Broker, [Warning] {
+        label: ["object store differs from the master's", "对象存储与主节点不同"],
+        risk: [
+            "{of} does not use the object store of its master",
+            "{of} 使用的对象存储与其主节点不同",
+        ],
+        why: [
+            "It has `{own}`, but its master has `{master}`. If it becomes master, consumers can skip the old messages. A replica with the key also deletes no file without a copy, so its disk can fill up.",
+            "它的配置是 `{own}`，而主节点的配置是 `{master}`。如果它成为主节点，消费者可能会跳过旧消息。配置了该项的副本不会删除未复制的文件，因此磁盘可能写满。",
+        ],
+        advice: [
+            "Give it the master's value of tieredStoreUrl, and restart it.",
+            "请将它的 tieredStoreUrl 改为与主节点相同的值，然后重启它。",
+        ],
+        help: "docs/run/object-store.md#when-something-fails",
+    }
     OBJECT_STORE_SHARED = "object-store-other-writer", Broker, [Warning] {
         label: ["two masters write to one object store", "两个主节点写入同一对象存储"],
         risk: [

@@ -449,6 +449,15 @@ impl<'a> Rules<'a> {
     }
 
     fn object_store(&mut self, broker: &Broker, answer: &Answer) {
+        let master = self.snapshot.members(&broker.key.name).find(|it| it.is_master());
+        let of_master = master.and_then(|it| it.answer.as_ref().ok()?.object_store());
+        if let (Some(own), Some(of_master)) = (answer.object_store(), of_master)
+            && own != of_master
+        {
+            self.add_for(&OBJECT_STORE_DIFFERS, broker)
+                .with("own", Value::plain(format!("tieredStoreUrl={own}")))
+                .with("master", Value::plain(format!("tieredStoreUrl={of_master}")));
+        }
         let Some(state) = answer.tiered() else { return };
         let is_disk_filling = answer.retention().is_some_and(|it| waits_for_copy(&it));
         let tolerated = (state.copy_millis / 2).clamp(OBJECT_STORE_MS_MIN, OBJECT_STORE_MS_MAX);

@@ -573,6 +573,20 @@ fn a_late_copy_damaged_objects_and_another_writer_are_reported() {
 }
 
 #[test]
+fn a_replica_needs_the_object_store_of_its_master() {
+    let with_urls = |urls: [&str; 2]| {
+        let mut snapshot = healthy();
+        (0..2).for_each(|nth| set(at(&mut snapshot, nth), "tieredStoreUrl", urls[nth]));
+        snapshot
+    };
+    assert_eq!(told(&with_urls(["s3://b/p", "s3://b/p/?endpoint=http://near"])), []);
+    for urls in [["s3://b/p", "s3://b"], ["s3://b", ""], ["", "s3://b"]] {
+        let finding = one(&with_urls(urls));
+        assert_eq!((finding.code(), &*finding.of()), ("object-store-differs", "a:1"), "{urls:?}");
+    }
+}
+
+#[test]
 fn with_an_object_store_a_full_disk_loses_nothing_but_can_refuse_sends() {
     let mut snapshot = with_object_store(|_| {});
     retention(&mut snapshot, |it| (it.used_percent, it.early_in_seconds) = (Some(50), Some(300)));

@@ -313,6 +313,14 @@ impl Answer {
         serde_json::from_str(self.runtime.get(names::GIVEN_UP)?).ok()
     }
 
+    /// `tieredStoreUrl` without its options, because each broker may have its own way to the bucket. It is
+    /// empty without an object store, and `None` if the settings are unknown.
+    pub fn object_store(&self) -> Option<&str> {
+        let url = self.setting("tieredStoreUrl").unwrap_or_default();
+        let (bucket, _) = url.split_once('?').unwrap_or((url, ""));
+        (!self.config.is_empty()).then(|| bucket.trim_end_matches('/'))
+    }
+
     /// `None` if the broker has no object store.
     pub fn tiered(&self) -> Option<TieredState> {
         serde_json::from_str(self.runtime.get(names::TIERED)?).ok()

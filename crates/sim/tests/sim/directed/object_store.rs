@@ -429,6 +429,22 @@ fn a_start_without_the_right_object_store_skips_nothing() {
 }
 
 #[test]
+fn keys_that_would_lose_old_messages_stop_the_start() {
+    for (more, named) in [
+        ("syncFromLastFile=true", "Remove syncFromLastFile"),
+        ("protectUnconsumedData=true tieredStoreFileReservedTime=9", "Remove one of the two keys"),
+    ] {
+        scenario(|sim| {
+            let broker = sim.broker(&keys(""));
+            broker.stop();
+            broker.set(more);
+            broker.launch();
+            assert!(broker.refusal().contains(named));
+        });
+    }
+}
+
+#[test]
 fn a_new_slave_copies_only_the_local_part_and_goes_on_as_master() {
     scenario(|sim| {
         let keys = keys("slaveReadEnable=true");
