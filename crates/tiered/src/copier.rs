@@ -251,6 +251,11 @@ impl Copier {
                 Ok(false) | Err(_) => {}
             }
         }
+        // A new replica cannot tell whether these objects are its own, until it has copied more.
+        if !is_master && candidates.iter().any(|index| index.to.offset == start) {
+            tiered.set_catalog(None);
+            return Ok(());
+        }
         let mark = tiered.mark.clone();
         let was_copied =
             start > 0 && blocking(&*tiered.objects.host, move || mark.says_copied()).await?;
@@ -258,21 +263,19 @@ impl Copier {
             self.open = None;
             tiered.set_catalog(None);
             return Err(TieredError::Other(format!(
-                "the object store has no index of this commit log, although the log was copied there. \
+                "the object store has no index of this commit log, and the disk lacks its beginning. \
                  Correct tieredStoreUrl, or put the objects back. To give up the messages before \
                  physical offset {start}, delete the file {}",
                 tiered.mark.path.display()
             )));
         }
-        // A new replica cannot tell whether these objects are its own, until it has copied more.
-        let may_be_own = candidates.iter().any(|index| index.to.offset == start);
         if is_master && self.open.is_none() && !listed.is_empty() {
             tracing::warn!(
                 "the object store has another log with this broker's names, so this log becomes a new \
                  generation. If this store has lost its data, stop the broker and run `skua backup restore`"
             );
         }
-        tiered.set_catalog((is_master || !may_be_own).then(|| Catalog::empty(start)));
+        tiered.set_catalog(Some(Catalog::empty(start)));
         Ok(())
     }
 
@@ -628,13 +631,14 @@ impl Indexer {
             let queues = catalog.queues.iter().map(|it| ((it.topic.clone(), it.queue), it.state));
             IndexBuilder::new(start, queues)
         });
-        let (head, file_size) = (log.head(None), store.commit_log_file_size());
+        let (log, file_size) = (log.clone(), store.commit_log_file_size());
         let (sizes, topic_changes) = (options.sizes, options.topic_changes);
         let add = move || {
             builder.add(&segment, topic_changes);
             drop(segment);
             Ok(if builder.is_full(file_size, sizes) {
                 let own = builder.segments().to_vec();
+                let head = Head { reserve_ms: log.source.longest_reserve_ms(), ..log.head(None) };
                 Self { builder: None, unsent: Some((builder.finish(head, sizes), own)) }
             } else {
                 Self { builder: Some(builder), unsent: None }

@@ -1,7 +1,6 @@
 //! Looks for the copies of the oldest local files, because an object may have been lost since it was
 //! verified. Every broker does this for its own files.
 
-use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
 
 use skua_protocol::Millis;
@@ -17,17 +16,15 @@ const INDEXES_MAX: usize = 15;
 
 pub(crate) struct DeletionGuard {
     tiered: Arc<TieredStore>,
-    /// The segments of the indexes that were checked last.
-    segments: BTreeMap<ObjectName, Vec<ObjectName>>,
 }
 
 impl DeletionGuard {
     pub fn new(tiered: Arc<TieredStore>) -> Self {
-        Self { tiered, segments: BTreeMap::new() }
+        Self { tiered }
     }
 
     /// Never ends. Checks when the oldest files change, and once in `tieredStoreCopyMillis`.
-    pub async fn run(mut self, pause_ms: i64) {
+    pub async fn run(self, pause_ms: i64) {
         let tiered = self.tiered.clone();
         let (host, mut checked, mut next_check) =
             (&tiered.objects.host, Vec::new(), Millis(i64::MIN));
@@ -62,18 +59,13 @@ impl DeletionGuard {
     }
 
     /// The first of some indexes that is lost or lacks a segment. They must follow each other.
-    async fn first_incomplete(&mut self, indexes: &[ObjectName]) -> Result<Option<ObjectName>> {
+    async fn first_incomplete(&self, indexes: &[ObjectName]) -> Result<Option<ObjectName>> {
         let objects = &self.tiered.objects;
         let offsets = indexes[0].from.offset..indexes[indexes.len() - 1].to.offset;
         let listed = objects.list(Kind::Segment, offsets).await?;
-        self.segments.retain(|index, _| indexes.contains(index));
         for &index in indexes {
-            if let Entry::Vacant(entry) = self.segments.entry(index) {
-                let Some(head) = intact(objects.head(index).await)? else { return Ok(Some(index)) };
-                entry.insert(head.segments);
-            }
-            if let Some(&missing) = self.segments[&index].iter().find(|it| !listed.contains_key(it))
-            {
+            let Some(head) = intact(objects.head(index).await)? else { return Ok(Some(index)) };
+            if let Some(&missing) = head.segments.iter().find(|it| !listed.contains_key(it)) {
                 objects.note_missing(missing);
                 return Ok(Some(index));
             }

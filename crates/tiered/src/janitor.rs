@@ -1,12 +1,14 @@
 //! Lets old objects expire, and looks for missing ones. This runs beside the copier, so that no
 //! deletion delays a copy.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
+use crate::backup::intact;
 use crate::bucket::blocking;
 use crate::catalog::Catalog;
 use crate::error::Result;
@@ -25,12 +27,22 @@ pub(crate) struct Janitor {
     checked_until: u64,
     /// The expired objects before this physical offset are deleted.
     swept_until: u64,
+    /// For each other generation, the time of its last index and its longest `reserve.time` in
+    /// milliseconds. A master looks once, because a new generation needs another master.
+    other_generations: Option<Vec<(Millis, i64)>>,
     rounds: usize,
 }
 
 impl Janitor {
     pub fn new(tiered: Arc<TieredStore>, source: Arc<dyn Source>) -> Self {
-        Self { tiered, source, checked_until: 0, swept_until: 0, rounds: 0 }
+        Self {
+            tiered,
+            source,
+            checked_until: 0,
+            swept_until: 0,
+            other_generations: None,
+            rounds: 0,
+        }
     }
 
     /// Never ends.
@@ -51,6 +63,7 @@ impl Janitor {
         self.rounds += 1;
         self.check_damaged(catalog).await;
         if !self.source.is_master() {
+            self.other_generations = None;
             return Ok(());
         }
         // The other master may need these objects, and may have a longer time to keep them.
@@ -113,12 +126,22 @@ impl Janitor {
             return Ok(());
         }
         let longest = blocking(&*objects.host, move || Ok(source.longest_reserve_ms())).await?;
-        let keep_ms = keep_ms.max(longest);
-        if !must_sweep && last_expired(objects.host.now(), keep_ms).is_none() {
+        let others = match &self.other_generations {
+            Some(others) => others,
+            None => self.other_generations.insert(self.find_other_generations(catalog).await?),
+        };
+        // This log may lack the topics of another generation, and a restore of that one needs them.
+        let keep_at = |now: Millis| {
+            let unexpired = others.iter().filter(|(last, ms)| now.since(*last) <= *ms);
+            unexpired.map(|(_, ms)| *ms).fold(keep_ms.max(longest), i64::max)
+        };
+        let now = objects.host.now();
+        if !must_sweep && last_expired(now, keep_at(now)).is_none() {
             return Ok(());
         }
         // Both clocks must agree, so that one wrong clock cannot delete months of messages.
         let now = objects.probe(&tiered.options.writer).await?.min(objects.host.now());
+        let keep_ms = keep_at(now);
         if let Some(ObjectName { to, time, .. }) = last_expired(now, keep_ms) {
             let name = ObjectName::new(Kind::Start, to, to, time);
             objects.put(Encoded { name, content: Vec::new() }).await?;
@@ -129,6 +152,18 @@ impl Janitor {
             self.swept_until = start.offset;
         }
         Ok(())
+    }
+
+    async fn find_other_generations(&self, catalog: &Catalog) -> Result<Vec<(Millis, i64)>> {
+        let objects = &self.tiered.objects;
+        let listed = objects.list(Kind::Index, 0..u64::MAX).await?;
+        let continued: BTreeSet<_> = listed.keys().map(|it| it.from).chain(catalog.end()).collect();
+        let mut others = Vec::new();
+        for (&last, &modified) in listed.iter().filter(|(it, _)| !continued.contains(&it.to)) {
+            let head = intact(objects.head(last).await)?;
+            others.extend(head.map(|head| (last.time.max(modified), head.reserve_ms)));
+        }
+        Ok(others)
     }
 
     /// Deletes the objects of all generations that end before `start` and before `time`.

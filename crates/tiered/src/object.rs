@@ -72,6 +72,8 @@ pub(crate) struct Head {
     /// The writer's `mappedFileSizeCommitLog`.
     pub file_size: u64,
     pub needs: Option<Needs>,
+    /// The longest `reserve.time` of the writer's topics in milliseconds. Only an index has this.
+    pub reserve_ms: i64,
     /// The segments of an index.
     pub segments: Vec<ObjectName>,
     pub pages: Vec<Page>,
@@ -97,6 +99,7 @@ impl Head {
         let Needs { as_of, from } = self.needs.unwrap_or(Needs { as_of: u64::MAX, from: 0 });
         out.put_u64(as_of);
         out.put_u64(from);
+        out.put_i64(self.reserve_ms);
         out.put_u32(self.segments.len() as u32);
         self.segments.iter().for_each(|name| put_text(&mut out, &name.to_string()));
         for Page { kind, last, range, crc } in &self.pages {
@@ -122,7 +125,8 @@ impl Head {
         let (writer, file_size) = (input.text()?.to_owned(), input.u64()?);
         let needs = Needs { as_of: input.u64()?, from: input.u64()? };
         let needs = (needs.as_of != u64::MAX).then_some(needs);
-        let mut head = Self { writer, file_size, needs, ..Self::default() };
+        let reserve_ms = i64::from_be_bytes(input.array()?);
+        let mut head = Self { writer, file_size, needs, reserve_ms, ..Self::default() };
         for _ in 0..input.u32()? {
             head.segments.push(ObjectName::parse(input.text()?)?);
         }

@@ -23,8 +23,8 @@ use crate::lookup::{Lookup, Message, Pins, Target, indexes_for};
 use crate::objects::{LIST_MS, Objects};
 use crate::options::TieredOptions;
 
-/// This file in a store's root says that the object store has worked. It has the text [`COPIED`] once
-/// the store may have deleted files that only the object store has.
+/// This file in a store's root says that the object store has worked. It has the text [`COPIED`] if
+/// the object store must have the log before the first local file.
 const MARK: &str = "tieredStore";
 const COPIED: &[u8] = b"copied\n";
 
@@ -162,6 +162,10 @@ impl TieredStore {
             within(&*host, RESTART_MS, probe).await
         {
             return Err(error);
+        }
+        // The log of a new replica will begin later, and it must not take the rest for expired.
+        if store.min_physical_offset().0 == 0 {
+            mark.note_copied()?;
         }
         let status = Mutex::new(Status { copied_at: host.now(), ..Status::default() });
         let cache = Arc::new(Cache::new(objects.clone(), options.sizes.cache));

@@ -998,12 +998,12 @@ catalogue! {
             "{of} 使用的对象存储与其主节点不同",
         ],
         why: [
-            "It has `{own}`, but its master has `{master}`. If it becomes master, consumers can skip the old messages. A replica with the key also deletes no file without a copy, so its disk can fill up.",
-            "它的配置是 `{own}`，而主节点的配置是 `{master}`。如果它成为主节点，消费者可能会跳过旧消息。配置了该项的副本不会删除未复制的文件，因此磁盘可能写满。",
+            "It has `{own}`, but its master has `{master}`. Consumers of a master with a wrong URL cannot read the old messages, and its disk can fill up. At a master without the key, they skip these messages.",
+            "它的配置是 `{own}`，而主节点的配置是 `{master}`。主节点的 URL 有误时，消费者无法读取旧消息，磁盘也可能写满。主节点未配置该项时，消费者会跳过这些消息。",
         ],
         advice: [
-            "Give it the master's value of tieredStoreUrl, and restart it.",
-            "请将它的 tieredStoreUrl 改为与主节点相同的值，然后重启它。",
+            "Give all brokers of this name the URL that has their objects, and restart those that you change. `skua backup list -c broker.conf` shows the objects of a URL.",
+            "请为所有同名 Broker 配置存有其对象的 URL，并重启改动过的 Broker。`skua backup list -c broker.conf` 会列出某个 URL 下的对象。",
         ],
         help: "docs/run/object-store.md#when-something-fails",
     }

@@ -466,6 +466,75 @@ fn a_new_slave_copies_only_the_local_part_and_goes_on_as_master() {
 }
 
 #[test]
+fn a_new_replica_that_finds_no_index_skips_nothing_as_master() {
+    for url in [URL, "s3://typo"] {
+        scenario(|sim| {
+            let (master, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+            master.send_many(TOPIC, 20, 500);
+            move_out(sim, &master, &[]);
+            sim.sleep(5000);
+            let take = |path: String| bucket.objects.borrow_mut().remove_entry(&path);
+            let indexes: Vec<_> = bucket.paths(".index").into_iter().filter_map(take).collect();
+            let slave = sim.broker(&keys(&format!("{SLAVE} tieredStoreUrl={url}")));
+            master.wait_followed();
+            master.stop();
+            promote_by_hand(&slave);
+            let remark = slave.call(pull(TOPIC, 0, 0)).remark.expect("a reason");
+            assert!(remark.contains("Correct tieredStoreUrl"), "{remark}");
+            bucket.objects.borrow_mut().extend(indexes);
+            slave.stop();
+            slave.set(&format!("tieredStoreUrl={URL}"));
+            slave.start();
+            wait_copied(sim, &slave);
+            assert_eq!((slave.bodies(TOPIC).len(), slave.verify_backup()), (20, (1, vec![])));
+        });
+    }
+}
+
+#[test]
+fn a_running_slave_keeps_a_file_whose_index_is_lost() {
+    scenario(|sim| {
+        sim.object_stores().sizes.set(Some(Sizes::default()));
+        let (master, bucket) = (sim.broker(COPIES), sim.object_stores().at(URL));
+        let slave = sim.broker(&format!("{COPIES} {SLAVE}"));
+        master.wait_followed();
+        master.send_many(TOPIC, 16, 30_000);
+        sim.sleep(5000);
+        delete_at_once(&master);
+        move_out(sim, &master, &[]);
+        let lost = bucket.paths(".index").remove(2);
+        bucket.objects.borrow_mut().remove(&lost);
+        sim.sleep(5000);
+        delete_at_once(&slave);
+        sim.sleep(20_000);
+        assert!(log_start(&slave) <= 2 * LOG_FILE);
+    });
+}
+
+#[test]
+fn a_master_with_an_empty_disk_obeys_the_reserve_time_of_the_old_generation() {
+    scenario(|sim| {
+        let broker = sim.broker(&keys("tieredStoreFileReservedTime=1"));
+        let bucket = sim.object_stores().at(URL);
+        assert_eq!(set_reserve_time(&broker, "long", 10).code, 0);
+        broker.send_many("long", 5, 10);
+        move_out(sim, &broker, &[]);
+        let first = bucket.paths(".segment").remove(0);
+        broker.lose_store();
+        broker.start();
+        (0..3).for_each(|_| move_out(sim, &broker, &[]));
+        let is_kept_after = |hours: i64| {
+            broker.set_clock_error(hours * HOUR);
+            bucket.clock_error_ms.set(hours * HOUR);
+            sim.sleep(20_000);
+            bucket.objects.borrow().contains_key(&first)
+        };
+        assert!(is_kept_after(3));
+        assert!(!is_kept_after(11));
+    });
+}
+
+#[test]
 fn two_masters_destroy_nothing_and_are_reported() {
     scenario(|sim| {
         let [old, new] = sim.pair("ASYNC_MASTER", &keys(""));
