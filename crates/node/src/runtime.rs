@@ -302,6 +302,7 @@ impl Runtime {
 
     /// Starts the threads of a store. They end when it is closed.
     pub fn spawn_workers(&self, store: &Arc<Store>) -> io::Result<Vec<Thread>> {
+        store.expect_workers();
         let spawn = |worker: Worker| {
             let (store, runtime) = (store.clone(), self.clone());
             let step: Step =

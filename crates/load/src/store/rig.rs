@@ -57,6 +57,7 @@ impl Rig {
             ..StoreOptions::new(folder.path().join("store"))
         };
         let store = Arc::new(Store::open(options, Arc::new(RealDisk), now())?);
+        store.expect_workers();
         let run = |worker| {
             let store = Arc::clone(&store);
             thread::spawn(move || store.run(worker, now))

@@ -28,6 +28,12 @@ impl Store {
         self.dispatch_round(lock(&self.dispatcher), Wait::ForDisk).unwrap_or(0)
     }
 
+    /// Call this before the threads of the [`Worker`](crate::Worker)s start. Otherwise
+    /// [`dispatch_here`](Self::dispatch_here) does all the work itself, and may wait for the disk.
+    pub fn expect_workers(&self) {
+        self.has_dispatch_thread.store(true, Ordering::Relaxed);
+    }
+
     /// Dispatches new records on the caller's thread, because waking the dispatch thread for a few
     /// records costs more. The dispatch thread does the rest if it is already at work, if there
     /// are many records, or if a queue must be loaded or one of its files opened.
@@ -123,7 +129,6 @@ impl Store {
     }
 
     pub(super) fn dispatch_step(&self, context: &Context<'_>) -> Duration {
-        self.has_dispatch_thread.store(true, Ordering::Relaxed);
         let (wanted, is_closing) = (&self.end.dispatch_wanted, || self.is_closing());
         let ready = || self.is_closing() || self.dispatched().0 < self.end.visible();
         match self.dispatch_round(lock(&self.dispatcher), Wait::ForDisk) {

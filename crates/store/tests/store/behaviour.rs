@@ -353,6 +353,7 @@ fn what_senders_dispatch_themselves_needs_no_dispatch_thread_to_notice() {
     store.on_arrival(Box::new(move |arrivals| {
         count.fetch_add(arrivals.len(), Ordering::SeqCst);
     }));
+    store.expect_workers();
     std::thread::scope(|threads| {
         let dispatch = threads.spawn(|| store.run(Worker::Dispatch, || NOW));
         let senders: Vec<_> = (0..SENDERS)
@@ -401,6 +402,7 @@ fn many_senders_on_a_real_disk_with_all_threads_running() {
     store.on_arrival(Box::new(move |arrivals| {
         count.fetch_add(arrivals.len(), Ordering::SeqCst);
     }));
+    store.expect_workers();
     std::thread::scope(|threads| {
         let loops = [
             threads.spawn(|| store.run(Worker::Dispatch, || NOW)),

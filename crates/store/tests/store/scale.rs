@@ -298,7 +298,8 @@ fn only_the_first_search_for_topics_lists_a_folder() {
 fn a_connection_leaves_the_files_of_a_queue_to_the_dispatch_thread() {
     let it = Large::new(SIZES[0]);
     let step = || it.store.step(Worker::Dispatch, &Context::from_waker(Waker::noop()), &|| NOW);
-    step();
+    // The thread has not run yet, as just after a start.
+    it.store.expect_workers();
     let mut left = 0;
     for _ in 0..20 {
         it.store.append_only(&message("New", 0, b"x"), it.now).expect("nothing fails");
