@@ -3,21 +3,18 @@
 //! The gRPC library reads and writes streams of messages. Single messages do without it, because it
 //! would copy each request and allocate a dozen times.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::Stream;
-use http_body::Frame;
 use prost::Message;
 use tonic::body::Body;
 use tonic::codec::EncodeBody;
 use tonic::codegen::StdError;
+use tonic::codegen::http::Response;
 use tonic::codegen::http::header::CONTENT_TYPE;
-use tonic::codegen::http::{HeaderMap, HeaderValue, Response};
 use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::{Status, Streaming};
 use tonic_prost::ProstEncoder;
@@ -82,14 +79,34 @@ pub fn read_many<T: Asked>(body: impl Incoming, memory: Memory) -> Streaming<Dec
     Streaming::new_request(Counting(memory, PhantomData), body, None, None)
 }
 
+/// The answer to a call.
+pub enum Reply {
+    /// One message with its prefix. The port adds the headers, and the trailer for success.
+    One(Bytes),
+    /// Any number of messages, or only a gRPC status.
+    Stream(Box<Response<Body>>),
+}
+
+impl From<Response<Body>> for Reply {
+    fn from(answer: Response<Body>) -> Self {
+        Self::Stream(Box::new(answer))
+    }
+}
+
+impl From<Status> for Reply {
+    fn from(status: Status) -> Self {
+        status.into_http().into()
+    }
+}
+
 /// An answer with one message.
-pub fn write_one(message: &impl Message) -> Response<Body> {
+pub fn write_one(message: &impl Message) -> Reply {
     let len = message.encoded_len();
     let mut framed = Vec::with_capacity(PREFIX_LEN + len);
     framed.put_u8(0);
     framed.put_u32(len as u32);
     message.encode(&mut framed).expect("a vector grows");
-    answer(Body::new(Single { message: Some(framed.into()), has_ended: false }))
+    Reply::One(framed.into())
 }
 
 /// An answer with any number of messages.
@@ -97,46 +114,19 @@ pub fn write_many<T: Message + 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
 ) -> Response<Body> {
     let encoder = ProstEncoder::new(buffers());
-    answer(Body::new(EncodeBody::new_server(encoder, messages, None, <_>::default(), None)))
-}
-
-fn answer(body: Body) -> Response<Body> {
-    let mut answer = Response::new(body);
+    let body = EncodeBody::new_server(encoder, messages, None, <_>::default(), None);
+    let mut answer = Response::new(Body::new(body));
     answer.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
     answer
-}
-
-/// A message, and then the trailer that says that the call has succeeded.
-struct Single {
-    message: Option<Bytes>,
-    has_ended: bool,
-}
-
-impl http_body::Body for Single {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if let Some(message) = self.message.take() {
-            return Poll::Ready(Some(Ok(Frame::data(message))));
-        }
-        if std::mem::replace(&mut self.has_ended, true) {
-            return Poll::Ready(None);
-        }
-        let mut trailers = HeaderMap::new();
-        trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
-        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::VecDeque;
+    use std::task::{Context, Poll};
 
     use futures_util::FutureExt;
+    use http_body::Frame;
     use tonic::Code;
 
     use super::*;

@@ -259,7 +259,13 @@ fn cut<'a>(encoded: &mut &'a [u8], len: u64) -> Result<&'a [u8], Unfit> {
 }
 
 /// A number of variable length: seven bits in each byte.
+#[inline]
 fn number(encoded: &mut &[u8]) -> Result<u64, Unfit> {
+    // Most keys and lengths have one byte.
+    if let [byte @ ..0x80, rest @ ..] = *encoded {
+        *encoded = rest;
+        return Ok((*byte).into());
+    }
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         let (&byte, rest) = encoded.split_first().ok_or(Unfit::Broken)?;

@@ -16,6 +16,7 @@ use skua_protocol::request::{
 use skua_protocol::service::{BoxFuture, Outcome, Peer};
 use skua_protocol::share::keeping;
 use skua_protocol::{Command, Millis, json};
+use smallvec::SmallVec;
 use tokio::sync::Semaphore;
 
 use crate::brokers::{Brokers, To};
@@ -37,6 +38,9 @@ const FORWARDED_LEN: usize = 8 << 10;
 
 /// Bytes of the longest name of a broker in a call. A receive keeps it.
 const BROKER_NAME_MAX: usize = 1024;
+
+/// One item for each message of a call. Most calls have one message, and then this needs no allocation.
+pub(crate) type Few<T> = SmallVec<[T; 1]>;
 
 /// Access control: who calls, and what they may do.
 pub trait Gate: Send + Sync + 'static {
@@ -207,15 +211,16 @@ impl Endpoint {
         self.brokers.serve(to, &peer, request, self.runtime.now())
     }
 
-    pub(crate) async fn finish(&self, outcome: Outcome) -> Command {
-        finish(&*self.runtime, outcome).await
+    pub(crate) fn finish(&self, outcome: Outcome) -> impl Future<Output = Command> {
+        finish(&*self.runtime, outcome)
     }
 
     /// Waits for all answers at the same time.
-    pub(crate) async fn finish_all(&self, outcomes: Vec<Outcome>) -> Vec<Command> {
-        match <[Outcome; 1]>::try_from(outcomes) {
-            Ok([only]) => vec![self.finish(only).await],
-            Err(all) => join_all(all.into_iter().map(|outcome| self.finish(outcome))).await,
+    pub(crate) async fn finish_all(&self, outcomes: Few<Outcome>) -> Few<Command> {
+        match outcomes.into_inner() {
+            Ok([Outcome::Reply(answer)]) => SmallVec::from_buf([answer]),
+            Ok([only]) => SmallVec::from_buf([self.finish(only).await]),
+            Err(all) => join_all(all.into_iter().map(|outcome| self.finish(outcome))).await.into(),
         }
     }
 
@@ -237,11 +242,11 @@ impl Endpoint {
         client: &Arc<Client>,
         brokers: &[Arc<str>],
         mut request: Command,
-    ) -> Result<Vec<Command>, Refusal> {
+    ) -> Result<Few<Command>, Refusal> {
         let reservation = caller.memory.reserve(request.body.len())?;
         request.body = keeping(request.body, reservation);
         let start = |name: &Arc<str>| self.start(caller, client, To::Named(name), request.clone());
-        let started: Vec<_> = brokers.iter().map(start).collect::<Result<_, _>>()?;
+        let started = brokers.iter().map(start).collect::<Result<_, _>>()?;
         Ok(self.finish_all(started).await)
     }
 

@@ -4,10 +4,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tonic::body::Body;
-use tonic::codegen::http::{self, HeaderMap};
+use tonic::codegen::http::HeaderMap;
+use tonic::codegen::http::request::Parts;
 
-use crate::bodies::write_one;
+use crate::bodies::{Reply, write_one};
 use crate::client::Signed;
 use crate::codec::method_at;
 use crate::endpoint::{Endpoint, Gate};
@@ -46,40 +46,40 @@ impl Admitted {
     }
 }
 
-pub(crate) fn service_of<B>(call: &http::Request<B>) -> &str {
-    let path = call.uri().path().get(1..).unwrap_or_default();
+pub(crate) fn service_of(call: &Parts) -> &str {
+    let path = call.uri.path().get(1..).unwrap_or_default();
     path.split_once('/').map_or(path, |(service, _)| service)
 }
 
 impl Endpoint {
     /// The gate that checks this call.
-    fn gate_of<B>(&self, call: &http::Request<B>) -> Option<&Arc<dyn Gate>> {
+    fn gate_of(&self, call: &Parts) -> Option<&Arc<dyn Gate>> {
         self.gate.as_ref().filter(|_| service_of(call) != HEALTH)
     }
 
     /// The user whose password [`admit`](Self::admit) checks for this call.
-    pub fn user_of<'a, B>(&self, call: &'a http::Request<B>) -> Option<&'a str> {
+    pub fn user_of<'a>(&self, call: &'a Parts) -> Option<&'a str> {
         self.gate_of(call)?;
-        let (user, _) = signer(call.headers().get("authorization")?.to_str().ok()?);
+        let (user, _) = signer(call.headers.get("authorization")?.to_str().ok()?);
         (!user.is_empty()).then_some(user)
     }
 
     /// Checks the signature of a call.
-    pub async fn admit<B>(&self, call: &http::Request<B>, ends: Ends) -> Result<Admitted, Refusal> {
+    pub async fn admit(&self, call: &Parts, ends: Ends) -> Result<Admitted, Refusal> {
         let mut admitted = None;
         if let Some(gate) = self.gate_of(call) {
-            admitted = signed(call.headers()).map(Arc::new);
+            admitted = signed(&call.headers).map(Arc::new);
             gate.authenticate(admitted.as_ref(), ends.remote).await?;
         }
         Ok(Admitted { ends, signed: admitted, memory: Memory::default() })
     }
 
     /// The answer to a call that is not admitted.
-    pub fn refuse<B>(&self, call: &http::Request<B>, refusal: Refusal) -> http::Response<Body> {
+    pub fn refuse(&self, call: &Parts, refusal: Refusal) -> Reply {
         if service_of(call) != SERVICE_NAME {
-            return tonic::Status::unauthenticated(refusal.message).into_http();
+            return tonic::Status::unauthenticated(refusal.message).into();
         }
-        if let Some(method) = method_at(call.uri().path()) {
+        if let Some(method) = method_at(call.uri.path()) {
             self.calls.count(method, refusal.code as i32, 0);
         }
         // All answers have their status in the same field.

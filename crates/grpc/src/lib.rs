@@ -37,7 +37,7 @@ mod subscriptions;
 mod telemetry;
 mod transaction;
 
-pub use bodies::Incoming;
+pub use bodies::{Incoming, Reply};
 pub use brokers::{Brokers, DENIED, FoundTopic, OneBroker, Queues, STORED_BY, To};
 pub use calls::Calls;
 pub use client::Signed;

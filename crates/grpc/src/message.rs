@@ -424,8 +424,9 @@ impl<'a> Delivered<'a> {
 fn digest_of(body: &[u8]) -> Digest {
     let mut checksum = String::with_capacity(32);
     for byte in Md5::digest(body) {
-        checksum
-            .extend([byte >> 4, byte & 15].map(|half| b"0123456789ABCDEF"[half as usize] as char));
+        for half in [byte >> 4, byte & 15] {
+            checksum.push(b"0123456789ABCDEF"[half as usize] as char);
+        }
     }
     Digest { r#type: DigestType::Md5 as i32, checksum }
 }

@@ -17,7 +17,7 @@ use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
 use crate::brokers::{Queues, STORED_BY, To};
 use crate::client::{Caller, Client};
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, Few};
 use crate::facts::Topic;
 use crate::handle::{TransactionId, broker_of_recall};
 use crate::message::{encode, kind_of, millis, system};
@@ -60,7 +60,7 @@ impl Endpoint {
         }
         let first_kind = topic.is_to_come.then(|| kind_of(system(first)));
         // All are checked before the first is stored.
-        let mut requests = Vec::with_capacity(messages.len());
+        let mut requests = Few::with_capacity(messages.len());
         for message in &mut messages {
             requests.push(self.request(message, &name, &topic, caller.called_at)?);
         }
@@ -68,7 +68,7 @@ impl Endpoint {
             self.facts().first_message(&name, kind, self.runtime.now());
         }
         // All are stored, in order, before any answer is waited for: one flush does for them.
-        let mut started = Vec::with_capacity(requests.len());
+        let mut started = Few::with_capacity(requests.len());
         // Requests that create the topic or go to another server could overtake each other.
         let may_overtake = topic.is_to_come || self.brokers.is_remote();
         let mut unsent = None;

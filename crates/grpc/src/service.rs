@@ -14,9 +14,9 @@ use skua_protocol::service::PeerError;
 use tonic::Streaming;
 use tonic::body::Body;
 use tonic::codegen::http::request::Parts;
-use tonic::codegen::http::{HeaderMap, Request, Response};
+use tonic::codegen::http::{HeaderMap, Response};
 
-use crate::bodies::{Incoming, read_many, read_one, write_many, write_one};
+use crate::bodies::{Incoming, Reply, read_many, read_one, write_many, write_one};
 use crate::client::{Caller, Client, Room, Said, Stream as ToClient};
 use crate::codec::Decoded;
 use crate::endpoint::Endpoint;
@@ -40,10 +40,11 @@ impl Endpoint {
     /// Serves a call of `MessagingService`.
     pub async fn answer(
         self: &Arc<Self>,
-        request: Request<impl Incoming>,
+        head: &mut Parts,
+        body: impl Incoming,
         admitted: Admitted,
     ) -> Answered {
-        let (Parts { uri, headers, .. }, body) = request.into_parts();
+        let Parts { uri, headers, .. } = head;
         let method = uri.path().get(SERVICE_NAME.len() + 2..).unwrap_or_default();
 
         /// Returns if the call is for one of these methods, which have one answer. A box keeps the
@@ -92,7 +93,7 @@ impl Endpoint {
             "ReceiveMessage" => Box::pin(self.receive_message(headers, body, admitted)).await,
             "PullMessage" => Box::pin(self.pull_message(headers, body, admitted)).await,
             "Telemetry" => {
-                Ok(self.telemetry(self.caller(&headers, admitted, self.runtime.now()), body))
+                Ok(self.telemetry(self.caller(headers, admitted, self.runtime.now()), body))
             }
             _ => Err(not_served("method", method)),
         }
@@ -113,16 +114,17 @@ impl Endpoint {
         self.calls.count(method, code, self.runtime.now().since(started));
     }
 
-    /// Returns the caller of a request that has come in full, and the time. Takes the headers, so that
+    /// Returns the caller of a request that has come in full, and the time. Removes the headers, so that
     /// a call that waits does not keep them.
     fn begin(
         &self,
         request: &mut impl Namespaced,
-        headers: HeaderMap,
+        headers: &mut HeaderMap,
         admitted: Admitted,
     ) -> (Known, Millis) {
         let now = self.runtime.now();
-        let caller = self.caller(&headers, admitted, now);
+        let caller = self.caller(headers, admitted, now);
+        *headers = HeaderMap::new();
         if let Ok(caller) = &caller {
             request.default_to(&caller.namespace);
         }
@@ -203,7 +205,7 @@ fn version(text: &str) -> Option<i32> {
 impl Endpoint {
     async fn receive_message(
         self: &Arc<Self>,
-        headers: HeaderMap,
+        headers: &mut HeaderMap,
         body: impl Incoming,
         admitted: Admitted,
     ) -> Answered {
@@ -221,14 +223,14 @@ impl Endpoint {
                 use receive_message_response::Content;
                 let now = Content::DeliveryTimestamp(timestamp(self.runtime.now()));
                 let answer = |content| Ok(ReceiveMessageResponse { content: Some(content) });
-                write_many(stream::iter([Content::Status(refusal.into()), now].map(answer)))
+                write_many(stream::iter([Content::Status(refusal.into()), now].map(answer))).into()
             }
         })
     }
 
     async fn pull_message(
         self: &Arc<Self>,
-        headers: HeaderMap,
+        headers: &mut HeaderMap,
         body: impl Incoming,
         admitted: Admitted,
     ) -> Answered {
@@ -249,7 +251,7 @@ impl Endpoint {
         })
     }
 
-    fn telemetry(self: &Arc<Self>, caller: Known, body: impl Incoming) -> Response<Body> {
+    fn telemetry(self: &Arc<Self>, caller: Known, body: impl Incoming) -> Reply {
         let (client, caller) = match caller.and_then(|caller| Ok((self.client(&caller)?, caller))) {
             Ok(known) => known,
             Err(refusal) => {
@@ -270,7 +272,7 @@ impl Endpoint {
             select(pin!(told.listen(&mut incoming)), pin!(told.room.closed())).await;
             told.client.stream_ended(told.number, told.endpoint.runtime.now());
         }));
-        write_many(Commands(room))
+        write_many(Commands(room)).into()
     }
 }
 
@@ -353,9 +355,9 @@ fn status_of(refusal: Refusal) -> tonic::Status {
 }
 
 /// An answer that keeps more memory than its first part until the client reads it.
-fn keeping(kept: Kept, mut answer: Response<Body>) -> Response<Body> {
+fn keeping(kept: Kept, mut answer: Response<Body>) -> Reply {
     answer.extensions_mut().insert(kept);
-    answer
+    answer.into()
 }
 
 /// A stream of commands for a client.

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use skua_protocol::names::shown;
 use skua_protocol::service::BoxFuture;
 use tonic::body::Body;
+use tonic::codegen::http::request::Parts;
 use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 use tonic_health::ServingStatus;
 
-use crate::bodies::Incoming;
+use crate::bodies::{Incoming, Reply};
 use crate::endpoint::Endpoint;
 use crate::entry::{Admitted, service_of};
 use crate::proto::{DESCRIPTORS, SERVICE_NAME};
@@ -45,7 +46,7 @@ pub fn delivers_messages(path: &str) -> bool {
 pub struct Kept(pub usize);
 
 /// An error ends the call with a gRPC status.
-pub(crate) type Answered = Result<http::Response<Body>, tonic::Status>;
+pub(crate) type Answered = Result<Reply, tonic::Status>;
 type Other = Box<dyn Fn(http::Request<Body>) -> BoxFuture<Answered> + Send + Sync>;
 
 pub struct Services {
@@ -73,16 +74,17 @@ impl Services {
     /// Serves one call.
     pub async fn call(
         &self,
-        request: http::Request<impl Incoming>,
+        head: &mut Parts,
+        body: impl Incoming,
         admitted: Admitted,
     ) -> Answered {
-        let service = service_of(&request);
+        let service = service_of(head);
         if service == SERVICE_NAME {
-            return self.endpoint.answer(request, admitted).await;
+            return self.endpoint.answer(head, body, admitted).await;
         }
         let found = self.others.iter().find(|(name, _)| *name == service);
         let (_, other) = found.ok_or_else(|| not_served("service", service))?;
-        other(request.map(Body::new)).await
+        other(http::Request::from_parts(head.clone(), Body::new(body))).await
     }
 }
 
@@ -101,7 +103,7 @@ where
         let keeping = async move {
             let Ok(mut answer) = answer.await;
             answer.extensions_mut().insert(Kept(REFLECTION));
-            Ok(answer)
+            Ok(answer.into())
         };
         Box::pin(keeping) as BoxFuture<Answered>
     };

@@ -6,7 +6,7 @@ use skua_protocol::{Command, ResponseCode};
 
 use crate::brokers::To;
 use crate::client::{Caller, Client, InFlight};
-use crate::endpoint::{Endpoint, change, changed_handle};
+use crate::endpoint::{Endpoint, Few, change, changed_handle};
 use crate::handle::Handle;
 use crate::message::duration_ms;
 use crate::proto::{
@@ -85,7 +85,7 @@ impl Endpoint {
                 self.received(&client, (&topic, &group), &entry.receipt_handle, lite)?;
             self.start(caller, &client, at(&in_flight), Command::request(&ack(&in_flight)))
         };
-        let started: Vec<_> = request.entries.iter().map(begin).collect();
+        let started: Few<_> = request.entries.iter().map(begin).collect();
         let mut entries = Vec::with_capacity(started.len());
         for (entry, outcome) in request.entries.into_iter().zip(started) {
             let done = match outcome {

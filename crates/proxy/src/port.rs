@@ -9,9 +9,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use http::request::Parts;
 use skua_grpc::proto::{Address, AddressScheme, Endpoints};
 use skua_grpc::{
-    Calls, Endpoint, Ends, Kept, Services, delivers_messages, is_long_lived, request_max,
+    Calls, Endpoint, Ends, Reply, Services, delivers_messages, is_long_lived, request_max,
 };
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::share::Holder;
@@ -26,8 +27,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use self::http2::{Accepted, Http2, Received, Reply, Sending, keep_alive};
-use self::memory::{Answer, Call, Connection, Connections, OpenConnection, Request};
+use self::http2::{Accepted, Http2, Received, Sending, keep_alive};
+use self::memory::{Call, Connection, Connections, Counted, OpenConnection, Request};
 use self::round::Rounds;
 
 mod authority;
@@ -81,52 +82,53 @@ struct Shared {
 
 impl Shared {
     /// Works on one call, until it has an answer or its client gives it up.
-    async fn serve(self: Arc<Self>, ends: Ends, accepted: Accepted) -> Sending {
-        let Accepted { request, mut respond, call } = accepted;
-        let mut answer = pin!(self.answer(ends, request, &call));
-        let reply = poll_fn(|context| match answer.as_mut().poll(context) {
-            Poll::Ready(reply) => Poll::Ready(Some(reply)),
-            Poll::Pending => respond.poll_reset(context).map(|_| None),
-        });
-        let reply = reply.await;
-        Sending::new(respond, reply)
+    #[expect(clippy::async_yields_async, reason = "a stream must not keep the state of its call")]
+    fn serve(self: Arc<Self>, ends: Ends, accepted: Accepted) -> impl Future<Output = Sending> {
+        // An `async fn` would keep a second copy of these parts.
+        let Accepted { mut head, body, mut respond, call } = accepted;
+        async move {
+            let mut answer = pin!(self.answer(ends, &mut head, body, &call));
+            let reply = poll_fn(|context| match answer.as_mut().poll(context) {
+                Poll::Ready(reply) => Poll::Ready(Some(reply)),
+                Poll::Pending => respond.poll_reset(context).map(|_| None),
+            });
+            let reply = reply.await;
+            Sending::new(respond, reply)
+        }
     }
 
     async fn answer(
         &self,
         ends: Ends,
-        request: http::Request<Received>,
+        head: &mut Parts,
+        body: Received,
         call: &Arc<Call>,
-    ) -> Reply {
+    ) -> Counted {
         let connection = call.connection();
-        let short = |answer: http::Response<_>| {
+        let short = |reply: Reply| {
             call.is_done();
-            answer.map(|body| Answer::new(body, call.clone(), 0))
+            Counted::new(reply, call, false)
         };
-        let limit = self.endpoint.time_limit(request.headers());
+        let limit = self.endpoint.time_limit(&head.headers);
         let deadline = limit.and_then(|limit| Instant::now().checked_add(limit));
         connection.caught_up().await;
         let admitted =
-            until(deadline, pin!(slowed::admit(&self.endpoint, connection, ends, &request))).await;
+            until(deadline, pin!(slowed::admit(&self.endpoint, connection, ends, head))).await;
         let admitted = match admitted {
             Ok(Ok(admitted)) => admitted.counted_by(call.clone()),
-            Ok(Err(refusal)) => return short(self.endpoint.refuse(&request, refusal)),
-            Err(late) => return short(late.into_http()),
+            Ok(Err(refusal)) => return short(self.endpoint.refuse(head, refusal)),
+            Err(late) => return short(late.into()),
         };
         if let Some(user) = admitted.user() {
             connection.is_of(Holder::User(user.clone()));
         }
-        let path = request.uri().path();
+        let path = head.uri.path();
         let (message_max, is_long_lived) = (request_max(path), is_long_lived(path));
         let delivers_messages = delivers_messages(path);
-        let request =
-            request.map(|body| Request::new(body, call.clone(), message_max, is_long_lived));
-        let served = pin!(self.services.call(request, admitted));
+        let body = Request::new(body, call.clone(), message_max, is_long_lived);
+        let served = pin!(self.services.call(head, body, admitted));
         let answer = pin!(async {
-            let answer = served.await.unwrap_or_else(tonic::Status::into_http);
-            let kept = answer.extensions().get().map_or(0, |Kept(bytes)| *bytes);
-            answer
-                .map(|body| Answer::new(body, call.clone(), kept).with_messages(delivers_messages))
+            Counted::new(served.await.unwrap_or_else(Reply::from), call, delivers_messages)
         });
         // The connection to another server waits for memory itself, before it reads messages.
         let answer = if delivers_messages && !self.endpoint.forwards() {
@@ -137,7 +139,7 @@ impl Shared {
         if !is_long_lived {
             call.is_done();
         }
-        answer.unwrap_or_else(|late| short(late.into_http()))
+        answer.unwrap_or_else(|late| short(late.into()))
     }
 }
 

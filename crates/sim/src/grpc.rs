@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use http_body::{Body, Frame};
 use prost::Message;
 use skua_grpc::proto::SERVICE_NAME;
-use skua_grpc::{Endpoint, Ends};
+use skua_grpc::{Endpoint, Ends, Reply};
 use skua_protocol::header::Fields;
 use skua_protocol::service::{ConnectionId, Outcome, Peer, Service};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
@@ -50,11 +50,13 @@ impl Service for GrpcPort {
             request = request.header(name, field(name));
         }
         let request = request.body(Whole(Some(call.body.clone()))).expect("it is well-formed");
+        let (mut head, body) = request.into_parts();
         let ends = Ends { remote: peer.remote_addr(), local: peer.local_addr() };
         Outcome::Later(Box::pin(async move {
-            let admitted = self.0.admit(&request, ends).await.expect("there is no access control");
-            let mut answer = match self.0.answer(request, admitted).await {
-                Ok(answer) => answer.into_body(),
+            let admitted = self.0.admit(&head, ends).await.expect("there is no access control");
+            let mut answer = match self.0.answer(&mut head, body, admitted).await {
+                Ok(Reply::One(message)) => return Command::success().with_body(message),
+                Ok(Reply::Stream(answer)) => answer.into_body(),
                 Err(status) => {
                     return Command::error(ResponseCode::SystemError, status.to_string());
                 }

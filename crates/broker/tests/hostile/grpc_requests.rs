@@ -15,7 +15,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use http_body::{Body, Frame};
 use prost::Message;
 use skua_grpc::proto::{self, MessageType, SERVICE_NAME, telemetry_command};
-use skua_grpc::{Endpoint, Ends, GrpcRuntime, OneBroker, Options};
+use skua_grpc::{Endpoint, Ends, GrpcRuntime, OneBroker, Options, Reply};
 use skua_protocol::Millis;
 use skua_protocol::service::{BoxFuture, Outcome};
 use skua_protocol::sync::lock;
@@ -176,23 +176,30 @@ impl Port {
         }
         let stays_open = method == "Telemetry" && !calls.is_extreme();
         let body = Sent { unread: Some(body), stays_open };
-        let request = request.body(body).expect("it is well-formed");
+        let (mut head, body) = request.body(body).expect("it is well-formed").into_parts();
         let is_read = !calls.is_extreme();
         let (endpoint, seen) = (self.endpoint.clone(), self.seen.clone());
         self.calls.push(Box::pin(async move {
             let ends =
                 Ends { remote: ([10, 0, 0, 1], 1).into(), local: ([10, 0, 0, 2], 8081).into() };
-            let admitted =
-                endpoint.admit(&request, ends).await.expect("there is no access control");
-            let Ok(answer) = endpoint.answer(request, admitted).await else { return };
-            let (mut answer, mut unread) = (answer.into_body(), BytesMut::new());
-            while is_read
-                && let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut answer).poll_frame(cx)).await
-            {
-                unread.extend_from_slice(&frame.into_data().unwrap_or_default());
-                while let Some(message) = next_message(&mut unread) {
+            let admitted = endpoint.admit(&head, ends).await.expect("there is no access control");
+            let read = |unread: &mut BytesMut| {
+                while let Some(message) = next_message(unread) {
                     seen.borrow_mut().read(method, message).expect("the endpoint sends protobuf");
                 }
+            };
+            match endpoint.answer(&mut head, body, admitted).await {
+                Ok(Reply::One(message)) if is_read => read(&mut message.into()),
+                Ok(Reply::Stream(answer)) if is_read => {
+                    let (mut answer, mut unread) = (answer.into_body(), BytesMut::new());
+                    while let Some(Ok(frame)) =
+                        poll_fn(|cx| Pin::new(&mut answer).poll_frame(cx)).await
+                    {
+                        unread.extend_from_slice(&frame.into_data().unwrap_or_default());
+                        read(&mut unread);
+                    }
+                }
+                _ => {}
             }
         }));
     }

@@ -172,10 +172,20 @@ enum Field {
     String { role: Role, is_huffman: bool, left: usize },
 }
 
+fn is_short_index(first: &u8) -> bool {
+    (0x80..0xff).contains(first)
+}
+
 impl Field {
     fn rewrite(&mut self, mut bytes: &mut [u8]) {
         while let Some(&byte) = bytes.first() {
             *self = match *self {
+                // Most fields are one byte with an index. They are skipped together.
+                Self::Start if is_short_index(&byte) => {
+                    let mut len = bytes.iter().take_while(|byte| is_short_index(byte)).count();
+                    take(&mut bytes, &mut len);
+                    Self::Start
+                }
                 Self::String { mut role, is_huffman, mut left } => {
                     let part = take(&mut bytes, &mut left);
                     if role == Role::AuthorityValue {

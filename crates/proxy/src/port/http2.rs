@@ -10,7 +10,9 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Ping, PingPong, RecvStream, SendStream};
-use http::{HeaderMap, HeaderValue, Response};
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use http_body::{Body, Frame};
 use skua_grpc::delivers_messages;
 use skua_protocol::memory::MemoryBudget;
@@ -18,9 +20,10 @@ use skua_protocol::share::keeping;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
+use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use super::authority::AnyAuthority;
-use super::memory::{Answer, Call, Chunk, Connection};
+use super::memory::{Answer, Call, Chunk, Connection, Counted};
 use super::round::Calls;
 
 /// Calls of one connection at a time, waiting receives among them.
@@ -33,11 +36,10 @@ const REFUSALS_MAX: usize = 256;
 const PING: Duration = Duration::from_secs(30);
 const PING_ANSWER: Duration = Duration::from_secs(20);
 
-pub type Reply = Response<Answer<tonic::body::Body>>;
-
 /// A call that is counted, but has not started.
 pub struct Accepted {
-    pub request: http::Request<Received>,
+    pub head: Parts,
+    pub body: Received,
     pub respond: SendResponse<Chunk>,
     pub call: Arc<Call>,
 }
@@ -71,7 +73,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Calls for Http2<S> {
     type End = Result<(), h2::Error>;
 
     fn is_long(call: &Accepted) -> bool {
-        delivers_messages(call.request.uri().path())
+        delivers_messages(call.head.uri.path())
     }
 
     fn poll_calls(
@@ -80,10 +82,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Calls for Http2<S> {
         calls: &mut VecDeque<Accepted>,
     ) -> Poll<Self::End> {
         while let Some((request, mut respond)) = ready!(self.streams.poll_accept(context)?) {
-            match self.memory.call(request.headers()) {
-                Ok(call) => {
-                    calls.push_back(Accepted { request: request.map(Received), respond, call })
-                }
+            let (head, body) = request.into_parts();
+            match self.memory.call(&head.headers) {
+                Ok(call) => calls.push_back(Accepted { head, body: Received(body), respond, call }),
                 Err(_) if Arc::strong_count(&self.refusals) > REFUSALS_MAX => {
                     return Poll::Ready(Err(h2::Reason::ENHANCE_YOUR_CALM.into()));
                 }
@@ -137,7 +138,7 @@ impl Body for Received {
 }
 
 /// Sends an answer as fast as the client takes it. Ends early if the client gives the call up.
-pub struct Sending(Option<Transfer>);
+pub struct Sending(Option<Box<Transfer>>);
 
 struct Transfer {
     stream: SendStream<Chunk>,
@@ -149,20 +150,44 @@ struct Transfer {
 
 impl Sending {
     /// `reply` is `None` if the client has given the call up.
-    pub fn new(mut respond: SendResponse<Chunk>, reply: Option<Reply>) -> Self {
-        Self(reply.and_then(|reply| {
-            let (head, body) = reply.into_parts();
-            let mut head = Response::from_parts(head, ());
-            if body.is_end_stream() {
-                keep_until_written(head.headers_mut(), body);
-                // An error means that the client has given the call up.
-                drop(respond.send_response(head, true));
-                return None;
-            }
-            let stream = respond.send_response(head, false).ok()?;
-            Some(Transfer { stream, body, next: None, has_sent: false })
-        }))
+    pub fn new(mut respond: SendResponse<Chunk>, reply: Option<Counted>) -> Self {
+        // An error means that the client has given the call up.
+        Self(reply.and_then(|reply| Self::start(&mut respond, reply).ok()?))
     }
+
+    /// Sends the headers. Returns the rest of the answer, if that may have to wait.
+    fn start(
+        respond: &mut SendResponse<Chunk>,
+        reply: Counted,
+    ) -> Result<Option<Box<Transfer>>, h2::Error> {
+        match reply {
+            Counted::One(message) => {
+                let mut head = Response::new(());
+                *head.headers_mut() = one_header(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+                let mut stream = respond.send_response(head, false)?;
+                stream.send_data(message, false)?;
+                let success = one_header(Status::GRPC_STATUS, HeaderValue::from_static("0"));
+                stream.send_trailers(success).map(|()| None)
+            }
+            Counted::Stream(answer) => {
+                let (head, body) = answer.into_parts();
+                let mut head = Response::from_parts(head, ());
+                if body.is_end_stream() {
+                    keep_until_written(head.headers_mut(), body);
+                    return respond.send_response(head, true).map(|_| None);
+                }
+                let stream = respond.send_response(head, false)?;
+                Ok(Some(Box::new(Transfer { stream, body, next: None, has_sent: false })))
+            }
+        }
+    }
+}
+
+/// A new map would take memory for six headers, which is too much for the allocator's quick lists.
+fn one_header(name: HeaderName, value: HeaderValue) -> HeaderMap {
+    let mut headers = HeaderMap::with_capacity(1);
+    headers.insert(name, value);
+    headers
 }
 
 /// Lets the call of an answer without a body count until its headers are written, because a client may

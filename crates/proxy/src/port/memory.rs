@@ -12,10 +12,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use http::HeaderMap;
+use http::{HeaderMap, Response};
 use http_body::{Body, Frame};
 use skua_acl::Trials;
-use skua_grpc::{CallMemory, Reservation};
+use skua_grpc::{CallMemory, Kept, Reply, Reservation};
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::service::ConnectionId;
 use skua_protocol::share::{Holder, Part, Share, Shares, give_way, room};
@@ -694,6 +694,19 @@ pub struct Chunk {
     call: Arc<Call>,
 }
 
+impl Chunk {
+    /// Counts `data`. If it `is_new`, nothing has counted it before, so it is refused when the pool is
+    /// far too full.
+    fn new(data: Bytes, call: &Arc<Call>, is_new: bool) -> Result<Self, Status> {
+        let pool = &call.of.all.pools.answers;
+        if is_new && pool.held() > 2 * pool.limit() {
+            return Err(refuse(pool, data.len()));
+        }
+        let (_unread, _unwritten) = (Unread::new(&call.of, data.len()), call.of.unwritten.clone());
+        Ok(Self { data, _unread, _unwritten, call: call.clone() })
+    }
+}
+
 impl Buf for Chunk {
     fn remaining(&self) -> usize {
         self.data.remaining()
@@ -710,7 +723,31 @@ impl Buf for Chunk {
     }
 }
 
-/// The body of an answer.
+/// A [`Reply`] whose memory counts until it is written.
+pub enum Counted {
+    One(Chunk),
+    Stream(Box<Response<Answer<tonic::body::Body>>>),
+}
+
+impl Counted {
+    pub fn new(reply: Reply, call: &Arc<Call>, has_messages: bool) -> Self {
+        match reply {
+            Reply::One(data) => {
+                let is_new = data.len() > SHORT_LEN_MAX;
+                let refused = |status: Status| Self::new(status.into(), call, false);
+                Chunk::new(data, call, is_new).map_or_else(refused, Self::One)
+            }
+            Reply::Stream(answer) => {
+                let kept = answer.extensions().get().map_or(0, |Kept(bytes)| *bytes);
+                let count =
+                    |body| Answer::new(body, call.clone(), kept).with_messages(has_messages);
+                Self::Stream(Box::new(answer.map(count)))
+            }
+        }
+    }
+}
+
+/// The body of an answer with several parts.
 pub struct Answer<B> {
     inner: B,
     call: Arc<Call>,
@@ -759,27 +796,21 @@ where
         let Some(Ok(frame)) = frame else {
             return Poll::Ready(frame.map(|end| end.map(|_| unreachable!()).map_err(Into::into)));
         };
-        let (call, kept) =
-            (self.call.clone(), self.kept.as_ref().map_or(0, |kept| kept.lease.bytes()));
-        if let Some(data) = frame.data_ref() {
-            // Stored messages are counted already. Other parts and decompressed bodies are new.
-            self.len += data.len() as u64;
-            let is_new = if self.has_messages {
-                self.len > MESSAGE_FIELDS_MAX + 2 * kept && data.len() > CLOSING_PART_MAX
-            } else {
-                data.len() > SHORT_LEN_MAX
-            };
-            let pool = &call.of.all.pools.answers;
-            if is_new && pool.held() > 2 * pool.limit() {
-                return Poll::Ready(Some(Err(refuse(pool, data.len()).into())));
-            }
-            self.buffer.longest = self.buffer.longest.max(data.len());
-        }
-        Poll::Ready(Some(Ok(frame.map_data(|data| {
-            let (_unread, _unwritten) =
-                (Unread::new(&call.of, data.len()), call.of.unwritten.clone());
-            Chunk { data, _unread, _unwritten, call }
-        }))))
+        let data = match frame.into_data() {
+            Ok(data) => data,
+            Err(trailers) => return Poll::Ready(Some(Ok(trailers.map_data(|_| unreachable!())))),
+        };
+        // Stored messages are counted already. Other parts and decompressed bodies are new.
+        let kept = self.kept.as_ref().map_or(0, |kept| kept.lease.bytes());
+        self.len += data.len() as u64;
+        let is_new = if self.has_messages {
+            self.len > MESSAGE_FIELDS_MAX + 2 * kept && data.len() > CLOSING_PART_MAX
+        } else {
+            data.len() > SHORT_LEN_MAX
+        };
+        let chunk = Chunk::new(data, &self.call, is_new)?;
+        self.buffer.longest = self.buffer.longest.max(chunk.data.len());
+        Poll::Ready(Some(Ok(Frame::data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -9,11 +9,11 @@ use super::memory::Connection;
 use crate::clock;
 
 /// Checks the signature of a call when its turn comes.
-pub async fn admit<B>(
+pub async fn admit(
     endpoint: &Endpoint,
     connection: &Connection,
     ends: Ends,
-    call: &http::Request<B>,
+    call: &http::request::Parts,
 ) -> Result<Admitted, Refusal> {
     let ((trials, id), from) = (connection.trials(), ends.remote.ip());
     let is_suspect =
