@@ -42,24 +42,23 @@ impl CommitLog {
         wait: Wait,
     ) -> DiskResult<()> {
         self.write_before(at + into.len() as u64)?;
-        if at < self.summed() {
+        let mut was_healed = false;
+        while at < self.summed() {
             let mut read = self.read_blocks(base, at..at + into.len() as u64, wait)?;
             if read.damaged.is_empty() {
                 into.copy_from_slice(&read.bytes[(at - read.start) as usize..][..into.len()]);
                 return Ok(());
             }
             read.damaged.retain(|(at, _)| lock(&self.damaged).get(at) != Some(&Healed::Lost));
-            if let Some((first, _)) = read.damaged.first().copied() {
-                if wait != Wait::ForDisk {
-                    return Err(DiskError::new(
-                        "read",
-                        &self.path(base),
-                        io::ErrorKind::WouldBlock,
-                    ));
-                }
-                if self.heal_blocks(base, read)? == Healed::NotYet {
-                    return Err(self.no_copy_now(first));
-                }
+            let Some((first, _)) = read.damaged.first().copied() else { break };
+            if wait != Wait::ForDisk {
+                return Err(DiskError::new("read", &self.path(base), io::ErrorKind::WouldBlock));
+            }
+            match self.heal_blocks(base, read)? {
+                Healed::Lost => break,
+                // Healed blocks are checked again, because a failing disk may return other bytes each time.
+                Healed::Yes if !was_healed => was_healed = true,
+                Healed::Yes | Healed::NotYet => return Err(self.no_copy_now(first)),
             }
         }
         self.file(base)?.read(into, at - base, wait)
@@ -137,6 +136,26 @@ impl CommitLog {
             self.write_blocks(base, &healed, &member)?;
             read.damaged.retain(|(at, _)| healed.binary_search_by_key(at, |(at, _)| *at).is_err());
         }
+        self.note_damaged(base, &read.damaged, otherwise)
+    }
+
+    /// Remembers blocks that could not be healed. It reads them again, because they may have been healed
+    /// or removed during the fetch.
+    fn note_damaged(
+        &self,
+        base: u64,
+        blocks: &[(u64, Sum)],
+        otherwise: Healed,
+    ) -> DiskResult<Healed> {
+        let Some(((first, _), (last, _))) = blocks.first().zip(blocks.last()) else {
+            return Ok(Healed::Yes);
+        };
+        let _rewriting = lock(&self.rewriting);
+        if self.file_of(base).is_none() {
+            return Ok(Healed::Yes);
+        }
+        let mut read = self.read_blocks(base, *first..last + 1, Wait::ForDisk)?;
+        read.damaged.retain(|(at, _)| blocks.binary_search_by_key(at, |(at, _)| *at).is_ok());
         let Some((offset, _)) = read.damaged.first().copied() else { return Ok(Healed::Yes) };
         let mut noted = lock(&self.damaged);
         if noted.get(&offset).is_none_or(|before| ![otherwise, Healed::Lost].contains(before)) {

@@ -69,7 +69,8 @@ impl Scrub {
             self.at = next.unwrap_or(self.end);
         }
         let Some(bytes) = intact else {
-            if self.records.len() < RECORDS_MAX && self.records.insert(at) {
+            // The file may have expired during the fetch.
+            if at >= log.min() && self.records.len() < RECORDS_MAX && self.records.insert(at) {
                 tracing::error!(
                     offset = at,
                     "a record is damaged, and no other broker has sent a copy of it"

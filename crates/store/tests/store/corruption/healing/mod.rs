@@ -4,6 +4,7 @@
 //! The stores and their healing are real. This test does the replication itself, and leaves the
 //! stores in the states that each mode can produce.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -33,14 +34,21 @@ enum Mode {
     Controller,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Network {
     stores: Mutex<[Weak<Store>; 3]>,
     is_down: AtomicBool,
+    /// Each runs during one fetch, the last one first, and returns the answer to it.
+    during_fetch: Mutex<Vec<Box<dyn FnOnce() -> Fetched + Send>>>,
 }
 
-#[derive(Debug)]
 struct Others(Vec<usize>, Arc<Network>);
+
+impl fmt::Debug for Others {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
 
 impl OtherCopies for Others {
     fn members(&self) -> Vec<String> {
@@ -48,6 +56,10 @@ impl OtherCopies for Others {
     }
 
     fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> Fetched {
+        let during_fetch = lock(&self.1.during_fetch).pop();
+        if let Some(answer) = during_fetch {
+            return answer();
+        }
         let store = lock(&self.1.stores)[member.parse::<usize>().expect("a number")].upgrade();
         let store = store.filter(|_| !self.1.is_down.load(Ordering::Relaxed));
         store.map_or(Fetched::NotNow, |store| store.bytes_for_copy(at, len))
@@ -332,4 +344,64 @@ fn damage_in_one_copy_heals_and_is_never_served() {
     let runs = skua_seeds::each(3000, run);
     let healed = runs.iter().filter(|bytes| **bytes > 0).count();
     assert!(runs.len() < 100 || healed > runs.len() * 3 / 4, "only {healed} runs healed something");
+}
+
+/// Damages the first record in the second file of a store, and calls `read`. Its first fetches get the
+/// `answers`, and `change` runs during the last of them. Returns how much counts as damaged afterwards.
+fn damaged_after(read: fn(&Store), answers: &[Fetched], change: fn(&Store)) -> usize {
+    let disks = vec![SimDisk::new(0), SimDisk::new(1)];
+    disks[0].set_time(NOW);
+    let brokers = Brokers { mode: Mode::Pair, disks, network: Arc::default() };
+    let stores = [0, 1].map(|nth| brokers.open(nth, brokers.options(nth, 0)).expect("it opens"));
+    let truth = Store::open(plain_options(), Arc::new(SimDisk::new(0)), NOW).expect("it opens");
+    write(&truth, Random(0), 200, 0);
+    stores.iter().for_each(|store| replicate(&truth, store, true));
+    brokers.disks[0].damage(&log_file(FILE), 4, b"!");
+
+    for (before_last, answer) in answers.iter().rev().cloned().enumerate() {
+        let store = stores[0].clone();
+        lock(&brokers.network.during_fetch).push(Box::new(move || {
+            if before_last == 0 {
+                change(&store);
+            }
+            answer
+        }));
+    }
+    read(&stores[0]);
+    assert!(lock(&brokers.network.during_fetch).is_empty(), "the reader has found the damage");
+    stores[0].log_health().damaged
+}
+
+/// Deletes the first two files.
+fn expire(store: &Store) {
+    const DAY: i64 = 24 * 3_600_000;
+    let mut now = NOW.plus(365 * DAY);
+    store.delete_expired();
+    while store.min_physical_offset().0 <= FILE {
+        now = now.max(store.files_due(now));
+        assert!(now.since(NOW) < 366 * DAY, "the file expires");
+    }
+}
+
+#[test]
+fn a_block_that_is_healed_or_expires_during_a_fetch_does_not_count_as_damaged() {
+    let read = |store: &Store| drop(store.log_bytes(PhysicalOffset(FILE), 200));
+    let changes: [fn(&Store); 3] = [|_| {}, read, expire];
+    let damaged = [[Fetched::NotNow], [Fetched::Missing]]
+        .map(|answers| changes.map(|change| damaged_after(read, &answers, change)));
+    assert_eq!(damaged, [[1, 0, 0]; 2]);
+}
+
+#[test]
+fn a_record_that_expires_while_the_scrub_fetches_it_does_not_count_as_damaged() {
+    // Each round makes at most one step, so that no later step corrects the count.
+    let scrub = |store: &Store| {
+        let is_before =
+            |_: &u32| store.min_physical_offset().0 == 0 && store.log_health().damaged == 0;
+        (0..1_000_000).take_while(is_before).for_each(|_| store.scrub(1).expect("checked"));
+    };
+    // The first fetch is for the block, and the second one for the record.
+    let answers = [Fetched::Missing, Fetched::Missing];
+    let changes: [fn(&Store); 2] = [|_| {}, expire];
+    assert_eq!(changes.map(|change| damaged_after(scrub, &answers, change)), [1, 0]);
 }
