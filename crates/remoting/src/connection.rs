@@ -223,6 +223,7 @@ impl Connection {
         self.lacks_answer_room = pools.answers.is_full();
         self.memory.begin(cx, &self.registration, share);
         for _ in 0..ROUNDS_PER_POLL {
+            self.cancel_if_peer_closed();
             let close_asked = self.send_outgoing();
             let stage = self.shared().stage();
             let before = self.tally.bytes_out;
@@ -280,6 +281,14 @@ impl Connection {
             }
         }
         Ok(true)
+    }
+
+    /// A pop of a dead client must not take messages, because they would be invisible for minutes. The
+    /// read at the end of the round would notice the closed connection too late.
+    fn cancel_if_peer_closed(&mut self) {
+        if !self.long_answers.is_empty() && self.socket.has_peer_closed() {
+            self.long_answers.cancel_all().for_each(|ticket| self.memory.release(&ticket));
+        }
     }
 
     /// Queues requests that handlers or callers send. Returns true if one of them wants to close
@@ -485,6 +494,10 @@ impl Connection {
         self.served_in_round = true;
         self.tally.requests += 1;
         self.tally.one_way += u64::from(ticket.one_way);
+        if ticket.is_pop() && self.socket.has_peer_closed() {
+            let why = "this pop takes no messages, because its client has closed the connection";
+            return self.answer(&ticket, Command::error(ResponseCode::SystemError, why));
+        }
         let service = Arc::clone(&self.shared().service);
         let peer = &self.peer;
         let outcome = catch_unwind(AssertUnwindSafe(|| service.serve(peer, request, wall_now)));

@@ -33,6 +33,11 @@ impl Requests {
         self.len() == 0
     }
 
+    /// Ends all requests without an answer.
+    pub fn cancel_all(&mut self) -> impl Iterator<Item = Ticket> + use<> {
+        self.0.take().into_iter().flatten().filter_map(|request| request.ticket)
+    }
+
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Finished>> {
         self.0.as_mut().map_or(Poll::Ready(None), |requests| requests.poll_next_unpin(cx))
     }
@@ -54,6 +59,13 @@ impl Ticket {
         let Command { code, opaque, codec, .. } = *request;
         let one_way = request.is_one_way();
         Self { code, opaque, codec, one_way, bytes, read_at, has_waited: false }
+    }
+
+    /// True if the request hides messages from other consumers, also if nobody reads its answer.
+    pub fn is_pop(&self) -> bool {
+        [RequestCode::PopMessage, RequestCode::PopLiteMessage]
+            .iter()
+            .any(|pop| *pop as i32 == self.code)
     }
 
     /// False for the frequent requests whose answers are always short. They pass while others wait

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
+use futures_util::FutureExt;
 use rustls::ServerConfig;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{Accept, TlsAcceptor, TlsStream};
 
@@ -126,10 +127,21 @@ impl Stream {
 
     /// See [`keep_alive`](crate::keep_alive). Does nothing during the TLS handshake.
     pub fn keep_alive(&self) -> io::Result<()> {
+        self.socket().map_or(Ok(()), crate::dial::keep_alive)
+    }
+
+    /// Returns true if the runtime has seen the end of the peer's bytes, also if some are unread.
+    /// Makes no system call.
+    pub(crate) fn has_peer_closed(&self) -> bool {
+        let ready = self.socket().and_then(|it| it.ready(Interest::READABLE).now_or_never());
+        matches!(ready, Some(Ok(ready)) if ready.is_read_closed())
+    }
+
+    fn socket(&self) -> Option<&TcpStream> {
         match &self.kind {
-            Kind::Plain(socket) => crate::dial::keep_alive(socket),
-            Kind::Tls(stream) => crate::dial::keep_alive(&stream.get_ref().0.socket),
-            Kind::Accepting(_) | Kind::Failed => Ok(()),
+            Kind::Plain(socket) => Some(socket),
+            Kind::Tls(stream) => Some(&stream.get_ref().0.socket),
+            Kind::Accepting(_) | Kind::Failed => None,
         }
     }
 

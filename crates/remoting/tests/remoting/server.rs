@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use crate::common::*;
 use bytes::BytesMut;
-use skua_protocol::ResponseCode;
 use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec};
 use skua_protocol::frame;
+use skua_protocol::{RequestCode, ResponseCode};
 use skua_remoting::{AnswerCodec, BindOptions, Limits, Listener, Proxies, Server, ServerOptions};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 #[tokio::test]
@@ -57,9 +58,7 @@ async fn a_pipelined_burst_is_answered_completely() {
         frame::encode(&Command { opaque, ..request }, &mut bytes);
     }
     let (mut from, mut to) = client.socket.into_split();
-    let sending = tokio::spawn(async move {
-        tokio::io::AsyncWriteExt::write_all(&mut to, &bytes).await.map(|()| to)
-    });
+    let sending = tokio::spawn(async move { to.write_all(&bytes).await.map(|()| to) });
     let mut received = BytesMut::new();
     let mut opaques = HashSet::new();
     within("all answers", async {
@@ -113,6 +112,38 @@ fn few_requests_are_answered_by_halves() {
             assert_eq!((answer.opaque, answer.code), (opaque, ResponseCode::Success as i32));
         }
     });
+}
+
+#[tokio::test]
+async fn a_long_poll_does_not_go_on_after_its_client_has_closed() {
+    // At this limit the server reads nothing, so it has not read the end when the long poll is woken.
+    let running = start(Limits { requests_in_flight_max: 1, ..Limits::default() });
+    let (mut closing, mut other) = (running.client().await, running.client().await);
+    closing.send(1, raw(PARK, "")).await;
+    until("the parked request", || running.service.parked() == 1).await;
+    closing.socket.shutdown().await.expect("an open connection");
+    other.ask(2, raw(ECHO, "")).await;
+    running.service.release(1);
+    assert!(closing.receive().await.is_none());
+}
+
+#[tokio::test]
+async fn pops_that_are_read_after_their_client_has_closed_are_refused() {
+    let running = start(Limits { requests_in_flight_max: 1, ..Limits::default() });
+    let (mut closing, mut other) = (running.client().await, running.client().await);
+    let codes =
+        [PARK_SEND, RequestCode::PopMessage as i32, RequestCode::PopLiteMessage as i32, ECHO];
+    for (opaque, code) in (1..).zip(codes) {
+        closing.send(opaque, raw(code, "")).await;
+    }
+    until("the parked request", || running.service.parked() == 1).await;
+    closing.socket.shutdown().await.expect("an open connection");
+    other.ask(9, raw(ECHO, "")).await;
+    running.service.release(1);
+    for is_refused in [false, true, true, false] {
+        let remark = closing.answer().await.remark.unwrap_or_default();
+        assert_eq!(remark.contains("has closed the connection"), is_refused, "{remark}");
+    }
 }
 
 #[tokio::test]
@@ -181,9 +212,7 @@ async fn frames_of_many_megabytes_go_both_ways_among_small_ones() {
         frame::encode(&request, &mut bytes);
     }
     let (mut from, mut to) = client.socket.into_split();
-    let sending = tokio::spawn(async move {
-        tokio::io::AsyncWriteExt::write_all(&mut to, &bytes).await.map(|()| to)
-    });
+    let sending = tokio::spawn(async move { to.write_all(&bytes).await.map(|()| to) });
     let mut received = BytesMut::new();
     for (opaque, len) in bodies.into_iter().enumerate() {
         let answer = within("an answer", async {
