@@ -14,6 +14,8 @@ use super::raft::Group;
 const LIMIT: Duration = Duration::from_secs(120);
 const VOLUME: usize = 64 << 20;
 const OWN: [&str; 2] = ["mappedFileSizeCommitLog=8388608", "brokerIP2=127.0.0.1"];
+/// With these settings, the use of the machine's own disk is no finding.
+const SHARED_DISK: [&str; 2] = ["diskMaxUsedSpaceRatio=95", "cleanFileForciblyEnable=false"];
 
 fn broker(scene: &Scene, name: &str, namesrv: &str, settings: &[&'static str]) -> Broker {
     let settings = [&OWN, settings].concat();
@@ -80,7 +82,7 @@ fn doctor_names_each_fault_of_a_cluster() {
     let both = format!("{};{}", first.addr, second.addr);
 
     // A healthy cluster, which may only have notes.
-    let a = broker(&scene, "broker-a", &both, &[]);
+    let a = broker(&scene, "broker-a", &both, &SHARED_DISK);
     wait_until("the broker at both name servers", LIMIT, || {
         let (found, wrong) = doctor(&both, &[]);
         (!wrong && !found.iter().any(|(_, (level, _))| level != "note")).then_some(())
