@@ -52,7 +52,7 @@ pub fn warnings(old: &SubscriptionGroupConfig, new: &SubscriptionGroupConfig) ->
 
 /// Deletes a group at these brokers, with its offsets, its retries and its dead letters.
 pub async fn remove(cluster: &Cluster, name: &str, brokers: &[BrokerData]) -> Result<(), Failure> {
-    route::require_masters(brokers)?;
+    cluster.require_all_servers(brokers).await?;
     let addrs = Vec::from_iter(brokers.iter().filter_map(route::master_addr).map(str::to_owned));
     let own = stored::own_topics(cluster, &addrs, name).await?;
     let header = DeleteSubscriptionGroup { group_name: name.into(), clean_offset: Some(true) };

@@ -133,7 +133,7 @@ pub async fn update_order(
 
 /// Deletes a topic from the brokers of its route, then from the name servers.
 pub async fn remove(cluster: &Cluster, topic: &str, brokers: &[BrokerData]) -> Result<(), Failure> {
-    route::require_masters(brokers)?;
+    cluster.require_all_servers(brokers).await?;
     for addr in brokers.iter().filter_map(route::master_addr) {
         cluster.broker(addr, &DeleteTopicInBroker { topic: topic.into() }).await?;
     }

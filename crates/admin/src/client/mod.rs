@@ -21,11 +21,11 @@ use futures_util::{StreamExt, stream};
 use serde::de::DeserializeOwned;
 use skua_config::Properties;
 use skua_protocol::ResponseCode;
-use skua_protocol::body::{ClusterInfo, KvTable, RouteData};
+use skua_protocol::body::{BrokerData, ClusterInfo, KnownBrokers, KvTable, RouteData};
 use skua_protocol::record::Message;
 use skua_protocol::request::{
-    GetBrokerClusterInfo, GetBrokerConfig, GetBrokerRuntimeInfo, GetKvConfig, GetRouteInfoByTopic,
-    Request,
+    GetBrokerClusterInfo, GetBrokerConfig, GetBrokerRuntimeInfo, GetKnownBrokers, GetKvConfig,
+    GetRouteInfoByTopic, Request,
 };
 use skua_protocol::request_code::Server;
 use skua_protocol::{Command, RequestCode, json};
@@ -341,13 +341,54 @@ impl Cluster {
         Err(failed.unwrap_or(Failure::NoNameServer))
     }
 
-    /// Sends a request to every name server and stops at the first that fails.
+    /// Sends a request to every name server, also if one fails. The error is the first failure.
     pub async fn every_namesrv<H: Request>(&self, header: &H) -> Result<Vec<Answer>, Failure> {
         let mut answers = Vec::new();
         for addr in self.name_servers()? {
-            answers.push(self.namesrv_at(addr, header, Bytes::new()).await?);
+            answers.push(self.namesrv_at(addr, header, Bytes::new()).await);
         }
-        Ok(answers)
+        answers.into_iter().collect()
+    }
+
+    /// Fails unless a deletion at these brokers can be whole. It needs their masters and all name
+    /// servers. A broker of their clusters that is gone could bring the deleted thing back.
+    pub async fn require_all_servers(&self, brokers: &[BrokerData]) -> Result<(), Failure> {
+        route::require_masters(brokers)?;
+        let refuse = |why: String| Err(Failure::other(format!("nothing was changed: {why}")));
+        for addr in self.name_servers()? {
+            if let Err(failure) = self.call(addr, Command::request(&GetBrokerClusterInfo {})).await
+            {
+                return refuse(format!(
+                    "{}. Start this name server, or leave it out of the list of name servers",
+                    failure.plain()
+                ));
+            }
+        }
+        match self.gone_broker(|name| brokers.iter().any(|it| it.cluster == name)).await? {
+            Some(name) => refuse(format!(
+                "the broker {name} is gone. Start it, or run `skua cluster forget {name}` if it will \
+                 not return"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// A broker name of the chosen clusters that a name server has lost, and that has no other member.
+    /// RocketMQ's name servers do not remember such brokers.
+    pub async fn gone_broker(
+        &self,
+        is_chosen: impl Fn(&str) -> bool,
+    ) -> Result<Option<String>, Failure> {
+        let registered = self.info().await?.broker_addr_table;
+        let ask = async |addr: &String| {
+            self.namesrv_at(addr, &GetKnownBrokers {}, Bytes::new()).await?.json::<KnownBrokers>()
+        };
+        let known = all(self.name_servers()?.iter().map(ask)).await;
+        let gone = known.into_iter().flatten().flat_map(|known| known.lost).find(|lost| {
+            (lost.cluster.is_empty() || is_chosen(&lost.cluster))
+                && !registered.contains_key(&lost.broker_name)
+        });
+        Ok(gone.map(|lost| lost.broker_name))
     }
 
     pub async fn route(&self, topic: &str) -> Result<RouteData, Failure> {

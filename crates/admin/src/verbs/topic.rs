@@ -392,7 +392,7 @@ async fn alter(
 
 async fn delete(tool: &Tool, topic: &str, consent: &Consent) -> Result<(), Failure> {
     let brokers = tool.route(topic).await?.broker_datas;
-    require_masters(&brokers)?;
+    tool.cluster.require_all_servers(&brokers).await?;
     let parts = parts(tool, &brokers, topic).await;
     let messages = parts.iter().map(|part| topics::messages_in(&part.stats, &(0..i32::MAX))).sum();
     let groups = readers(tool, &brokers, topic).await;

@@ -224,7 +224,15 @@ impl Users<'_> {
         for change in changes.into_iter().filter(|_| goes) {
             change.apply(&self.tool.cluster, &self.cluster).await?;
         }
-        self.tool.print_change(json!({"user": user, "enforced": self.access.checked}), goes, done);
+        // A broker that is gone must not delay the removal of a right at the others.
+        let mut done = done.to_owned();
+        if let Ok(Some(gone)) = self.tool.cluster.gone_broker(|it| it == self.cluster).await {
+            done += &format!(
+                " The broker {gone} is gone and keeps its users and rules, so repeat this command when \
+                 it is back."
+            );
+        }
+        self.tool.print_change(json!({"user": user, "enforced": self.access.checked}), goes, &done);
         Ok(())
     }
 

@@ -372,6 +372,35 @@ fn two_brokers_with_one_name_and_id_are_named_until_one_is_stopped() {
 }
 
 #[test]
+fn a_deletion_is_refused_while_a_broker_or_a_name_server_is_away() {
+    let scene = scene();
+    let namesrv = Namesrv::start(&scene, Kind::Skua);
+    let mut masters = ["a", "b"].map(|name| broker(&scene, name, &namesrv.addr, ""));
+    masters.iter_mut().for_each(Broker::wait_registered);
+    let deletions = ["topic delete orders --yes", "group delete billing --yes"];
+    let tool = |words: &str, at: &str| run(&format!("{words} -n {at}"), "");
+    let are_refused = |at: &str, advice: &str| {
+        for deletion in deletions {
+            let refusal = tool(deletion, at).expect_err(deletion);
+            assert!(refusal.contains("nothing was changed"), "{refusal}");
+            assert!(refusal.contains(advice), "{refusal}");
+        }
+    };
+    for creation in ["topic create orders", "group create billing"] {
+        tool(creation, &namesrv.addr).expect(creation);
+    }
+    let dead = format!("127.0.0.1:{}", free_port());
+    are_refused(&format!("{};{dead}", namesrv.addr), &dead);
+    masters[1].stop();
+    are_refused(&namesrv.addr, "skua cluster forget b");
+    let created = run(&format!("user create ann --password-stdin -n {}", namesrv.addr), "secret");
+    assert!(created.as_ref().is_ok_and(|text| text.contains("broker b is gone")), "{created:?}");
+    for words in ["cluster forget b --yes"].into_iter().chain(deletions) {
+        tool(words, &namesrv.addr).expect(words);
+    }
+}
+
+#[test]
 fn update_topic_obeys_every_option() {
     let scene = scene();
     let namesrv = Namesrv::start(&scene, Kind::Skua);

@@ -165,7 +165,7 @@ pub(super) async fn delete(
     Delete { group: name, cluster, consent }: &Delete,
 ) -> Result<(), Failure> {
     let brokers = tool.brokers_of(cluster).await?;
-    require_masters(&brokers)?;
+    tool.cluster.require_all_servers(&brokers).await?;
     tool.group_config(&brokers, name).await?;
     let names = Vec::from_iter(brokers.iter().map(|broker| &broker.broker_name));
     let snapshot = super::survey(tool, name).await?;
