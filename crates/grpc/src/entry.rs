@@ -12,11 +12,13 @@ use crate::client::Signed;
 use crate::codec::method_at;
 use crate::endpoint::{Endpoint, Gate};
 use crate::memory::{CallMemory, Memory};
-use crate::proto::{HeartbeatResponse, SERVICE_NAME};
+use crate::proto::{Code, HeartbeatResponse, SERVICE_NAME};
 use crate::refusal::Refusal;
 
 /// The service that balancers ask without an account.
 const HEALTH: &str = "grpc.health.v1.Health";
+/// Bytes of a user, a time and a signature together. Each client keeps them, also if nobody checks them.
+const SIGNED_LEN_MAX: usize = 512;
 
 /// The two ends of the connection that a call came by.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +70,7 @@ impl Endpoint {
     pub async fn admit(&self, call: &Parts, ends: Ends) -> Result<Admitted, Refusal> {
         let mut admitted = None;
         if let Some(gate) = self.gate_of(call) {
-            admitted = signed(&call.headers).map(Arc::new);
+            admitted = signed(&call.headers)?.map(Arc::new);
             gate.authenticate(admitted.as_ref(), ends.remote).await?;
         }
         Ok(Admitted { ends, signed: admitted, memory: Memory::default() })
@@ -87,15 +89,17 @@ impl Endpoint {
     }
 }
 
-fn signed(headers: &HeaderMap) -> Option<Signed> {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let (user, signature) = signer(text("authorization")?);
-    let signed = || Signed {
-        user: user.into(),
-        text: text("x-mq-date-time").unwrap_or_default().into(),
-        signature: signature.into(),
-    };
-    (!user.is_empty()).then(signed)
+fn signed(headers: &HeaderMap) -> Result<Option<Signed>, Refusal> {
+    let header = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let ((user, signature), text) = (signer(header("authorization")), header("x-mq-date-time"));
+    let len = user.len() + text.len() + signature.len();
+    if len > SIGNED_LEN_MAX {
+        let text =
+            format!("user, time and signature of {len} bytes: accepted are {SIGNED_LEN_MAX}");
+        return Err(Refusal::new(Code::Unauthorized, text));
+    }
+    let signed = || Signed { user: user.into(), text: text.into(), signature: signature.into() };
+    Ok((!user.is_empty()).then(signed))
 }
 
 /// The user and the signature in `MQv2-HMAC-SHA1 Credential=USER/REGION/SERVICE, SignedHeaders=…,
@@ -119,5 +123,16 @@ mod tests {
             "MQv2-HMAC-SHA1 Credential=me//Rocketmq, SignedHeaders=x-mq-date-time, Signature=AB";
         assert_eq!(signer(header), ("me", "AB"));
         assert_eq!([signer(""), signer("Basic x")], [("", ""); 2]);
+    }
+
+    #[test]
+    fn a_long_signature_is_not_kept() {
+        let is_kept = |len: usize| {
+            let header = format!("MQv2-HMAC-SHA1 Credential=me, Signature={}", "A".repeat(len));
+            let mut headers = HeaderMap::new();
+            headers.insert("authorization", header.parse().expect("it is ASCII"));
+            signed(&headers).is_ok_and(|signed| signed.is_some())
+        };
+        assert_eq!([40, SIGNED_LEN_MAX].map(is_kept), [true, false]);
     }
 }

@@ -6,28 +6,41 @@ use std::sync::{Arc, Mutex};
 use skua_protocol::body::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData};
 use skua_protocol::request::NotifyConsumerIdsChanged;
 use skua_protocol::service::ConnectionId;
+use skua_protocol::share::{Holder, Share, Shares};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
 use super::notices::Notices;
-use super::{Member, Members, Memberships, SCAN_EVERY_MS};
+use super::{CONSUMER_BYTES_MAX, Member, Members, Memberships, SCAN_EVERY_MS};
 use crate::clock::is_due;
 use crate::filter::Filter;
 use crate::swap_map::SwapMap;
 
+/// Bytes of a member, of a subscription, of a tag and of a tag's hash, each without its texts.
+const MEMBER_LEN: usize = 256;
+const SUBSCRIPTION_LEN: usize = 768;
+const TAG_LEN: usize = 80;
+const CODE_LEN: usize = 16;
+
 /// One group's subscription to one topic.
-#[derive(Debug)]
 pub struct Subscription {
     pub data: SubscriptionData,
     pub filter: Filter,
     /// The end of the log when the group subscribed, if the group starts there.
     pub since: Option<PhysicalOffset>,
+    /// Its memory counts for the client that has sent it, also after that client has left.
+    share: Share,
 }
 
 impl Subscription {
-    pub fn new(data: SubscriptionData, since: Option<PhysicalOffset>) -> Self {
-        let filter = Filter::of(&data);
-        Self { data, filter, since }
+    /// The bytes that a subscription with this data needs.
+    fn bytes(data: &SubscriptionData) -> u64 {
+        let texts = 2 * data.topic.len()
+            + data.sub_string.len()
+            + data.expression_type.len()
+            + data.filter_class_source.as_ref().map_or(0, String::len);
+        let tags: usize = data.tags_set.iter().map(|tag| TAG_LEN + tag.len()).sum();
+        (SUBSCRIPTION_LEN + texts + tags + CODE_LEN * data.code_set.len()) as u64
     }
 }
 
@@ -72,7 +85,7 @@ pub struct ConsumerBeat<'a> {
 
 #[derive(Default)]
 struct Writer {
-    memberships: Memberships<()>,
+    memberships: Memberships<Share>,
     /// The last fingerprint of each group.
     fingerprints: HashMap<Arc<str>, i32>,
     /// The groups that subscribe to each topic.
@@ -108,13 +121,16 @@ impl Writer {
 pub struct Consumers {
     groups: SwapMap<ConsumerGroup>,
     writer: Mutex<Writer>,
+    /// Each user, else each address, gets a share of [`CONSUMER_BYTES_MAX`].
+    bytes: Shares,
     /// A client that is silent for this long is removed (`channelExpiredTimeout`).
     expire_after_ms: i64,
 }
 
 impl Consumers {
     pub fn new(expire_after_ms: i64) -> Self {
-        Self { groups: SwapMap::default(), writer: Mutex::default(), expire_after_ms }
+        let (groups, writer, bytes) = <_>::default();
+        Self { groups, writer, bytes, expire_after_ms }
     }
 
     pub fn get(&self, group: &str) -> Option<Arc<ConsumerGroup>> {
@@ -142,10 +158,21 @@ impl Consumers {
     }
 
     /// Handles the part of a heartbeat about one group. Returns whether the group's fingerprint has
-    /// changed. Call [`send_notices`](Self::send_notices) after this.
-    pub fn beat(&self, member: Member, beat: &ConsumerBeat<'_>, now: Millis) -> bool {
+    /// changed, or `None` if the client has no room for the new member or subscriptions. Call
+    /// [`send_notices`](Self::send_notices) after this.
+    pub fn beat(&self, member: Member, beat: &ConsumerBeat<'_>, now: Millis) -> Option<bool> {
         let mut writer = lock(&self.writer);
         let before = self.get(beat.group);
+        let (connection, holder) = (member.peer.id(), member.peer.holder());
+        let known = before.as_ref().and_then(|group| group.members.get(connection));
+        let member_bytes = |member: &Member| (MEMBER_LEN + member.client_id.len()) as u64;
+        let needed = member_bytes(&member).saturating_sub(known.as_deref().map_or(0, member_bytes))
+            + growth(before.as_deref(), beat, &holder);
+        if !self.bytes.has_room(CONSUMER_BYTES_MAX, &holder, needed) {
+            // A member goes on with the subscriptions that it has.
+            known.inspect(|known| known.see(now));
+            return None;
+        }
         // `before` shares the value, so `make_mut` copies it at the first change.
         let mut group = before.clone().unwrap_or_else(|| {
             Arc::new(ConsumerGroup {
@@ -157,8 +184,9 @@ impl Consumers {
                 members: Arc::default(),
             })
         });
-        let (name, connection) = (group.name.clone(), member.peer.id());
-        writer.memberships.insert(connection, name.clone(), ());
+        let name = group.name.clone();
+        let share = self.bytes.take(holder.clone(), member_bytes(&member));
+        writer.memberships.insert(connection, name.clone(), share);
         writer.next_scan.get_or_insert(now.plus(SCAN_EVERY_MS));
         let pops = beat.consume_type == ConsumeType::Pop;
         let was_mixed = group.members.is_mixed();
@@ -171,11 +199,11 @@ impl Consumers {
             );
         }
         if let Some(subscriptions) = beat.subscriptions {
-            group.members.note_subscriptions(connection, subscriptions);
+            group.members.note_subscriptions(connection, subscriptions, &self.bytes);
         }
         // Pulls need the group's subscriptions, but each pop brings its own filter.
         if pops && group.members.has_pulling() {
-            return false;
+            return Some(false);
         }
         let fingerprint = writer.fingerprints.insert(name.clone(), beat.fingerprint);
         let replaces_popping = !pops && group.consume_type == ConsumeType::Pop;
@@ -190,7 +218,12 @@ impl Consumers {
         let update = beat.subscriptions.map_or_else(Update::default, |new| {
             let current = &mut Arc::make_mut(&mut group).subscriptions;
             let is_cleared = replaces_popping && !std::mem::take(current).is_empty();
-            let update = update_subscriptions(current, new, beat.since);
+            let subscribe = |data: &SubscriptionData, since| {
+                let share = self.bytes.take(holder.clone(), Subscription::bytes(data));
+                let (filter, data) = (Filter::of(data), data.clone());
+                Arc::new(Subscription { data, filter, since, share })
+            };
+            let update = update_subscriptions(current, new, beat.since, subscribe);
             Update { topics_changed: update.topics_changed || is_cleared, ..update }
         });
         if update.topics_changed {
@@ -203,7 +236,7 @@ impl Consumers {
         if before.is_none() || has_new_kind || update.replaced || update.topics_changed {
             self.groups.insert(&name, group);
         }
-        fingerprint.is_some_and(|before| before != beat.fingerprint)
+        Some(fingerprint.is_some_and(|before| before != beat.fingerprint))
     }
 
     /// Removes a client from a group. Call [`send_notices`](Self::send_notices) after this.
@@ -293,6 +326,23 @@ fn join(group: &ConsumerGroup, member: Member, now: Millis) -> bool {
     known.is_none()
 }
 
+/// The most bytes that the subscriptions of a heartbeat add to the share of its `holder`.
+fn growth(group: Option<&ConsumerGroup>, beat: &ConsumerBeat<'_>, holder: &Holder) -> u64 {
+    // Another kind of consumer may replace all subscriptions.
+    let group = group.filter(|group| group.consume_type == beat.consume_type);
+    let of_one = |data: &SubscriptionData| {
+        let old = group.and_then(|group| group.subscriptions.get(data.topic.as_str()));
+        match old {
+            Some(old) if data.sub_version <= old.data.sub_version => 0,
+            Some(old) if old.share.holder() == holder => {
+                Subscription::bytes(data).saturating_sub(Subscription::bytes(&old.data))
+            }
+            _ => Subscription::bytes(data),
+        }
+    };
+    beat.subscriptions.unwrap_or_default().iter().map(of_one).sum()
+}
+
 #[derive(Default)]
 struct Update {
     topics_changed: bool,
@@ -304,17 +354,17 @@ fn update_subscriptions(
     current: &mut BTreeMap<Arc<str>, Arc<Subscription>>,
     new: &[SubscriptionData],
     since: Option<PhysicalOffset>,
+    subscribe: impl Fn(&SubscriptionData, Option<PhysicalOffset>) -> Arc<Subscription>,
 ) -> Update {
     let mut update = Update::default();
     for data in new {
         match current.get_mut(data.topic.as_str()) {
             None => {
-                let subscription = Arc::new(Subscription::new(data.clone(), since));
-                current.insert(data.topic.as_str().into(), subscription);
+                current.insert(data.topic.as_str().into(), subscribe(data, since));
                 update.topics_changed = true;
             }
             Some(old) if data.sub_version > old.data.sub_version => {
-                *old = Arc::new(Subscription::new(data.clone(), old.since));
+                *old = subscribe(data, old.since);
                 update.replaced = true;
             }
             Some(_) => {}

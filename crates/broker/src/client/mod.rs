@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use skua_acl::forwarded;
-use skua_protocol::body::{Connection, TopicFilter};
+use skua_protocol::body::Connection;
 use skua_protocol::command::Language;
 use skua_protocol::service::{ConnectionId, Peer};
 use skua_protocol::sync::lock;
@@ -29,6 +29,8 @@ pub use pulled_subscriptions::PulledSubscriptions;
 
 /// How often the tables are checked for silent clients.
 pub const SCAN_EVERY_MS: i64 = 10_000;
+/// Bytes for the members and the subscriptions of all consumer groups.
+const CONSUMER_BYTES_MAX: u64 = 384 << 20;
 
 /// A client in a group.
 pub struct Member {
@@ -42,8 +44,8 @@ pub struct Member {
     pub pops: bool,
     pub joined: Millis,
     seen: AtomicI64,
-    /// The consumer's own subscriptions, sorted by topic; `None` if they are not known.
-    subscriptions: Mutex<Option<Arc<[TopicFilter]>>>,
+    /// The consumer's own subscriptions; `None` if they are not known.
+    subscriptions: Mutex<Option<Arc<subscription_sets::TopicFilters>>>,
 }
 
 impl Member {

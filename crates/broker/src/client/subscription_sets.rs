@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use skua_protocol::body::{SUBSCRIBE_ALL, SubscriptionData, SubscriptionSet, TopicFilter};
 use skua_protocol::service::ConnectionId;
+use skua_protocol::share::{Share, Shares};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, by_name, names};
 
-use super::{Member, Members};
+use super::{CONSUMER_BYTES_MAX, Member, Members};
 
 /// The subscriptions of a consumer with more topics are not kept, to limit the memory.
 const KEPT_TOPICS_MAX: usize = 1024;
@@ -19,6 +20,15 @@ const EXPRESSION_CHARS_MAX: usize = 200;
 const SETS_MAX: usize = 8;
 const CLIENTS_MAX: usize = 16;
 const TOPICS_MAX: usize = 32;
+
+/// Bytes of a [`TopicFilter`] without its texts.
+const FILTER_LEN: usize = 96;
+
+/// The subscriptions of one or more consumers, sorted by topic.
+pub(super) struct TopicFilters {
+    list: Arc<[TopicFilter]>,
+    _share: Share,
+}
 
 /// The filter as a text that does not depend on the order of tags or on spaces between them.
 fn filter_of(data: &SubscriptionData) -> TopicFilter {
@@ -36,8 +46,13 @@ fn filter_of(data: &SubscriptionData) -> TopicFilter {
 }
 
 impl Members {
-    /// Keeps the subscriptions from a member's heartbeat.
-    pub(super) fn note_subscriptions(&self, connection: ConnectionId, all: &[SubscriptionData]) {
+    /// Keeps the subscriptions from a member's heartbeat, if its share of `bytes` has room for them.
+    pub(super) fn note_subscriptions(
+        &self,
+        connection: ConnectionId,
+        all: &[SubscriptionData],
+        bytes: &Shares,
+    ) {
         let Some(member) = self.get(connection) else { return };
         // Clients subscribe to their retry topic by themselves, and only some kinds of them do.
         let own = all.iter().filter(|data| !data.topic.starts_with(names::RETRY_PREFIX));
@@ -46,9 +61,16 @@ impl Members {
         // A consumer that assigns queues to itself has no subscriptions.
         let kept = (1..=KEPT_TOPICS_MAX).contains(&filters.len()).then(|| {
             let of_first = self.first().and_then(|first| lock(&first.subscriptions).clone());
-            of_first.filter(|shared| **shared == *filters).unwrap_or_else(|| filters.into())
+            of_first.filter(|shared| *shared.list == *filters).or_else(|| {
+                let of_one = |it: &TopicFilter| FILTER_LEN + it.topic.len() + it.expression.len();
+                let len = filters.iter().map(of_one).sum::<usize>() as u64;
+                let holder = member.peer.holder();
+                bytes.has_room(CONSUMER_BYTES_MAX, &holder, len).then(|| {
+                    Arc::new(TopicFilters { list: filters.into(), _share: bytes.take(holder, len) })
+                })
+            })
         });
-        *lock(&member.subscriptions) = kept;
+        *lock(&member.subscriptions) = kept.flatten();
     }
 
     /// The members by their subscriptions. Empty if all have the same.
@@ -57,7 +79,7 @@ impl Members {
         for member in self.all() {
             let filters = lock(&member.subscriptions).clone();
             if let Some(filters) = filters {
-                sets.entry(filters).or_default().push(member);
+                sets.entry(filters.list.clone()).or_default().push(member);
             }
         }
         if sets.len() < 2 {

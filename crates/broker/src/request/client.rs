@@ -145,6 +145,7 @@ impl Beat {
         let short = self.is_short();
         // Java: for clients that send no fingerprint, the subscription always counts as changed.
         let mut subscription_changed = heartbeat.heartbeat_fingerprint == 0;
+        let mut has_room = true;
         for consumer in self.consumers(broker) {
             let group = consumer.group_name.as_str();
             let Some(config) = broker.tables.groups.get(group) else { continue };
@@ -160,7 +161,11 @@ impl Beat {
                     && broker.settings.notifies_clients(),
             };
             broker.stats().count_beat(|counters| &counters.consumer_beats);
-            subscription_changed |= broker.consumers.beat(member.again(), &beat, now);
+            let Some(has_changed) = broker.consumers.beat(member.again(), &beat, now) else {
+                has_room = false;
+                continue;
+            };
+            subscription_changed |= has_changed;
             // The group ignores the subscriptions of a member that pops beside members that pull.
             let is_ignored = || {
                 broker.consumers.get(group).is_some_and(|it| it.consume_type != beat.consume_type)
@@ -171,7 +176,6 @@ impl Beat {
                 broker.filters.register(of, &consumer.subscription_data_set, exists, now);
             }
         }
-        let mut has_room = true;
         for producer in &heartbeat.producer_data_set {
             broker.stats().count_beat(|counters| &counters.producer_beats);
             has_room &= broker.producers.beat(member.again(), &producer.group_name, now);
@@ -179,8 +183,12 @@ impl Beat {
         broker.clients().send_notices(now);
         broker.scheduler().wake_for_clients(now);
         if !has_room {
-            let why = "this user or address has too many producers at this broker";
-            return RequestError::Other(why.to_owned()).answer();
+            let why = format!(
+                "{} has too many producers, consumers or subscriptions at this broker; stop clients \
+                 that are not needed, or use shorter filters",
+                member.peer.holder()
+            );
+            return RequestError::Other(why).answer();
         }
         let header = HeartBeatResponse {
             supports_v2: Some(true),

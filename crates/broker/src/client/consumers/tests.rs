@@ -112,12 +112,16 @@ fn a_short_heartbeat_keeps_subscriptions_and_compares_fingerprints() {
     let peer = TestPeer::new(1);
     let subscriptions = [subscription("T", 1)];
     let long = ConsumerBeat { fingerprint: 7, ..beat("g", &subscriptions) };
-    assert!(!consumers.beat(member(&peer, "c", NOW), &long, NOW), "the first is no change");
+    assert_eq!(
+        consumers.beat(member(&peer, "c", NOW), &long, NOW),
+        Some(false),
+        "the first is no change"
+    );
     let short = ConsumerBeat { fingerprint: 7, subscriptions: None, ..beat("g", &[]) };
-    assert!(!consumers.beat(member(&peer, "c", NOW), &short, NOW));
+    assert_eq!(consumers.beat(member(&peer, "c", NOW), &short, NOW), Some(false));
     assert!(consumers.subscription("g", "T").is_some());
     let other = ConsumerBeat { fingerprint: 8, ..beat("g", &subscriptions) };
-    assert!(consumers.beat(member(&peer, "c", NOW), &other, NOW));
+    assert_eq!(consumers.beat(member(&peer, "c", NOW), &other, NOW), Some(true));
 }
 
 #[test]
@@ -164,4 +168,24 @@ fn consumers_that_pop_take_no_queues_and_no_subscriptions_from_those_that_pull()
     consumers.closed(old.id(), true);
     pop();
     assert_eq!(state(), ("grpc".to_owned(), vec![9], 0));
+}
+
+#[test]
+fn the_subscriptions_of_one_client_leave_memory_for_others() {
+    let (consumers, eve) = (Consumers::new(120_000), TestPeer::new(1));
+    let tags = Vec::from_iter((0..5000).map(|nth| nth.to_string())).join("||");
+    let long = [SubscriptionData::by_tags("T", &tags, Millis(1))];
+    let joins =
+        |group: &str| consumers.beat(member(&eve, "c", NOW), &beat(group, &long), NOW).is_some();
+    let held = allocation_counter::measure(|| assert!(joins("first"))).bytes_current;
+    let (_, counted) = consumers.bytes.taken_and_own(&eve.holder());
+    assert!(held <= counted as i64, "{held} bytes are held, and {counted} are counted");
+
+    let _rest = consumers.bytes.take(eve.holder(), CONSUMER_BYTES_MAX / 8 * 7 - 5 * counted / 2);
+    assert_eq!(["second", "third"].map(joins), [true, false]);
+    assert!(consumers.get("third").is_none());
+    assert!(joins("first"), "a heartbeat that adds nothing needs no room");
+    assert!(consumers.bytes.has_room(CONSUMER_BYTES_MAX, &Holder::User("ann".into()), counted));
+    consumers.closed(eve.id(), true);
+    assert!(joins("third"));
 }
