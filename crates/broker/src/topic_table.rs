@@ -16,7 +16,7 @@ use prefetch_index::prefetch_index;
 use skua_protocol::body::{
     DataVersion, PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig, TopicConfigSerializeWrapper,
 };
-use skua_protocol::names::AUTO_CREATE_TOPIC;
+use skua_protocol::names::{AUTO_CREATE_TOPIC, MESSAGE_TYPE};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueCount, QueueId, TooManyQueues, json};
 use skua_store::is_lmq;
@@ -116,6 +116,8 @@ pub struct AutoCreate<'a> {
     pub template: &'a str,
     pub queues: i32,
     pub sys_flag: i32,
+    /// The value of the attribute `message.type`.
+    pub message_type: Option<&'a str>,
 }
 
 impl TopicTable {
@@ -303,7 +305,9 @@ impl TopicTable {
                 return Ok(None);
             }
             let queues = asked.queues.min(template.write_queue_nums.get()).max(0);
+            let attribute = asked.message_type.map(|kind| (MESSAGE_TYPE.into(), kind.into()));
             let config = TopicConfig {
+                attributes: attribute.into_iter().collect(),
                 perm: template.perm & !PERM_INHERIT,
                 topic_sys_flag: asked.sys_flag,
                 topic_filter_type: template.topic_filter_type,

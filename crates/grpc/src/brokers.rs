@@ -57,12 +57,22 @@ impl Queues {
     }
 }
 
+/// The facts about a topic that a call cannot do without.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Needs {
+    /// The name servers know them, so the call does not wait for brokers that are silent.
+    Queues,
+    /// Only the topic's brokers know it.
+    Type,
+}
+
 /// A topic as the brokers have it.
 #[derive(Clone, Debug)]
 pub struct FoundTopic {
     /// Sorted by the name of the broker.
     pub queues: Vec<Queues>,
-    /// `None` if the topic does not exist yet and its first message creates it.
+    /// `None` if the topic does not exist yet and its first message creates it. With
+    /// [`Needs::Queues`], also if all its brokers are silent.
     pub attributes: Option<BTreeMap<String, String>>,
     /// The number of queues that its message groups are spread over, by broker name. This includes brokers
     /// that are down.
@@ -92,6 +102,7 @@ pub trait Brokers: Send + Sync + 'static {
         &self,
         name: &str,
         question: Command,
+        needs: Needs,
         of_any_type: bool,
     ) -> BoxFuture<Result<Option<FoundTopic>, Command>>;
 
@@ -195,6 +206,7 @@ impl Brokers for OneBroker {
         &self,
         _: &str,
         question: Command,
+        _: Needs,
         _: bool,
     ) -> BoxFuture<Result<Option<FoundTopic>, Command>> {
         let outcome = self.ask(To::Any, question, self.runtime.now());

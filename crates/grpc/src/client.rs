@@ -400,21 +400,17 @@ impl Client {
         Some(in_flight)
     }
 
+    /// Their memory counts until the client is dropped, because it takes time to give them back.
     pub fn release_all(&self) -> Vec<InFlight> {
-        let mut state = self.state();
-        let all = std::mem::take(&mut state.in_flight);
-        state.count_in_flight();
-        all.into_values().collect()
+        std::mem::take(&mut self.state().in_flight).into_values().collect()
     }
 
-    /// Messages whose invisible time ends within `ahead_ms`, to be prolonged. Forgets messages
-    /// that the client has had for too long, or that it may never have got.
-    pub fn ending(&self, now: Millis, ahead_ms: i64) -> Vec<(Box<str>, InFlight)> {
+    /// The first receipts and the brokers of the messages whose invisible time ends within `ahead_ms`.
+    /// Forgets messages that are visible again, or that the client has had for too long.
+    pub fn ending(&self, now: Millis, ahead_ms: i64) -> Vec<(Box<str>, String)> {
         let mut state = self.state();
         let before = state.in_flight.len();
-        state.in_flight.retain(|_, it| {
-            it.until > now && !(it.may_be_lost() && it.handle.visible_at() <= now.0)
-        });
+        state.in_flight.retain(|_, it| it.until > now && it.handle.visible_at() > now.0);
         let len = state.in_flight.len();
         if len < before {
             state.count_in_flight();
@@ -424,7 +420,7 @@ impl Client {
         state.unconfirmed.clean();
         let ends = |it: &InFlight| !it.may_be_lost() && it.handle.visible_at() - now.0 < ahead_ms;
         let ending = state.in_flight.iter().filter(|(_, in_flight)| ends(in_flight));
-        ending.map(|(first, in_flight)| (first.clone(), in_flight.clone())).collect()
+        ending.map(|(first, in_flight)| (first.clone(), in_flight.handle.broker.clone())).collect()
     }
 
     pub fn prolonged(&self, first: &str, handle: Handle) {

@@ -4,7 +4,7 @@ mod clients;
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex, RwLock, Weak};
 
 use futures_util::future::join_all;
 use skua_protocol::names::{self, SystemTopics};
@@ -19,7 +19,7 @@ use skua_protocol::{Command, Millis, json};
 use smallvec::SmallVec;
 use tokio::sync::Semaphore;
 
-use crate::brokers::{Brokers, To};
+use crate::brokers::{Brokers, Needs, To};
 use crate::calls::Calls;
 use crate::client::{Caller, Client, ClientMemory, InFlight, Signed};
 use crate::facts::{Facts, Group, Topic};
@@ -93,6 +93,8 @@ pub struct Endpoint {
     client_memory: ClientMemory,
     /// Clients that made room for others, and have to be ended.
     forgotten: Mutex<Vec<Arc<Client>>>,
+    /// The renewals at each broker. An entry is dead when its task has ended.
+    renewals: Mutex<HashMap<String, Weak<Renewals>>>,
     /// Places for long bodies that are opened.
     pub(crate) opening: Arc<Semaphore>,
     /// Calls that were answered.
@@ -101,6 +103,9 @@ pub struct Endpoint {
 
 /// A client id counts within its user only: nobody takes another's client over by its id.
 type Key = (Option<Arc<str>>, Arc<str>);
+
+/// Messages whose invisible time ends soon, each by its client and the receipt that the client knows.
+type Renewals = Vec<(Arc<Client>, Box<str>)>;
 
 impl Endpoint {
     /// `gate` decides about every call.
@@ -121,6 +126,7 @@ impl Endpoint {
             facts: Facts::default(),
             clients: RwLock::default(),
             forgotten: Mutex::default(),
+            renewals: Mutex::default(),
             opening: Arc::new(Semaphore::new(OPENED_MAX)),
             calls: Calls::default(),
         })
@@ -273,7 +279,8 @@ impl Endpoint {
         })
     }
 
-    /// The names of the brokers that have queues of these topics.
+    /// The names of the brokers that have queues of these topics, [`without_silent`](Self::without_silent)
+    /// ones.
     pub(crate) async fn brokers_with(
         &self,
         client: &Client,
@@ -284,14 +291,14 @@ impl Endpoint {
         }
         let mut names = BTreeSet::new();
         for topic in topics {
-            match self.topic(client, topic, self.runtime.now()).await {
+            match self.topic(client, topic, Needs::Queues, self.runtime.now()).await {
                 Ok(topic) => names.extend(topic.queues.iter().map(|queues| queues.broker.clone())),
                 Err(refusal) if refusal.code == Code::Unauthorized => return Err(refusal),
                 // A client may subscribe to a topic before the topic exists.
                 Err(_) => {}
             }
         }
-        Ok(names.into_iter().collect())
+        Ok(self.without_silent(names.into_iter().collect()))
     }
 
     /// Leaves out the brokers that have stopped answering, unless no other broker is left.
@@ -330,12 +337,13 @@ impl Endpoint {
         &self,
         client: &Client,
         name: &str,
+        needs: Needs,
         now: Millis,
     ) -> Result<Arc<Topic>, Refusal> {
         match self.facts.topic(&client.user(), name, now) {
             Some((topic, false)) => Ok(topic),
             // The box keeps the state of a usual call small.
-            old => Box::pin(self.find_topic(client, name, old.map(|(topic, _)| topic))).await,
+            old => Box::pin(self.find_topic(client, name, needs, old.map(|(it, _)| it))).await,
         }
     }
 
@@ -344,12 +352,13 @@ impl Endpoint {
         &self,
         client: &Client,
         name: &str,
+        needs: Needs,
         known: Option<Arc<Topic>>,
     ) -> Result<Arc<Topic>, Refusal> {
         let (now, user) = (self.runtime.now(), client.user());
         let question = Command::request(&GetTopicConfig { topic: name.into() });
         let of_any_type = self.options.message.allows_any_type;
-        match self.brokers.topic(name, self.identify(client, question), of_any_type).await {
+        match self.brokers.topic(name, self.identify(client, question), needs, of_any_type).await {
             Ok(Some(found)) if found.attributes.is_none() => Ok(Arc::new(Topic::of(found))),
             Ok(Some(found)) => Ok(self.facts.keep_topic(user, name, Topic::of(found), now)),
             Ok(None) => Err(self.no_topic(name)),
@@ -375,10 +384,6 @@ impl Endpoint {
              with `mqadmin updateTopic -n ADDRESS -c CLUSTER -t {name}`"
         );
         Refusal::new(Code::TopicNotFound, message)
-    }
-
-    pub(crate) fn facts(&self) -> &Facts {
-        &self.facts
     }
 
     /// The group. This can create it, so the client's right is checked first.
@@ -420,13 +425,18 @@ pub(crate) fn change(
         lite_topic: lite_topic.as_deref().map(Into::into),
         suspend: is_uncounted.then_some(true),
         only_in_flight: None,
+        keep_receipt: None,
     }
 }
 
 /// A change that the client has not asked for. It may have acknowledged the message through another proxy.
-fn own_change(in_flight: &InFlight, invisible_time: i64, is_uncounted: bool) -> Command {
+fn own_change(
+    in_flight: &InFlight,
+    invisible_time: i64,
+    is_uncounted: bool,
+) -> ChangeMessageInvisibleTime {
     let change = change(in_flight, invisible_time, is_uncounted);
-    Command::request(&ChangeMessageInvisibleTime { only_in_flight: Some(true), ..change })
+    ChangeMessageInvisibleTime { only_in_flight: Some(true), ..change }
 }
 
 /// The receipt after such a change.
@@ -552,7 +562,8 @@ pub(crate) mod tests {
         let endpoint = Endpoint::new(Arc::new(one), Arc::new(Still), gate, options());
         let client = |user| endpoint.client(&caller(Some(user))).expect("there is room");
         let look = |client: &Arc<Client>| {
-            let topic = endpoint.topic(client, "T", Still.now()).now_or_never().expect("at once");
+            let topic = endpoint.topic(client, "T", Needs::Type, Still.now());
+            let topic = topic.now_or_never().expect("at once");
             let group = endpoint.group(client, "G").now_or_never().expect("at once");
             assert!(topic.is_ok() && group.is_ok());
         };

@@ -18,9 +18,6 @@ use crate::proto::{CustomizedBackoff, ExponentialBackoff, MessageType};
 const TOPIC_MS: i64 = 1_000;
 /// How long a group is taken to be as it was.
 const GROUP_MS: i64 = 5_000;
-/// How long a topic that a first message has just made is taken to be of the message's kind, until its
-/// attribute says so.
-const FIRST_KIND_MS: i64 = 5_000;
 /// A topic or group that was not looked at for so long may have changed much.
 const OLD_MS: i64 = 60_000;
 /// Topics and groups kept; then all are forgotten.
@@ -173,18 +170,12 @@ impl<T> ByUser<T> {
         }
         self.0.entry(user).or_default().insert(name.to_owned(), (now, new));
     }
-
-    fn forget(&mut self, name: &str) {
-        self.0.values_mut().for_each(|kept| drop(kept.remove(name)));
-    }
 }
 
 #[derive(Default)]
 struct Kept {
     topics: ByUser<Topic>,
     groups: ByUser<Group>,
-    /// Kinds of the first messages of topics that have no attribute yet.
-    first_kinds: HashMap<String, (Millis, MessageType)>,
 }
 
 impl Facts {
@@ -197,33 +188,10 @@ impl Facts {
         self.kept().topics.get(user, name, TOPIC_MS, now)
     }
 
-    pub fn keep_topic(&self, user: User, name: &str, mut topic: Topic, now: Millis) -> Arc<Topic> {
-        let mut kept = self.kept();
-        let first = kept.first_kinds.get(name).copied();
-        match first {
-            Some((until, kind)) if now < until => topic.kinds = vec![kind],
-            Some(_) => drop(kept.first_kinds.remove(name)),
-            None => {}
-        }
+    pub fn keep_topic(&self, user: User, name: &str, topic: Topic, now: Millis) -> Arc<Topic> {
         let topic = Arc::new(topic);
-        kept.topics.keep(user, name, topic.clone(), now);
+        self.kept().topics.keep(user, name, topic.clone(), now);
         topic
-    }
-
-    /// The first message of a topic is sent, which makes the topic.
-    pub fn first_message(&self, topic: &str, kind: MessageType, now: Millis) {
-        let mut kept = self.kept();
-        if kept.first_kinds.len() < KEPT_MAX {
-            kept.first_kinds.insert(topic.to_owned(), (now.plus(FIRST_KIND_MS), kind));
-        }
-        kept.topics.forget(topic);
-    }
-
-    /// The topic has changed, or has its attribute now.
-    pub fn forget_topic(&self, topic: &str) {
-        let mut kept = self.kept();
-        kept.first_kinds.remove(topic);
-        kept.topics.forget(topic);
     }
 
     /// The group, and true if the caller has to look whether it has changed.

@@ -111,7 +111,7 @@ impl Endpoint {
             Arc::new(Answer::new(caller, queue, attempt))
         });
         if let Some(answer) = &answer {
-            self.give_back_soon(&client, client.asks(answer, now));
+            self.give_back_soon(&client, client.asks(answer, now), true);
         }
         let pop = Pop {
             answer,
@@ -180,29 +180,20 @@ impl Endpoint {
         if !messages.is_empty()
             && let Err(refusal) = self.check_after_wait(caller, &pop.topic, &pop.group)
         {
-            self.give_back_unseen(&client, &pop, messages).await;
+            self.give_back_unseen(&client, &pop, messages);
             return Err(refusal);
         }
         Ok(self.delivery(client, &pop, messages, answer.body.len()).await)
     }
 
-    /// Gives messages back in a task of its own, because the call may end first.
-    fn give_back_soon(self: &Arc<Self>, client: &Arc<Client>, unseen: Vec<InFlight>) {
-        if unseen.is_empty() {
-            return;
-        }
-        let (endpoint, client) = (self.clone(), client.clone());
-        self.runtime.spawn(Box::pin(async move {
-            for in_flight in unseen {
-                endpoint.give_back(&client, &in_flight, true).await;
-            }
-        }));
-    }
-
-    async fn give_back_unseen(&self, client: &Client, pop: &Pop, messages: Vec<(Stored, Handle)>) {
-        for (stored, handle) in messages {
-            self.give_back(client, &pop.in_flight(&stored, handle, Millis(0)), true).await;
-        }
+    fn give_back_unseen(
+        self: &Arc<Self>,
+        client: &Arc<Client>,
+        pop: &Pop,
+        messages: Vec<(Stored, Handle)>,
+    ) {
+        let unseen = messages.into_iter().map(|(it, handle)| pop.in_flight(&it, handle, Millis(0)));
+        self.give_back_soon(client, unseen.collect(), true);
     }
 
     /// The answer to a pop. If the client is gone before it is there, its messages are given back.
@@ -236,7 +227,7 @@ impl Endpoint {
             if let Err(Outcome::Reply(answer)) = send.send(outcome)
                 && let Ok(messages) = endpoint.messages(&pop, &answer)
             {
-                endpoint.give_back_unseen(&client, &pop, messages).await;
+                endpoint.give_back_unseen(&client, &pop, messages);
             }
         }));
         let received = receive.await;
@@ -413,7 +404,7 @@ impl Drop for Delivery {
         for in_flight in unseen.iter().filter(|in_flight| in_flight.answer.is_some()) {
             self.client.release(&in_flight.handle.to_string());
         }
-        self.endpoint.give_back_soon(&self.client, unseen);
+        self.endpoint.give_back_soon(&self.client, unseen, true);
     }
 }
 

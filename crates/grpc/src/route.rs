@@ -7,7 +7,7 @@ use prost::Message as _;
 use skua_protocol::Command;
 use skua_protocol::request::GetRouteInfoByTopic;
 
-use crate::brokers::Queues;
+use crate::brokers::{Needs, Queues};
 use crate::client::Caller;
 use crate::endpoint::Endpoint;
 use crate::facts::Topic;
@@ -34,7 +34,7 @@ impl Endpoint {
         let name = self.topic_name(request.topic.as_ref())?;
         let route = GetRouteInfoByTopic { topic: name.as_str().into(), ..Default::default() };
         self.check_right(caller, &Command::request(&route))?;
-        let topic = self.topic(&client, &name, caller.called_at).await?;
+        let topic = self.topic(&client, &name, Needs::Queues, caller.called_at).await?;
         let endpoints = self.endpoints(caller, request.endpoints)?;
         let resource = request.topic.unwrap_or_default();
         let _answer = caller.memory.reserve(answer_len(&topic, &resource, &endpoints))?;
@@ -61,7 +61,7 @@ impl Endpoint {
         let name = self.topic_name(request.topic.as_ref())?;
         let group = self.group_name(request.group.as_ref())?;
         self.check_consumer(caller, &name, &group)?;
-        let topic = self.topic(&client, &name, caller.called_at).await?;
+        let topic = self.topic(&client, &name, Needs::Queues, caller.called_at).await?;
         if topic.readable() == 0 {
             let text = format!("no readable queue: topic {name} is closed to consumers");
             return Err(Refusal::new(Code::Forbidden, text));

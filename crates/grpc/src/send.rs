@@ -2,20 +2,18 @@
 
 use std::sync::Arc;
 
-use skua_protocol::body::TopicConfig;
 use skua_protocol::header::ToFields;
 use skua_protocol::message_group::{place_of_group, queue_of_group};
 use skua_protocol::message_id::parse_offset_id;
-use skua_protocol::names::MESSAGE_TYPE;
+use skua_protocol::names::NEW_TOPIC_TYPE;
 use skua_protocol::record::{FLAG_COMPRESSED, FLAG_TRANSACTION_PREPARED};
 use skua_protocol::request::{
-    GetTopicConfig, RecallMessage, RecallMessageResponse, SendMessageResponse, SendMessageV2,
-    UpdateAndCreateTopic,
+    RecallMessage, RecallMessageResponse, SendMessageResponse, SendMessageV2,
 };
 use skua_protocol::service::Outcome;
-use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 
-use crate::brokers::{Queues, STORED_BY, To};
+use crate::brokers::{Needs, Queues, STORED_BY, To};
 use crate::client::{Caller, Client};
 use crate::endpoint::{Endpoint, Few};
 use crate::facts::Topic;
@@ -53,19 +51,15 @@ impl Endpoint {
         }
         let client = self.client(caller)?;
         let name = self.topic_name(first.topic.as_ref())?;
-        let topic = self.topic(&client, &name, caller.called_at).await?;
+        let topic = self.topic(&client, &name, Needs::Type, caller.called_at).await?;
         if topic.writable() == 0 {
             let text = format!("no writable queue: topic {name} is closed to producers");
             return Err(Refusal::new(Code::Forbidden, text));
         }
-        let first_kind = topic.is_to_come.then(|| kind_of(system(first)));
         // All are checked before the first is stored.
         let mut requests = Few::with_capacity(messages.len());
         for message in &mut messages {
             requests.push(self.request(message, &name, &topic, caller.called_at)?);
-        }
-        if let Some(kind) = first_kind {
-            self.facts().first_message(&name, kind, self.runtime.now());
         }
         // All are stored, in order, before any answer is waited for: one flush does for them.
         let mut started = Few::with_capacity(requests.len());
@@ -101,12 +95,6 @@ impl Endpoint {
             SendResultEntry { message_id: message_id.unwrap_or_default(), ..entry }
         };
         let entries: Vec<_> = messages.iter_mut().enumerate().map(entry).collect();
-        if let Some(kind) = first_kind.filter(|kind| *kind != MessageType::Normal) {
-            for queues in &topic.queues {
-                Box::pin(self.set_kind(&client, &queues.broker, &name, kind)).await;
-            }
-            self.facts().forget_topic(&name);
-        }
         Ok(Sent {
             status: Some(of_all(entries.iter().filter_map(|one| one.status.as_ref()))),
             entries,
@@ -162,7 +150,11 @@ impl Endpoint {
             reconsume_times: Some(0),
             ..SendMessageV2::default()
         };
-        let request = Command::raw_request(RequestCode::SendMessageV2, header.to_fields());
+        let mut request = Command::raw_request(RequestCode::SendMessageV2, header.to_fields());
+        // A known topic may have been deleted since, so that this message creates it again.
+        if kind != MessageType::Normal && (topic.is_to_come || topic.kinds == [kind]) {
+            request.fields.push(NEW_TOPIC_TYPE, kind.as_str_name());
+        }
         // The body is a part of the connection's buffer, which a call that waits must not keep.
         Ok((to, request.with_body(std::mem::take(&mut message.body))))
     }
@@ -211,31 +203,6 @@ impl Endpoint {
     fn stored_by(&self, answer: &Command) -> String {
         let told = answer.fields.get(STORED_BY);
         told.or(self.brokers.only().map(|name| &**name)).unwrap_or_default().to_owned()
-    }
-
-    /// A topic that its first message has made takes messages of that kind from now on.
-    async fn set_kind(&self, client: &Client, broker: &str, name: &str, kind: MessageType) {
-        let request = Command::request(&GetTopicConfig { topic: name.into() });
-        let answer = self.ask_for(client, To::Named(broker), request).await;
-        let Ok(config) = json::from_slice::<TopicConfig>(&answer.body) else { return };
-        if !config.attributes.contains_key(MESSAGE_TYPE) {
-            let update = UpdateAndCreateTopic {
-                topic: name.into(),
-                read_queue_nums: config.read_queue_nums.get(),
-                write_queue_nums: config.write_queue_nums.get(),
-                perm: config.perm,
-                topic_filter_type: config.topic_filter_type.name().into(),
-                topic_sys_flag: Some(config.topic_sys_flag),
-                order: config.order,
-                attributes: Some(format!("+{MESSAGE_TYPE}={}", kind.as_str_name()).into()),
-                ..UpdateAndCreateTopic::default()
-            };
-            let update = Command::request(&update);
-            let updated = self.ask_for(client, To::Named(broker), update).await;
-            if let Err(cause) = Refusal::check(&updated) {
-                tracing::warn!(%cause, topic = name, "a new topic has no message type");
-            }
-        }
     }
 
     pub async fn recall(

@@ -183,12 +183,17 @@ impl Service for Model {
             Some(RequestCode::ChangeMessageInvisibleTime) => {
                 let header: ChangeMessageInvisibleTime = request.header().expect("well-formed");
                 let mut messages = self.messages();
-                let pop_time = self.next_time(now);
+                let (mut pop_time, mut invisible_time) =
+                    (self.next_time(now), header.invisible_time);
                 if let Some(message) = Self::of_receipt(&mut messages, &header.extra_info) {
                     let is_kept = message.is_in_lost_answer && header.invisible_time > 0;
                     assert!(!is_kept, "nobody has {}, but it is prolonged", header.extra_info);
+                    message.visible_at = pop_time + invisible_time;
+                    if header.keep_receipt == Some(true) {
+                        pop_time = message.popped_at;
+                        invisible_time = message.visible_at - pop_time;
+                    }
                     message.popped_at = pop_time;
-                    message.visible_at = pop_time + header.invisible_time;
                 } else if header.only_in_flight == Some(true) {
                     return Outcome::Reply(Command::response(ResponseCode::NoMessage));
                 } else {
@@ -199,7 +204,7 @@ impl Service for Model {
                 }
                 Command::success().with_header(&ChangeMessageInvisibleTimeResponse {
                     pop_time,
-                    invisible_time: header.invisible_time,
+                    invisible_time,
                     revive_qid: 0,
                 })
             }
@@ -383,7 +388,7 @@ impl Run {
                     assert!(beat.expect("at once").is_ok());
                 }
             }
-            self.endpoint.run_due().now_or_never().expect("the model answers at once");
+            self.endpoint.run_due();
             self.world.run_tasks();
         }
     }
@@ -397,14 +402,6 @@ impl Run {
         let is_forgotten = (work.is_doubted || work.since <= self.restarted_at)
             && now - work.since >= self.consume_timeout();
         is_gone || is_forgotten || work.is_lost || now - work.since >= 3 * 60 * 60 * 1000
-    }
-
-    /// Whether an acknowledgement may come to nothing: only the endpoint that has prolonged the invisible
-    /// time knows the newest receipt.
-    fn may_fail(&self, at: usize, work: &Work) -> bool {
-        let prolonged_from = work.since + self.consume_timeout() - 30_000;
-        let is_old = work.since <= self.restarted_at && prolonged_from <= self.restarted_at;
-        is_old || self.may_lose(at, work)
     }
 
     fn consume_timeout(&self) -> i64 {
@@ -494,7 +491,7 @@ impl Run {
         self.calls(at);
         let picked = self.dice.below(self.consumers[at].work.len() as u64) as usize;
         let work = self.consumers[at].work.swap_remove(picked);
-        let may_fail = self.may_fail(at, &work);
+        let may_fail = self.may_lose(at, &work);
         let Work { message, receipt, .. } = work;
         let (caller, now) = (self.consumers[at].caller.clone(), self.now());
         let (topic, group) = (named("T"), named("G"));
@@ -526,15 +523,15 @@ impl Run {
         assert!(code == Code::Ok || may_fail, "{code:?} for message {message} at {now}");
     }
 
-    /// A balancer leads an acknowledgement to another proxy, while the first receipt is valid.
+    /// A balancer leads an acknowledgement to another proxy, before the first invisible time is over.
     fn acknowledge_elsewhere(&mut self, at: usize) {
         let now = self.now();
-        let consumer = &mut self.consumers[at];
         let is_valid = |work: &Work| {
-            let mut messages = self.broker.messages();
-            Model::of_receipt(&mut messages, &work.receipt).is_some_and(|it| it.visible_at > now)
+            !self.may_lose(at, work)
+                && Handle::parse(&work.receipt).is_ok_and(|it| it.visible_at() > now)
         };
-        let Some(picked) = consumer.work.iter().position(is_valid) else { return };
+        let Some(picked) = self.consumers[at].work.iter().position(is_valid) else { return };
+        let consumer = &mut self.consumers[at];
         let Work { message, receipt, .. } = consumer.work.swap_remove(picked);
         let entries = vec![AckMessageEntry { receipt_handle: receipt, ..<_>::default() }];
         let ack = AckMessageRequest { group: named("G"), topic: named("T"), entries };
@@ -558,6 +555,7 @@ impl Run {
                     self.endpoint.terminate(&caller, NotifyClientTerminationRequest::default());
                 let ended = ended.now_or_never().expect("at once");
                 assert!(ended.is_ok());
+                self.world.run_tasks();
                 self.replace(at);
             }
             25 => {

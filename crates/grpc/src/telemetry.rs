@@ -132,7 +132,7 @@ impl Endpoint {
     }
 
     pub async fn terminate(
-        &self,
+        self: &Arc<Self>,
         caller: &Caller,
         request: NotifyClientTerminationRequest,
     ) -> Result<NotifyClientTerminationResponse, Refusal> {
@@ -143,8 +143,9 @@ impl Endpoint {
         }
         let group = request.group.as_ref().map(|group| full_name(Some(group)));
         let _names = caller.memory.reserve(client.settings_len())?;
-        self.unregister(&client, group).await;
-        self.end(&client).await;
+        self.give_back_soon(&client, client.release_all(), false);
+        self.unregister(&client, group.as_deref()).await;
+        self.end(client);
         Ok(NotifyClientTerminationResponse { status: Some(ok()) })
     }
 }

@@ -17,6 +17,8 @@ pub const MESSAGE_GROUP_QUEUES: &str = "messageGroupQueues";
 pub const ANY_TOPIC_TYPE: &str = "anyType";
 /// The topic attribute that says which messages are allowed.
 pub const MESSAGE_TYPE: &str = "message.type";
+/// Only in Skua: the field of a send with the [`MESSAGE_TYPE`] that the topic gets if the send creates it.
+pub const NEW_TOPIC_TYPE: &str = "newTopicType";
 /// Only in Skua: the field of the answer to `AuthListAcl` that says whether the broker checks the rules.
 pub const AUTHORIZATION_ENABLED: &str = "authorizationEnabled";
 /// A key of a broker's runtime information: [`RetentionState`](crate::body::RetentionState).

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use skua_acl::{Credentials, forwarded};
 use skua_broker::NOT_TAKEN;
-use skua_grpc::{Brokers, DENIED, FoundTopic, Queues, STORED_BY, To};
+use skua_grpc::{Brokers, DENIED, FoundTopic, Needs, Queues, STORED_BY, To};
 use skua_node::runtime::{CallerOptions, Client, Proxied};
 use skua_node::{NameServers, Runtime};
 use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig};
@@ -314,6 +314,7 @@ impl Shared {
         &self,
         name: &str,
         question: Command,
+        needs: Needs,
         of_any_type: bool,
     ) -> Result<Option<FoundTopic>, Command> {
         let Route { data, group_queues } = self.directory.route(name, of_any_type).await?;
@@ -338,6 +339,13 @@ impl Shared {
             return Ok((!queues.is_empty()).then(|| FoundTopic::new(queues, None)));
         };
         let queues = queues_of(route);
+        if needs == Needs::Queues && queues.iter().all(|at| self.directory.is_silent(&at.broker)) {
+            // Each broker checks the client's right, also if it does not have the topic.
+            let answer = self.call(None, Receivers::Members, question).await;
+            let codes = [ResponseCode::Success, ResponseCode::TopicNotExist];
+            let has_right = codes.iter().any(|code| answer.code == *code as i32);
+            return if has_right { Ok(Some(FoundTopic::new(queues, None))) } else { Err(answer) };
+        }
         let brokers = queues.iter().map(|queues| queues.broker.clone()).collect();
         let receivers = Receivers::These(self.directory.reachable_first(brokers));
         let answer = self.call(None, receivers, question).await;
@@ -426,10 +434,11 @@ impl Brokers for Cluster {
         &self,
         name: &str,
         question: Command,
+        needs: Needs,
         of_any_type: bool,
     ) -> BoxFuture<Result<Option<FoundTopic>, Command>> {
         let (shared, name) = (self.0.clone(), name.to_owned());
-        Box::pin(async move { shared.topic(&name, question, of_any_type).await })
+        Box::pin(async move { shared.topic(&name, question, needs, of_any_type).await })
     }
 
     fn only(&self) -> Option<&Arc<str>> {

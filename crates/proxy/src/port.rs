@@ -179,7 +179,7 @@ impl Port {
                 loop {
                     sleep(TICK).await;
                     connections.close_unused(idle_ms_max);
-                    endpoint.run_due().await;
+                    endpoint.run_due();
                 }
             }
         });

@@ -272,7 +272,7 @@ impl Machine {
         let port = Arc::new(GrpcPort(node.endpoint().clone()));
         let _server = self.site.ports.serve(process, self.addr().port(), port, None);
         while self.site.world.within(1000, self.until_terminated()).await.is_none() {
-            node.endpoint().run_due().await;
+            node.endpoint().run_due();
         }
         Ok(Exit::Stopped { is_clean: true, starts_again: false })
     }

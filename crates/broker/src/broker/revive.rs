@@ -26,7 +26,8 @@ use crate::identity::Identity;
 use crate::long_poll::Woken;
 use crate::pop::receipt::{Receipt, retry_topic_v1, retry_topic_v2};
 use crate::pop::record::{
-    Ack, Entry, Outgoing, Stored, is_retried_for, is_retried_for_other, revived_properties,
+    Ack, CheckPoint, Entry, Outgoing, Stored, is_retried_for, is_retried_for_other,
+    revived_properties,
 };
 use crate::pop::resume::{Mark, Resume};
 use crate::pop::revive::{Due, PoppedQueue, Revival};
@@ -307,21 +308,21 @@ impl Pops<'_> {
         Ok(())
     }
 
-    /// Whether the message of a receipt is neither acknowledged nor stored again. Only a master may
-    /// call this. It waits for the disk.
-    pub(crate) fn awaits_ack(
+    /// The check point of a receipt, if the message is neither acknowledged nor stored again. Only a
+    /// master may call this. It waits for the disk.
+    pub(crate) fn awaiting_ack(
         &self,
         key: GroupQueue<&str>,
         offset: i64,
         receipt: &Receipt,
         now: Millis,
-    ) -> bool {
-        let Some(queue) = self.pop.revive_queue(receipt.revive_queue) else { return false };
+    ) -> Option<CheckPoint> {
+        let queue = self.pop.revive_queue(receipt.revive_queue)?;
         self.finish_recovery(now);
         let end = self.store.appended();
         while self.store.dispatched() < end && self.store.dispatch() > 0 {}
         self.read_entries(receipt.revive_queue);
-        lock(&self.pop.revivals[queue.0 as usize]).awaits_ack(key, offset, receipt)
+        lock(&self.pop.revivals[queue.0 as usize]).awaiting_ack(key, offset, receipt)
     }
 
     /// Handles a new entry in the revive topic.

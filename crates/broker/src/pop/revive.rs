@@ -232,8 +232,13 @@ impl Revival {
             .unwrap_or(0)
     }
 
-    /// Whether the check point of a receipt still waits for the acknowledgement of this message.
-    pub fn awaits_ack(&self, key: GroupQueue<&str>, offset: i64, receipt: &Receipt) -> bool {
+    /// The check point of a receipt, if it still waits for the acknowledgement of this message.
+    pub fn awaiting_ack(
+        &self,
+        key: GroupQueue<&str>,
+        offset: i64,
+        receipt: &Receipt,
+    ) -> Option<CheckPoint> {
         let key = Key {
             topic: key.topic.into(),
             group: key.group.into(),
@@ -242,8 +247,8 @@ impl Revival {
             start_offset: receipt.start_offset,
             pop_time: receipt.pop_time,
         };
-        let pending = self.by_key.get(&key).and_then(|at| self.pending.get(at));
-        pending.is_some_and(|pending| pending.open().any(|open| open == offset))
+        let pending = self.pending.get(self.by_key.get(&key)?)?;
+        pending.open().any(|open| open == offset).then(|| pending.check_point())
     }
 
     /// The queue of each pending check point, and its first message that is not acknowledged.
@@ -309,8 +314,8 @@ impl Revival {
             suspend: ck.suspend,
             key,
         };
-        // The same check point was written again, so that older entries can be deleted. Another
-        // check point with the same name stays pending, too.
+        // The same check point was written again, with a new time or so that older entries can be
+        // deleted. Another check point with the same name stays pending, too.
         let before = self.by_key.get(&pending.key).copied();
         let is_same = |before: &i64| {
             self.pending.get(before).is_some_and(|old| old.offsets == pending.offsets)
@@ -517,29 +522,33 @@ impl Revival {
                 topic: key.topic.to_string(),
             }));
         }
-        let pending = self.pending.get(&oldest)?;
-        let key = &pending.key;
+        Some(Entry::CheckPoint(self.pending.get(&oldest)?.check_point()))
+    }
+}
+
+impl Pending {
+    /// The record that replaces this check point if it is written.
+    fn check_point(&self) -> CheckPoint {
+        let key = &self.key;
         let difference = |&offset: &i64| i32::try_from(offset - key.start_offset).ok();
-        Some(Entry::CheckPoint(CheckPoint {
-            bit_map: pending.acked as i32,
+        CheckPoint {
+            bit_map: self.acked as i32,
             broker_name: key.broker.to_string(),
             group: key.group.to_string(),
-            differences: Some(pending.offsets.iter().filter_map(difference).collect()),
-            invisible_time: pending.invisible_time,
-            count: pending.offsets.len() as u8,
+            differences: Some(self.offsets.iter().filter_map(difference).collect()),
+            invisible_time: self.invisible_time,
+            count: self.offsets.len() as u8,
             pop_time: key.pop_time,
             queue_id: key.queue,
             revive_offset: 0,
             written_again: None,
             start_offset: key.start_offset,
-            suspend: pending.suspend,
+            suspend: self.suspend,
             topic: key.topic.to_string(),
             again: true,
-        }))
+        }
     }
-}
 
-impl Pending {
     fn shown(&self, revive_offset: i64) -> Due {
         let Key { topic, group, broker, queue, start_offset, pop_time } = self.key.clone();
         Due {

@@ -20,7 +20,7 @@ use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::pop::order::Acked;
 use crate::pop::receipt::{ORDERED, Receipt, real_topic, shortened};
-use crate::pop::record::{Ack, Entry, changed};
+use crate::pop::record::{Ack, CheckPoint, Entry, changed};
 use crate::runtime::TimedWork;
 use crate::topic_table::Topic;
 
@@ -302,21 +302,23 @@ pub fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {
     if receipt.is_ordered() {
         return call.blocking(move |broker| Ok(change_ordered(broker, &header, &receipt, now)));
     }
+    // Only a master knows all acknowledgements, and it keeps its role until its requests are done.
+    let is_checked = header.only_in_flight == Some(true) && call.is_in_flight;
+    let keeps_receipt = is_checked && header.keep_receipt == Some(true);
     // A receipt may be invented, and then the new check point replaces no other.
     let group = &*header.consumer_group;
-    let checked = check_kept("consumerGroup", group);
-    if let Err(error) = checked.and_then(|()| super::pop::check_room(broker, &**peer, group)) {
+    let room = || super::pop::check_room(broker, &**peer, group);
+    if !keeps_receipt && let Err(error) = check_kept("consumerGroup", group).and_then(|()| room()) {
         return refuse(error);
     }
-    // Only a master knows all acknowledgements, and it keeps its role until its requests are done.
-    if header.only_in_flight != Some(true) || !call.is_in_flight {
+    if !is_checked {
         return Outcome::Reply(replace_check_point(broker, &header, &receipt, true, now));
     }
     call.blocking(move |broker| {
-        Ok(if broker.pops().awaits_ack(queue_of(&header), header.offset, &receipt, now) {
-            replace_check_point(broker, &header, &receipt, false, now)
-        } else {
-            unchanged(Command::response(ResponseCode::NoMessage))
+        Ok(match broker.pops().awaiting_ack(queue_of(&header), header.offset, &receipt, now) {
+            None => unchanged(Command::response(ResponseCode::NoMessage)),
+            Some(pending) if keeps_receipt => renew(broker, &header, &receipt, pending, now),
+            Some(_) => replace_check_point(broker, &header, &receipt, false, now),
         })
     })
 }
@@ -328,6 +330,24 @@ fn unchanged(answer: Command) -> Command {
 
 fn queue_of(header: &ChangeMessageInvisibleTime) -> GroupQueue<&str> {
     GroupQueue { topic: &*header.topic, group: &*header.consumer_group, queue: header.queue_id }
+}
+
+/// Writes a check point again with a new time. It keeps its name, so its receipts stay valid.
+fn renew(
+    broker: &Broker,
+    header: &ChangeMessageInvisibleTime,
+    receipt: &Receipt,
+    pending: CheckPoint,
+    now: Millis,
+) -> Command {
+    let (pop_time, revive_qid) = (pending.pop_time, receipt.revive_queue);
+    let invisible_time = now.plus(header.invisible_time).since(Millis(pop_time));
+    let renewed = CheckPoint { invisible_time, suspend: header.suspend == Some(true), ..pending };
+    let answer = ChangeMessageInvisibleTimeResponse { pop_time, invisible_time, revive_qid };
+    match append(broker, revive_qid, &[Entry::CheckPoint(renewed)], false, now) {
+        Ok(()) => Command::success().with_header(&answer),
+        Err(error) => unchanged(error.answer()),
+    }
 }
 
 fn replace_check_point(

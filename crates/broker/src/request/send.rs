@@ -58,6 +58,9 @@ impl<E: Into<RequestError>> From<E> for Stop {
     }
 }
 
+/// The types that a message can give its new topic. A topic without a type takes normal messages.
+const NEW_TOPIC_TYPES: [&str; 5] = ["FIFO", "DELAY", "TRANSACTION", "LITE", "PRIORITY"];
+
 pub fn send(call: &Call<'_>, request: Command) -> Outcome {
     let Call { broker, peer, now, code, is_in_flight } = *call;
     let from = sender(&**peer, &request);
@@ -251,11 +254,18 @@ impl Send<'_> {
             (Some(true), false) => SYS_FLAG_UNIT,
             _ => 0,
         };
+        let message_type = self.request.fields.get(names::NEW_TOPIC_TYPE);
+        if let Some(other) = message_type.filter(|kind| !NEW_TOPIC_TYPES.contains(kind)) {
+            let (name, value) = (names::NEW_TOPIC_TYPE, names::shown(other));
+            let accepted = "FIFO, DELAY, TRANSACTION, LITE, PRIORITY";
+            return Err(RequestError::Parameter { name, value, accepted }.into());
+        }
         let asked = AutoCreate {
             topic: header.topic,
             template: header.default_topic,
             queues: header.default_topic_queue_nums,
             sys_flag,
+            message_type,
         };
         let topics = &self.broker.tables.topics;
         let auto_create = settings.broker.auto_create_topic_enable;

@@ -27,7 +27,7 @@ fn open(files: &Arc<MemoryFiles>) -> TopicTable {
 }
 
 fn asked(topic: &str, queues: i32) -> AutoCreate<'_> {
-    AutoCreate { topic, template: AUTO_CREATE_TOPIC, queues, sys_flag: 0 }
+    AutoCreate { topic, template: AUTO_CREATE_TOPIC, queues, sys_flag: 0, message_type: None }
 }
 
 #[test]

@@ -209,8 +209,7 @@ impl Port {
         self.runtime.elapsed_ms.fetch_add(ms, Relaxed);
         let now = self.runtime.now();
         self.server.run_due(now);
-        let endpoint = self.endpoint.clone();
-        self.runtime.spawn(Box::pin(async move { endpoint.run_due().await }));
+        self.endpoint.run_due();
         now
     }
 

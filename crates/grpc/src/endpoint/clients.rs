@@ -1,19 +1,26 @@
 //! The table of clients: they register, keep their messages while they live, and end.
+//!
+//! Renewals and returns of messages run in tasks, apart for each broker. So they outlive the call that
+//! causes them, and a broker that is away delays nothing at the others.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use skua_protocol::body::ConsumerListResponse;
 use skua_protocol::header::Fields;
-use skua_protocol::request::{GetConsumerListByGroup, UnregisterClient};
+use skua_protocol::request::{
+    ChangeMessageInvisibleTime, GetConsumerListByGroup, UnregisterClient,
+};
 use skua_protocol::service::Peer;
 use skua_protocol::share::{give_way, room};
 use skua_protocol::sync::{lock, read_lock, write_lock};
-use skua_protocol::{Command, Millis, RequestCode, json};
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
-use super::{Endpoint, Key, changed_handle, own_change};
+use super::{Endpoint, Key, Renewals, changed_handle, own_change};
 use crate::brokers::To;
 use crate::client::{Caller, Client, InFlight};
+use crate::handle::Handle;
 use crate::message::{full_name, topics_of};
 use crate::proto::{Code, Settings};
 use crate::refusal::Refusal;
@@ -103,7 +110,7 @@ impl Endpoint {
             return Err(Refusal::new(Code::UnrecognizedClientType, message));
         };
         let _names = caller.memory.reserve(client.settings_len())?;
-        let brokers = self.without_silent(self.brokers_with(client, &names_of(&settings)).await?);
+        let brokers = self.brokers_with(client, &names_of(&settings)).await?;
         let body = json::to_vec(&heartbeat(&client.client_id, &settings, since));
         let request = Command::raw_request(RequestCode::HeartBeat, Fields::new()).with_body(body);
         let request = Command { version: client.version, ..request };
@@ -127,40 +134,66 @@ impl Endpoint {
 
     /// Removes a client that ended or is gone. Other consumers get its messages. Its telemetry stream
     /// stays open, because the Node client opens a new one if the server ends the stream first.
-    pub(crate) async fn end(&self, client: &Arc<Client>) {
-        self.forget(client);
+    pub(crate) fn end(self: &Arc<Self>, client: Arc<Client>) {
+        self.forget(&client);
         let in_flight = client.release_all();
-        let has_moved = match in_flight.first() {
-            Some(first) if self.brokers.is_remote() => self.has_moved(client, first).await,
-            _ => false,
-        };
-        self.brokers.closed(client.id(), self.runtime.now());
-        for in_flight in in_flight.iter().filter(|_| !has_moved) {
-            self.give_back(client, in_flight, false).await;
+        if in_flight.is_empty() || !self.brokers.is_remote() {
+            self.brokers.closed(client.id(), self.runtime.now());
+            return self.give_back_soon(&client, in_flight, false);
         }
+        let endpoint = self.clone();
+        self.runtime.spawn(Box::pin(async move {
+            let (endpoint, client) = (&endpoint, &client);
+            let at_each = by_broker(in_flight).map(|messages| async move {
+                if !endpoint.has_moved(client, &messages[0]).await {
+                    endpoint.give_back(client, messages, false).await;
+                }
+            });
+            join_all(at_each).await;
+            endpoint.brokers.closed(client.id(), endpoint.runtime.now());
+        }));
     }
 
     /// Returns true if the client is connected through another proxy, where it can go on with the messages
-    /// that it got here. The brokers know this.
+    /// that it got here. The broker of such a message knows this.
     async fn has_moved(&self, client: &Arc<Client>, in_flight: &InFlight) -> bool {
-        self.unregister(client, Some(in_flight.group.clone())).await;
+        let to = To::Named(&in_flight.handle.broker);
+        self.finish(self.serve(to, client, unregistration(client, Some(&in_flight.group)))).await;
         let list = GetConsumerListByGroup {
             consumer_group: in_flight.group.as_str().into(),
             with_popping: Some(true),
         };
-        let to = To::Named(&in_flight.handle.broker);
         let answer = self.ask_for(client, to, Command::request(&list)).await;
         let list = json::from_slice::<ConsumerListResponse>(&answer.body).unwrap_or_default();
         list.consumer_id_list.iter().any(|id| **id == *client.client_id)
     }
 
-    /// Makes a popped message visible at once. With `is_unseen` the attempt does not count, because the
-    /// consumer did not get the message.
-    pub(crate) async fn give_back(&self, client: &Client, in_flight: &InFlight, is_unseen: bool) {
-        let request = own_change(in_flight, 0, is_unseen);
-        let changed = self.ask_for(client, To::Named(&in_flight.handle.broker), request).await;
-        if let Err(cause) = Refusal::check(&changed) {
-            tracing::debug!(%cause, handle = %in_flight.handle, "a message comes back later");
+    /// Starts to [`give_back`](Self::give_back) messages of any brokers.
+    pub(crate) fn give_back_soon(
+        self: &Arc<Self>,
+        client: &Arc<Client>,
+        in_flight: Vec<InFlight>,
+        is_unseen: bool,
+    ) {
+        for messages in by_broker(in_flight) {
+            let (endpoint, client) = (self.clone(), client.clone());
+            let task = async move { endpoint.give_back(&client, messages, is_unseen).await };
+            self.runtime.spawn(Box::pin(task));
+        }
+    }
+
+    /// Makes popped messages of one broker visible at once. With `is_unseen` the attempt does not count,
+    /// because the consumer did not get them. If the broker is away, they come after their invisible time.
+    async fn give_back(&self, client: &Client, messages: Vec<InFlight>, is_unseen: bool) {
+        for in_flight in messages {
+            let request = Command::request(&own_change(&in_flight, 0, is_unseen));
+            let answer = self.ask_for(client, To::Named(&in_flight.handle.broker), request).await;
+            if let Err(cause) = Refusal::check(&answer) {
+                tracing::debug!(%cause, handle = %in_flight.handle, "a message comes back later");
+            }
+            if is_away(&answer) {
+                return;
+            }
         }
     }
 
@@ -171,49 +204,68 @@ impl Endpoint {
             && gate.check_signature(client.signed().as_deref(), client.remote_addr().ip()).is_err()
     }
 
-    /// Ends clients that are gone, and prolongs what living ones work on. To be called each second.
-    pub async fn run_due(&self) {
+    /// Ends clients that are gone, and starts the renewals for living ones. To be called each second.
+    pub fn run_due(self: &Arc<Self>) {
         let now = self.runtime.now();
-        let forgotten = {
-            let mut forgotten = lock(&self.forgotten);
-            std::mem::take(&mut *forgotten)
-        };
-        for client in forgotten {
-            client.close();
-            self.end(&client).await;
-        }
-        let clients: Vec<_> = {
-            let clients = read_lock(&self.clients);
-            clients.values().cloned().collect()
-        };
+        let mut gone = std::mem::take(&mut *lock(&self.forgotten));
+        let clients: Vec<_> = read_lock(&self.clients).values().cloned().collect();
+        let mut due = BTreeMap::<String, Renewals>::new();
         for client in clients {
             client.expire_calls(now);
             if client.is_gone(now, STREAM_GONE_MS, SILENT_MS) || self.has_lost_user(&client, now) {
                 tracing::info!(client_id = %client.client_id, "gRPC client is gone");
-                client.close();
-                self.end(&client).await;
+                gone.push(client);
                 continue;
             }
-            for (first, in_flight) in client.ending(now, RENEW_AHEAD_MS) {
-                let invisible_ms = in_flight.handle.invisible_ms.max(2 * RENEW_AHEAD_MS);
-                let request = own_change(&in_flight, invisible_ms, true);
-                if self.check_client(&client, &request).is_err() {
-                    client.release(&first);
-                    continue;
-                }
-                let to = To::Named(&in_flight.handle.broker);
-                let answer = self.ask_for(&client, to, request).await;
-                match changed_handle(&in_flight.handle, &answer) {
-                    Ok(handle) => client.prolonged(&first, handle),
-                    Err(cause) if cause.code == Code::MessageNotFound => {
-                        drop(client.release(&first))
-                    }
-                    Err(cause) => {
-                        tracing::warn!(%cause, handle = %in_flight.handle, "not prolonged");
-                        client.release(&first);
-                    }
-                }
+            for (first, broker) in client.ending(now, RENEW_AHEAD_MS) {
+                due.entry(broker).or_default().push((client.clone(), first));
             }
+        }
+        for client in gone {
+            client.close();
+            self.end(client);
+        }
+        let mut running = lock(&self.renewals);
+        running.retain(|_, renewals| renewals.strong_count() > 0);
+        // Messages stay due until they are renewed, so a later call finds them again.
+        due.retain(|broker, _| !running.contains_key(broker));
+        for (broker, renewals) in due {
+            let (endpoint, renewals) = (self.clone(), Arc::new(renewals));
+            running.insert(broker.clone(), Arc::downgrade(&renewals));
+            self.runtime.spawn(Box::pin(async move { endpoint.renew(&broker, &renewals).await }));
+        }
+    }
+
+    /// Extends the invisible times of messages of one broker.
+    async fn renew(&self, broker: &str, renewals: &Renewals) {
+        let mut failure = None;
+        for (client, first) in renewals {
+            let Some(in_flight) = client.in_flight(first) else { continue };
+            let first_ms = Handle::parse(first).map_or(0, |first| first.invisible_ms);
+            let change = own_change(&in_flight, first_ms.max(2 * RENEW_AHEAD_MS), true);
+            let change = ChangeMessageInvisibleTime { keep_receipt: Some(true), ..change };
+            let request = Command::request(&change);
+            if self.check_client(client, &request).is_err() {
+                client.release(first);
+                continue;
+            }
+            let answer = self.ask_for(client, To::Named(broker), request).await;
+            let before = &in_flight.handle;
+            match changed_handle(before, &answer) {
+                Ok(handle) if handle.pop_time == before.pop_time => {
+                    client.prolonged(first, Handle { start: before.start, ..handle });
+                }
+                // RocketMQ's brokers give a new receipt.
+                Ok(handle) => client.prolonged(first, handle),
+                Err(cause) if cause.code == Code::MessageNotFound => drop(client.release(first)),
+                Err(cause) => failure = Some(cause),
+            }
+            if is_away(&answer) {
+                break;
+            }
+        }
+        if let Some(cause) = failure {
+            tracing::warn!(%cause, broker, "messages of push consumers come again unless a later renewal succeeds");
         }
     }
 
@@ -223,19 +275,36 @@ impl Endpoint {
         clients.values().for_each(|client| client.close());
     }
 
-    pub(crate) async fn unregister(&self, client: &Arc<Client>, group: Option<String>) {
-        let request = UnregisterClient {
-            client_id: (&*client.client_id).into(),
-            producer_group: None,
-            consumer_group: group.map(Into::into),
-        };
-        let request = Command::request(&request);
+    pub(crate) async fn unregister(&self, client: &Arc<Client>, group: Option<&str>) {
+        let request = unregistration(client, group);
         let topics = client.settings().map_or_else(Vec::new, |(settings, _)| names_of(&settings));
         let brokers = self.brokers_with(client, &topics).await.unwrap_or_default();
-        for broker in self.without_silent(brokers) {
-            self.finish(self.serve(To::Named(&broker), client, request.clone())).await;
-        }
+        let start = |broker: &Arc<str>| self.serve(To::Named(broker), client, request.clone());
+        let started = brokers.iter().map(start).collect();
+        self.finish_all(started).await;
     }
+}
+
+fn unregistration(client: &Client, group: Option<&str>) -> Command {
+    Command::request(&UnregisterClient {
+        client_id: (&*client.client_id).into(),
+        producer_group: None,
+        consumer_group: group.map(Into::into),
+    })
+}
+
+/// The messages of each broker. No list is empty.
+fn by_broker(in_flight: Vec<InFlight>) -> impl Iterator<Item = Vec<InFlight>> {
+    let mut lists = BTreeMap::<String, Vec<InFlight>>::new();
+    for message in in_flight {
+        lists.entry(message.handle.broker.clone()).or_default().push(message);
+    }
+    lists.into_values()
+}
+
+/// Whether the broker serves no request now. Each further one would wait for it, too.
+fn is_away(answer: &Command) -> bool {
+    answer.code == ResponseCode::ServiceNotAvailable as i32
 }
 
 /// The full names of the topics that a client publishes or subscribes to.

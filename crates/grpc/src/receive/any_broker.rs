@@ -8,7 +8,7 @@ use skua_protocol::request::{Notification, NotificationResponse, PopMessage};
 use skua_protocol::{Command, Millis};
 
 use super::Pop;
-use crate::brokers::To;
+use crate::brokers::{Needs, To};
 use crate::client::{Caller, Client};
 use crate::endpoint::Endpoint;
 use crate::refusal::Refusal;
@@ -24,7 +24,7 @@ impl Endpoint {
         client: &Client,
         pop: &Pop,
     ) -> Result<Vec<Arc<str>>, Refusal> {
-        let topic = self.topic(client, &pop.topic, self.runtime.now()).await?;
+        let topic = self.topic(client, &pop.topic, Needs::Queues, self.runtime.now()).await?;
         let readable = topic.queues.iter().filter(|queues| queues.readable() > 0);
         let mut names: Vec<_> = readable.map(|queues| queues.broker.clone()).collect();
         names.sort_by_key(|name| **name != *pop.broker);

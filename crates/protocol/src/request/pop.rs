@@ -77,6 +77,9 @@ headers! {
         /// Only in Skua: answer `NO_MESSAGE` if the message is acknowledged or stored again. Without
         /// this field, such a message is delivered once more, as in RocketMQ.
         only_in_flight: Option<bool>,
+        /// Only in Skua, together with `only_in_flight`: the receipt stays valid, so the request can be
+        /// repeated. The new time then counts for all open messages of the receipt's check point.
+        keep_receipt: Option<bool>,
     }
 
     /// Java: `ChangeInvisibleTimeResponseHeader`.

@@ -22,7 +22,7 @@ const POLL_S: i64 = 5;
 /// The proxy accepts no shorter invisible time.
 const INVISIBLE_S: i64 = 10;
 
-fn named(name: &str) -> Option<Resource> {
+pub fn named(name: &str) -> Option<Resource> {
     Some(Resource { name: name.to_owned(), ..Resource::default() })
 }
 
@@ -31,7 +31,7 @@ fn is_ok(status: Option<&Status>) -> bool {
 }
 
 /// The messages of the answer. There are none if the call has failed.
-async fn call<A: prost::Message + Default>(
+pub async fn call<A: prost::Message + Default>(
     client: &Client,
     method: &str,
     request: &impl prost::Message,

@@ -141,6 +141,7 @@ impl PopConsumer {
                     lite_topic: None,
                     suspend: None,
                     only_in_flight: None,
+                    keep_receipt: None,
                 });
                 let answer = client.link.call(request, TIMEOUT_MS).await;
                 let Ok(answer) = answer else { continue };

@@ -1,6 +1,7 @@
 //! A proxy in front of the brokers, and one client of the gRPC protocol.
 
 use std::cell::Cell;
+use std::net::SocketAddr;
 use std::rc::Rc;
 
 use skua_config::Role;
@@ -13,6 +14,7 @@ use crate::history::{Kind, MessageId};
 
 pub struct Proxy {
     sim: Scenario,
+    addr: SocketAddr,
     client: Rc<Client>,
 }
 
@@ -21,18 +23,35 @@ impl Scenario {
     #[track_caller]
     pub fn proxy(&self, topic: &str) -> Proxy {
         let conf = format!("namesrvAddr={}\n", self.addrs(Role::NameServer));
-        let master = Cell::new(self.launch(Role::Proxy, conf, "").addr());
-        let (site, host) = (self.0.site.clone(), self.0.client.host.clone());
-        let proxy = Proxy {
-            sim: self.clone(),
-            client: Client::new(&Rc::new(Route { site, host, master })),
-        };
+        let proxy = Proxy::at(self, self.launch(Role::Proxy, conf, "").addr());
         self.until("the route at the proxy", || !proxy.route(topic).is_empty());
         proxy
     }
 }
 
 impl Proxy {
+    fn at(sim: &Scenario, addr: SocketAddr) -> Self {
+        let (site, host) = (sim.0.site.clone(), sim.0.client.host.clone());
+        let client = Client::new(&Rc::new(Route { site, host, master: Cell::new(addr) }));
+        Self { sim: sim.clone(), addr, client }
+    }
+
+    /// The same proxy with another client.
+    pub fn new_client(&self) -> Self {
+        Self::at(&self.sim, self.addr)
+    }
+
+    /// The messages of the answer. There are none if it does not come within `ms` milliseconds.
+    pub fn call<A: prost::Message + Default + 'static>(
+        &self,
+        method: &'static str,
+        request: impl prost::Message + 'static,
+        ms: i64,
+    ) -> Vec<A> {
+        let client = self.client.clone();
+        self.sim.block_on(async move { grpc::call(&client, method, &request, ms).await })
+    }
+
     /// The first queue of each broker, in the order of their names. Empty if the call has failed.
     pub fn route(&self, topic: &str) -> Vec<MessageQueue> {
         let (client, topic) = (self.client.clone(), topic.to_owned());

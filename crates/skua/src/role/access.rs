@@ -59,7 +59,8 @@ pub fn start_authorizer(
     if authorizer.brokers().is_none() && is_enabled {
         tracing::warn!(
             "access control without innerClientAuthenticationCredentials: name servers, and members \
-             of a group that elects its master, cannot recognise this broker"
+             of a group that elects its master, cannot recognise this broker. So everybody can change \
+             its routes at the name servers. Set this key on all brokers"
         );
     } else if is_enabled
         && !settings.broker.acl_enable

@@ -1,6 +1,17 @@
-//! A proxy in front of servers that accept connections and do not answer.
+//! A proxy in front of servers that are dead, or that accept connections and do not answer.
 
-use skua_sim::scenario::{Proxy, Scenario, Server, scenario};
+use serde_json::json;
+use skua_grpc::proto::receive_message_response::Content;
+use skua_grpc::proto::{
+    AckMessageEntry, AckMessageRequest, AckMessageResponse, Code, HeartbeatRequest,
+    HeartbeatResponse, Message, MessageQueue, NotifyClientTerminationRequest,
+    NotifyClientTerminationResponse, ReceiveMessageRequest, ReceiveMessageResponse,
+    SendMessageRequest, SendMessageResponse, Status, SyncLiteSubscriptionRequest,
+    SyncLiteSubscriptionResponse, SystemProperties,
+};
+use skua_protocol::RequestCode;
+use skua_sim::client::grpc::named;
+use skua_sim::scenario::{Proxy, Scenario, Server, request, scenario};
 
 use super::TOPIC;
 
@@ -97,5 +108,177 @@ fn a_long_poll_is_no_failure() {
         let before = first.max_offset(TOPIC);
         assert_eq!(failures(sim, &proxy, 2, QUICK_MS), 0);
         assert!(first.max_offset(TOPIC) > before);
+    });
+}
+
+const GROUP: &str = "workers";
+
+fn is_ok(status: Option<Status>) -> bool {
+    status.is_some_and(|status| status.code == Code::Ok as i32)
+}
+
+/// Two masters with a group whose first invisible time is one minute. The proxy renews it after 30 s.
+fn masters_with_group(sim: &Scenario) -> (Proxy, [Server; 2]) {
+    let masters = ["broker-a", "broker-b"].map(|name| sim.broker(&format!("brokerName={name}")));
+    let group = json!({ "groupName": GROUP, "consumeEnable": true, "consumeTimeoutMinute": 1 });
+    for master in &masters {
+        master.create_topic(TOPIC, 1);
+        let update = request(RequestCode::UpdateAndCreateSubscriptionGroup, "");
+        master.must(update.with_body(group.to_string()));
+    }
+    (sim.proxy(TOPIC), masters)
+}
+
+/// The receipts that a push consumer gets from a queue.
+fn push(consumer: &Proxy, queue: &MessageQueue) -> Vec<String> {
+    let receive = ReceiveMessageRequest {
+        group: named(GROUP),
+        message_queue: Some(queue.clone()),
+        batch_size: 32,
+        auto_renew: true,
+        long_polling_timeout: Some(<_>::default()),
+        ..ReceiveMessageRequest::default()
+    };
+    let parts: Vec<ReceiveMessageResponse> = consumer.call("ReceiveMessage", receive, CLIENT_MS);
+    let receipt = |part: ReceiveMessageResponse| match part.content? {
+        Content::Message(message) => message.system_properties?.receipt_handle,
+        _ => None,
+    };
+    parts.into_iter().filter_map(receipt).collect()
+}
+
+/// A push consumer gets `count` new messages of a master. Returns their receipts.
+fn hold(consumer: &Proxy, master: &Server, queue: &MessageQueue, count: usize) -> Vec<String> {
+    assert!(push(consumer, queue).is_empty());
+    master.send_many(TOPIC, count, 10);
+    let receipts = push(consumer, queue);
+    assert_eq!(receipts.len(), count);
+    assert!(push(consumer, queue).is_empty());
+    receipts
+}
+
+fn acknowledge(consumer: &Proxy, receipt: &str) {
+    let entries = vec![AckMessageEntry { receipt_handle: receipt.to_owned(), ..<_>::default() }];
+    let ack = AckMessageRequest { group: named(GROUP), topic: named(TOPIC), entries };
+    let answer = consumer.call::<AckMessageResponse>("AckMessage", ack, CLIENT_MS).pop();
+    assert!(is_ok(answer.and_then(|answer| answer.status)));
+}
+
+/// Nobody gets a message of the queue for so many seconds.
+fn stays_empty(sim: &Scenario, proxy: &Proxy, queue: &MessageQueue, seconds: i64) {
+    let other = proxy.new_client();
+    for _ in 0..seconds / 10 {
+        sim.sleep(10_000);
+        assert_eq!(push(&other, queue), [""; 0]);
+    }
+}
+
+#[test]
+fn a_dead_broker_delays_no_renewal_at_another_broker() {
+    scenario(|sim| {
+        let (worker, [a, b]) = masters_with_group(sim);
+        let queues = worker.route(TOPIC);
+        hold(&worker.new_client(), &b, &queues[1], 32);
+        sim.sleep(5000);
+        let receipts = hold(&worker, &a, &queues[0], 1);
+        b.kill();
+        stays_empty(sim, &worker, &queues[0], 80);
+        acknowledge(&worker, &receipts[0]);
+    });
+}
+
+#[test]
+fn a_renewal_without_an_answer_is_repeated_and_keeps_the_receipt() {
+    scenario(|sim| {
+        let (worker, [a, _]) = masters_with_group(sim);
+        let queue = &worker.route(TOPIC)[0];
+        let receipts = hold(&worker, &a, queue, 1);
+        sim.sleep(26_000);
+        a.freeze(20_000, || ());
+        stays_empty(sim, &worker, queue, 60);
+        acknowledge(&worker, &receipts[0]);
+        stays_empty(sim, &worker, queue, 70);
+    });
+}
+
+#[test]
+fn another_proxy_acknowledges_a_message_whose_time_was_renewed() {
+    scenario(|sim| {
+        let (worker, [a, _]) = masters_with_group(sim);
+        let (other, queue) = (sim.proxy(TOPIC), &worker.route(TOPIC)[0]);
+        let receipts = hold(&worker, &a, queue, 3);
+        sim.sleep(40_000);
+        acknowledge(&other, &receipts[1]);
+        stays_empty(sim, &worker, queue, 60);
+        [0, 2].into_iter().for_each(|nth| acknowledge(&worker, &receipts[nth]));
+        stays_empty(sim, &worker, queue, 200);
+    });
+}
+
+fn beats(client: &Proxy, ms: i64) -> bool {
+    let answer = client.call::<HeartbeatResponse>("Heartbeat", HeartbeatRequest::default(), ms);
+    answer.into_iter().any(|answer| is_ok(answer.status))
+}
+
+#[test]
+fn a_consumer_that_ends_frees_its_messages_although_another_broker_is_dead() {
+    scenario(|sim| {
+        let (worker, [a, b]) = masters_with_group(sim);
+        let queues = worker.route(TOPIC);
+        hold(&worker, &a, &queues[0], 10);
+        hold(&worker, &b, &queues[1], 10);
+        assert!(beats(&worker, CLIENT_MS));
+        b.kill();
+        let end = NotifyClientTerminationRequest { group: named(GROUP) };
+        worker.call::<NotifyClientTerminationResponse>("NotifyClientTermination", end, CLIENT_MS);
+        let (next, mut count) = (worker.new_client(), 0);
+        sim.within(3000, "the messages of the living broker", || {
+            count += push(&next, &queues[0]).len();
+            count == 10
+        });
+    });
+}
+
+#[test]
+fn a_client_starts_although_the_only_broker_of_its_topic_is_silent() {
+    scenario(|sim| {
+        let (proxy, silent) = two_masters(sim);
+        silent.create_topic("alone", 1);
+        silent.freeze(20_000, || {
+            sim.until("a send that waits", || !proxy.send(TOPIC, CLIENT_MS));
+            let began = sim.now();
+            assert_eq!(proxy.route("alone").len(), 1);
+            let lite = SyncLiteSubscriptionRequest {
+                topic: named(TOPIC),
+                group: named(GROUP),
+                ..SyncLiteSubscriptionRequest::default()
+            };
+            proxy.call::<SyncLiteSubscriptionResponse>("SyncLiteSubscription", lite, CLIENT_MS);
+            assert!(sim.now().since(began) < QUICK_MS);
+            assert!(!proxy.send("alone", CLIENT_MS));
+        });
+    });
+}
+
+#[test]
+fn the_first_message_sets_the_type_of_its_topic_although_its_call_has_ended() {
+    scenario(|sim| {
+        let (proxy, silent) = two_masters(sim);
+        let sends = |topic: &str| {
+            let system_properties = Some(SystemProperties {
+                message_id: "01".repeat(16),
+                message_group: Some("order-1".to_owned()),
+                ..SystemProperties::default()
+            });
+            let (topic, body) = (named(topic), "x".into());
+            let messages = vec![Message { topic, body, system_properties, ..Message::default() }];
+            let send = SendMessageRequest { messages };
+            let sent = proxy.call::<SendMessageResponse>("SendMessage", send, QUICK_MS).pop();
+            is_ok(sent.and_then(|sent| sent.status))
+        };
+        let topics = ["one", "two", "three", "four"];
+        silent.freeze(10_000, || topics.iter().for_each(|topic| _ = sends(topic)));
+        sim.sleep(10_000);
+        assert_eq!(topics.map(sends), [true; 4]);
     });
 }
