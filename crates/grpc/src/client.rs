@@ -164,6 +164,8 @@ struct State {
     settings_share: Option<(Share, u64)>,
     in_flight_share: Option<Share>,
     was_out_of_memory: bool,
+    /// A receive of the client may still wait, but it must not take messages.
+    has_ended: bool,
 }
 
 impl State {
@@ -343,7 +345,9 @@ impl Client {
             state.stream_gone = state.stream_gone.and(Some(now));
         }
         let silent = now.since(Millis(self.seen.load(Relaxed))) > silent_ms;
-        silent || state.stream_gone.is_some_and(|gone| now.since(gone) > stream_ms)
+        state.has_ended
+            || silent
+            || state.stream_gone.is_some_and(|gone| now.since(gone) > stream_ms)
     }
 
     /// A push consumer starts a receive. Returns the messages of an earlier call with the same
@@ -363,15 +367,18 @@ impl Client {
     }
 
     /// The client has the messages of `answer` until it acknowledges them. If there is no memory for
-    /// them, they come back when their first invisible time is over.
-    pub fn hold(&self, answer: &Arc<Answer>, messages: &[InFlight]) {
+    /// them, they come back when their first invisible time is over. Returns false if the client has ended.
+    pub fn hold(&self, answer: &Arc<Answer>, messages: &[InFlight]) -> bool {
         let mut state = self.state();
+        if state.has_ended {
+            return false;
+        }
         let (holder, limit) = (self.holder_of(&state), self.memory.half);
         if !self.memory.in_flight.has_room(limit, &holder, IN_FLIGHT_LEN * messages.len() as u64) {
             if !std::mem::replace(&mut state.was_out_of_memory, true) {
                 tracing::warn!(client_id = %self.client_id, %holder, limit, "messages of a push consumer come again after their first invisible time, because the user's share of the memory for gRPC clients is full");
             }
-            return;
+            return true;
         }
         for in_flight in messages {
             state.in_flight.insert(in_flight.handle.to_string().into(), in_flight.clone());
@@ -379,6 +386,7 @@ impl Client {
         state.unconfirmed.sent(answer);
         state.in_flight_share.get_or_insert_with(|| self.memory.in_flight.take(holder, 0));
         state.count_in_flight();
+        true
     }
 
     /// A message with its newest receipt, by the receipt that the client knows.
@@ -400,9 +408,12 @@ impl Client {
         Some(in_flight)
     }
 
-    /// Their memory counts until the client is dropped, because it takes time to give them back.
-    pub fn release_all(&self) -> Vec<InFlight> {
-        std::mem::take(&mut self.state().in_flight).into_values().collect()
+    /// Returns the client's messages. Their memory counts until the client is dropped, because it takes
+    /// time to give them back.
+    pub fn end(&self) -> Vec<InFlight> {
+        let mut state = self.state();
+        state.has_ended = true;
+        std::mem::take(&mut state.in_flight).into_values().collect()
     }
 
     /// The first receipts and the brokers of the messages whose invisible time ends within `ahead_ms`.

@@ -174,7 +174,7 @@ impl Endpoint {
     }
 
     /// Whether the client has the right to a request that the endpoint makes for it.
-    fn check_client(&self, client: &Client, request: &Command) -> Result<(), Refusal> {
+    pub(crate) fn check_client(&self, client: &Client, request: &Command) -> Result<(), Refusal> {
         let Some(gate) = &self.gate else { return Ok(()) };
         gate.authorize(client.signed().as_deref(), request, client.remote_addr().ip())
     }

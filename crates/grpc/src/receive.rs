@@ -302,34 +302,41 @@ impl Endpoint {
             len,
             code: Code::Ok,
         };
+        // The delivery gets its messages before anything is awaited, because the call may end then.
+        let mut others = Vec::new();
         for (stored, handle) in messages {
             let in_flight = pop.in_flight(&stored, handle, now.plus(WORK_MS_MAX));
             let is_wanted = pop.tags.as_ref().is_none_or(|tags| {
                 stored.tags().is_some_and(|tag| tags.split("||").any(|wanted| wanted.trim() == tag))
             });
+            if is_wanted && stored.reconsume_times < pop.max_attempts {
+                wanted.push((stored, Some(in_flight.handle.clone())));
+                delivery.unseen.push(in_flight);
+            } else {
+                others.push((stored, in_flight, is_wanted));
+            }
+        }
+        for (stored, in_flight, is_wanted) in others {
             if !is_wanted {
                 // Its tag has the hash of another.
                 self.acknowledge_unasked(&delivery.client, &in_flight).await;
                 continue;
             }
-            if stored.reconsume_times >= pop.max_attempts {
-                let id = stored.unique_id().map_or_else(|| stored.offset_id(), str::to_owned);
-                let moved = self.move_to_dead_letters(&delivery.client, &in_flight, id).await;
-                if let Err(cause) = moved {
-                    tracing::warn!(%cause, handle = %in_flight.handle, "not moved to the dead letters");
-                }
-                continue;
+            let id = stored.unique_id().map_or_else(|| stored.offset_id(), str::to_owned);
+            if let Err(cause) = self.move_to_dead_letters(&delivery.client, &in_flight, id).await {
+                tracing::warn!(%cause, handle = %in_flight.handle, "not moved to the dead letters");
             }
-            wanted.push((stored, Some(in_flight.handle.clone())));
-            delivery.unseen.push(in_flight);
+        }
+        if let Some(answer) = pop.answer.as_ref().filter(|_| !delivery.unseen.is_empty())
+            && !delivery.client.hold(answer, &delivery.unseen)
+        {
+            wanted.clear();
+            self.give_back_soon(&delivery.client, std::mem::take(&mut delivery.unseen), true);
         }
         let mut status = ok();
         if delivery.unseen.is_empty() {
             delivery.code = Code::MessageNotFound;
             status = Status { code: delivery.code as i32, message: "no new message".into() };
-        }
-        if let Some(answer) = pop.answer.as_ref().filter(|_| !delivery.unseen.is_empty()) {
-            delivery.client.hold(answer, &delivery.unseen);
         }
         let ends = [Content::Status(status), Content::DeliveryTimestamp(timestamp(now))];
         let ends = ends.map(|content| ReceiveMessageResponse { content: Some(content) });

@@ -12,9 +12,9 @@ use crate::client::Caller;
 use crate::endpoint::Endpoint;
 use crate::facts::Topic;
 use crate::proto::{
-    Address, AddressScheme, Assignment, Broker, Code, Endpoints, MessageQueue, Permission,
-    QueryAssignmentRequest, QueryAssignmentResponse, QueryRouteRequest, QueryRouteResponse,
-    Resource,
+    Address, AddressScheme, Assignment, Broker, Code, Endpoints, MessageQueue, MessageType,
+    Permission, QueryAssignmentRequest, QueryAssignmentResponse, QueryRouteRequest,
+    QueryRouteResponse, Resource,
 };
 use crate::refusal::{Refusal, ok};
 
@@ -38,15 +38,18 @@ impl Endpoint {
         let endpoints = self.endpoints(caller, request.endpoints)?;
         let resource = request.topic.unwrap_or_default();
         let _answer = caller.memory.reserve(answer_len(&topic, &resource, &endpoints))?;
+        let mut types: Vec<_> = topic.kinds.iter().map(|kind| *kind as i32).collect();
+        // The topic may also be one whose brokers are silent. Its type is checked at each send.
+        types.extend(topic.is_to_come.then_some(MessageType::Lite as i32));
         let message_queues = topic.queues.iter().flat_map(|queues| {
             let broker = broker(queues, &endpoints);
-            let (topic, resource) = (&topic, &resource);
+            let (types, resource) = (&types, &resource);
             (0..queues.read.max(queues.write)).map(move |id| MessageQueue {
                 topic: Some(resource.clone()),
                 id,
                 permission: permission(queues, id) as i32,
                 broker: Some(broker.clone()),
-                accept_message_types: topic.kinds.iter().map(|kind| *kind as i32).collect(),
+                accept_message_types: types.clone(),
             })
         });
         Ok(QueryRouteResponse { status: Some(ok()), message_queues: message_queues.collect() })

@@ -1,7 +1,7 @@
 //! AckMessage, ChangeInvisibleDuration and ForwardMessageToDeadLetterQueue: calls about received
 //! messages.
 
-use skua_protocol::request::{AckMessage, ConsumerSendMsgBack};
+use skua_protocol::request::{AckMessage, CheckReceipt, ConsumerSendMsgBack};
 use skua_protocol::{Command, ResponseCode};
 
 use crate::brokers::To;
@@ -10,9 +10,9 @@ use crate::endpoint::{Endpoint, Few, change, changed_handle};
 use crate::handle::Handle;
 use crate::message::duration_ms;
 use crate::proto::{
-    AckMessageRequest, AckMessageResponse, AckMessageResultEntry, ChangeInvisibleDurationRequest,
-    ChangeInvisibleDurationResponse, Code, ForwardMessageToDeadLetterQueueRequest,
-    ForwardMessageToDeadLetterQueueResponse, Resource,
+    AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry,
+    ChangeInvisibleDurationRequest, ChangeInvisibleDurationResponse, Code,
+    ForwardMessageToDeadLetterQueueRequest, ForwardMessageToDeadLetterQueueResponse, Resource,
 };
 use crate::refusal::{Refusal, of_all, ok};
 
@@ -24,7 +24,7 @@ const TO_DEAD_LETTERS: i32 = -1;
 
 impl Endpoint {
     /// A received message by the handle that the client has.
-    fn received(
+    async fn received(
         &self,
         client: &Client,
         (topic, group): (&str, &str),
@@ -46,12 +46,28 @@ impl Endpoint {
             ));
         }
         let now = self.runtime.now();
-        if handle.visible_at() <= now.0 {
-            let since = now.0.saturating_sub(handle.visible_at());
+        let (group, topic) = (group.to_owned(), topic.to_owned());
+        let in_flight = InFlight { group, topic, handle, lite_topic, until: now, answer: None };
+        let since = now.0.saturating_sub(in_flight.handle.visible_at());
+        if since >= 0 && !Box::pin(self.is_renewed(client, &in_flight)).await? {
             return refuse(format!("receipt handle is expired since {since} ms: `{first}`"));
         }
-        let (group, topic) = (group.to_owned(), topic.to_owned());
-        Ok(InFlight { group, topic, handle, lite_topic, until: now, answer: None })
+        Ok(in_flight)
+    }
+
+    /// Whether a receipt outlasts its own time, because another endpoint has renewed it.
+    async fn is_renewed(&self, client: &Client, in_flight: &InFlight) -> Result<bool, Refusal> {
+        let AckMessage { consumer_group, topic, queue_id, extra_info, offset, lite_topic } =
+            ack(in_flight);
+        let check =
+            CheckReceipt { consumer_group, topic, queue_id, extra_info, offset, lite_topic };
+        let request = Command::request(&check);
+        self.check_client(client, &request)?;
+        match Refusal::check(&self.ask_for(client, at(in_flight), request).await) {
+            // Brokers that do not know the request give a new receipt for each renewal.
+            Err(no) if matches!(no.code, Code::MessageNotFound | Code::NotImplemented) => Ok(false),
+            checked => checked.map(|()| true),
+        }
     }
 
     fn topic_and_group(
@@ -78,20 +94,18 @@ impl Endpoint {
             let text = format!("{len} entries in one AckMessage: accepted are {ENTRIES_MAX}");
             return Err(Refusal::new(Code::PayloadTooLarge, text));
         }
-        // All requests start before the first answer is waited for.
-        let begin = |entry: &crate::proto::AckMessageEntry| {
-            let lite = entry.lite_topic.clone();
-            let in_flight =
-                self.received(&client, (&topic, &group), &entry.receipt_handle, lite)?;
-            self.start(caller, &client, at(&in_flight), Command::request(&ack(&in_flight)))
-        };
-        let started: Few<_> = request.entries.iter().map(begin).collect();
-        let mut entries = Vec::with_capacity(started.len());
-        for (entry, outcome) in request.entries.into_iter().zip(started) {
-            let done = match outcome {
-                Ok(outcome) => check_ack(&self.finish(outcome).await),
-                Err(refusal) => Err(refusal),
-            };
+        // All answers are waited for together, because the entries may be of several brokers.
+        let (mut started, mut checked) = (Few::new(), Few::new());
+        for AckMessageEntry { receipt_handle, lite_topic, .. } in &request.entries {
+            let of = (&*topic, &*group);
+            let in_flight = self.received(&client, of, receipt_handle, lite_topic.clone()).await;
+            let start = |it| self.start(caller, &client, at(&it), Command::request(&ack(&it)));
+            checked.push(in_flight.and_then(start).map(|outcome| started.push(outcome)));
+        }
+        let mut answers = self.finish_all(started).await.into_iter();
+        let mut entries = Vec::with_capacity(checked.len());
+        for (entry, checked) in request.entries.into_iter().zip(checked) {
+            let done = checked.and_then(|()| check_ack(&answers.next().expect("it was started")));
             if done.is_ok() {
                 client.finished(&entry.receipt_handle);
             }
@@ -128,7 +142,7 @@ impl Endpoint {
             return Err(Refusal::new(Code::IllegalInvisibleTime, text));
         }
         let first = &request.receipt_handle;
-        let in_flight = self.received(&client, (&topic, &group), first, request.lite_topic)?;
+        let in_flight = self.received(&client, (&topic, &group), first, request.lite_topic).await?;
         let change = change(&in_flight, ms, request.suspend == Some(true));
         let answer = self.call(caller, &client, at(&in_flight), Command::request(&change)).await?;
         check_ack(&answer)?;
@@ -149,7 +163,7 @@ impl Endpoint {
         let (topic, group) =
             self.topic_and_group(request.topic.as_ref(), request.group.as_ref())?;
         let first = &request.receipt_handle;
-        let in_flight = self.received(&client, (&topic, &group), first, request.lite_topic)?;
+        let in_flight = self.received(&client, (&topic, &group), first, request.lite_topic).await?;
         let back = send_back(&in_flight, request.message_id)?;
         let answer = self.call(caller, &client, at(&in_flight), Command::request(&back)).await?;
         Refusal::check(&answer)?;

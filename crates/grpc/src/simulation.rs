@@ -14,8 +14,8 @@ use skua_protocol::body::{ConsumerListResponse, SubscriptionGroupConfig};
 use skua_protocol::command::Language;
 use skua_protocol::record::{NewRecord, stamp};
 use skua_protocol::request::{
-    AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, PopMessage,
-    PopMessageResponse,
+    AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, CheckReceipt,
+    PopMessage, PopMessageResponse,
 };
 use skua_protocol::service::{BoxFuture, ConnectionId, Outcome, Peer, Service};
 use skua_protocol::{
@@ -207,6 +207,13 @@ impl Service for Model {
                     invisible_time,
                     revive_qid: 0,
                 })
+            }
+            Some(RequestCode::CheckReceipt) => {
+                let header: CheckReceipt = request.header().expect("well-formed");
+                match Self::of_receipt(&mut self.messages(), &header.extra_info) {
+                    Some(message) if message.visible_at > now.0 => Command::success(),
+                    _ => Command::response(ResponseCode::NoMessage),
+                }
             }
             Some(RequestCode::GetSubscriptionGroupConfig) => {
                 let group = SubscriptionGroupConfig {
@@ -523,13 +530,9 @@ impl Run {
         assert!(code == Code::Ok || may_fail, "{code:?} for message {message} at {now}");
     }
 
-    /// A balancer leads an acknowledgement to another proxy, before the first invisible time is over.
+    /// A balancer leads an acknowledgement to another proxy.
     fn acknowledge_elsewhere(&mut self, at: usize) {
-        let now = self.now();
-        let is_valid = |work: &Work| {
-            !self.may_lose(at, work)
-                && Handle::parse(&work.receipt).is_ok_and(|it| it.visible_at() > now)
-        };
+        let is_valid = |work: &Work| !self.may_lose(at, work);
         let Some(picked) = self.consumers[at].work.iter().position(is_valid) else { return };
         let consumer = &mut self.consumers[at];
         let Work { message, receipt, .. } = consumer.work.swap_remove(picked);

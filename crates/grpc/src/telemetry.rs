@@ -143,7 +143,7 @@ impl Endpoint {
         }
         let group = request.group.as_ref().map(|group| full_name(Some(group)));
         let _names = caller.memory.reserve(client.settings_len())?;
-        self.give_back_soon(&client, client.release_all(), false);
+        self.give_back_soon(&client, client.end(), false);
         self.unregister(&client, group.as_deref()).await;
         self.end(client);
         Ok(NotifyClientTerminationResponse { status: Some(ok()) })

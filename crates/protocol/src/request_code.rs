@@ -595,6 +595,9 @@ requests! {
     GetKnownBrokers = 770043, "SKUA_GET_KNOWN_BROKERS", NameServer, Reads, Known;
     /// Skua only: tell a name server that a lost broker will not come back.
     ForgetBroker = 770044, "SKUA_FORGET_BROKER", NameServer, Changes, Known;
+    /// Skua only: whether a receipt still holds its popped message.
+    CheckReceipt = 770045, "SKUA_CHECK_RECEIPT", Broker, Reads,
+        Acknowledge;
 }
 
 impl RequestCode {

@@ -11,7 +11,7 @@ pub mod route;
 pub mod unique_id;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -355,16 +355,29 @@ impl Cluster {
     pub async fn require_all_servers(&self, brokers: &[BrokerData]) -> Result<(), Failure> {
         route::require_masters(brokers)?;
         let refuse = |why: String| Err(Failure::other(format!("nothing was changed: {why}")));
+        let is_chosen = |cluster: &str| brokers.iter().any(|it| it.cluster == cluster);
+        let mut first = None;
         for addr in self.name_servers()? {
-            if let Err(failure) = self.call(addr, Command::request(&GetBrokerClusterInfo {})).await
-            {
+            let info = match self.namesrv_at(addr, &GetBrokerClusterInfo {}, Bytes::new()).await {
+                Ok(answer) => answer.json::<ClusterInfo>()?,
+                Err(failure) => {
+                    return refuse(format!(
+                        "{}. Start this name server, or leave it out of the list of name servers",
+                        failure.plain()
+                    ));
+                }
+            };
+            let listed = info.broker_addr_table.into_values().filter(|it| is_chosen(&it.cluster));
+            let names = BTreeSet::from_iter(listed.map(|it| it.broker_name));
+            let (other, expected) = first.get_or_insert_with(|| (addr, names.clone()));
+            if let Some(name) = names.symmetric_difference(expected).next() {
                 return refuse(format!(
-                    "{}. Start this name server, or leave it out of the list of name servers",
-                    failure.plain()
+                    "only one of the name servers {other} and {addr} lists the broker {name}. Try \
+                     again when it has registered at both"
                 ));
             }
         }
-        match self.gone_broker(|name| brokers.iter().any(|it| it.cluster == name)).await? {
+        match self.gone_broker(is_chosen).await? {
             Some(name) => refuse(format!(
                 "the broker {name} is gone. Start it, or run `skua cluster forget {name}` if it will \
                  not return"

@@ -365,6 +365,17 @@ impl Orders {
         }
     }
 
+    /// Whether the pop at `pop_time` still blocks its queue, and this message of it is not acknowledged.
+    pub fn hides(&self, of: GroupQueue<&str>, offset: i64, pop_time: i64, now: Millis) -> bool {
+        let table = lock(&self.table);
+        let info = table.infos.get(&key(of.topic, of.group)).and_then(|it| it.get(&of.queue));
+        info.is_some_and(|info| {
+            info.pop_time == pop_time
+                && info.open().any(|open| open == offset)
+                && info.blocked_until(0).is_some_and(|until| until > now)
+        })
+    }
+
     /// Hides all messages of a pop until `visible_at`. This does not count as a delivery.
     pub fn suspend(&self, group_queue: GroupQueue<&str>, pop_time: i64, visible_at: Millis) {
         let GroupQueue { topic, group, queue } = group_queue;

@@ -1,18 +1,18 @@
 //! Acknowledges popped messages (200051 and 200151), and changes when they become visible again
-//! (200053).
+//! (200053). Also checks receipts (770045).
 
 use std::sync::Arc;
 
 use bytestring::ByteString;
 use skua_protocol::body::{BatchAck, BatchAckBody};
 use skua_protocol::request::{
-    AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse,
+    AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, CheckReceipt,
 };
 use skua_protocol::service::{Outcome, Peer};
 use skua_protocol::{Command, Millis, ResponseCode, json, names};
 
 use super::bounds::{max_of, min_of};
-use super::call::{Call, Served, check_kept, reply};
+use super::call::{Answer, Call, Served, check_kept, reply};
 use super::lite;
 use super::pop::check_invisible_time;
 use crate::broker::Broker;
@@ -271,6 +271,26 @@ fn bits(text: &str) -> Result<Vec<i64>, RequestError> {
         }
     }
     Ok(bits)
+}
+
+pub fn check_receipt(call: &Call<'_>, request: Command) -> Answer {
+    let Call { broker, now, is_in_flight, .. } = *call;
+    let header: CheckReceipt = request.header()?;
+    let topic = shortened(&header.topic).map_or(header.topic, Into::into);
+    let (receipt, offset) = (Receipt::parse(&header.extra_info)?, header.offset);
+    let key = GroupQueue { topic: &*topic, group: &*header.consumer_group, queue: header.queue_id };
+    let holds = if let Some(name) = lite_topic(&header.lite_topic) {
+        let queue = crate::lite::queue_name(&topic, &name).ok_or(RequestError::LiteAckQueue)?;
+        let key = GroupQueue { topic: &*queue, queue: crate::lite::QUEUE, ..key };
+        broker.lite.orders.hides(key, offset, receipt.pop_time, now)
+    } else if receipt.is_ordered() {
+        broker.tables.orders.hides(key, offset, receipt.pop_time, now)
+    } else {
+        // Only a master knows all acknowledgements.
+        let pending = is_in_flight.then(|| broker.pops().awaiting_ack(key, offset, &receipt, now));
+        pending.flatten().is_some_and(|it| Millis(it.pop_time).plus(it.invisible_time) > now)
+    };
+    Ok(Command::response(if holds { ResponseCode::Success } else { ResponseCode::NoMessage }))
 }
 
 pub fn change_invisible_time(call: &Call<'_>, request: Command) -> Outcome {

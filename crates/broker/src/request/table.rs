@@ -93,6 +93,7 @@ table! {
     PopMessage => pop::pop, Polls, Master, LogOr(is_ordered_pop), Consumes;
     AckMessage => ack::ack, Here, Master, LogOr(is_of_ordered_pop), Vital;
     BatchAckMessage => ack::batch_ack, Here, Master, LogOr(may_be_of_ordered_pop), Vital;
+    CheckReceipt => ack::check_receipt, Blocking, Master, Nothing, Vital;
     ChangeMessageInvisibleTime => ack::change_invisible_time, Here, Master, LogOr(is_of_ordered_pop), Vital;
     Notification => notification::notification, Polls, Anyone, Nothing, Consumes;
     PollingInfo => notification::polling_info, Blocking, Anyone, Nothing, Consumes;

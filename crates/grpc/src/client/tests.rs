@@ -59,8 +59,8 @@ fn the_settings_of_one_user_leave_memory_for_others() {
     };
     // Messages have memory of their own, with room for 1,433 of one user.
     let messages: Vec<_> = (0..2000).map(in_flight).collect();
-    messages.chunks(100).for_each(|messages| ann.hold(&answer, messages));
-    assert_eq!(ann.release_all().len(), 1400);
+    messages.chunks(100).for_each(|messages| assert!(ann.hold(&answer, messages)));
+    assert_eq!(ann.end().len(), 1400);
     drop(of_eve);
     assert!(start("eve").is_some());
 }

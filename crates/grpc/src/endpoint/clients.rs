@@ -136,7 +136,7 @@ impl Endpoint {
     /// stays open, because the Node client opens a new one if the server ends the stream first.
     pub(crate) fn end(self: &Arc<Self>, client: Arc<Client>) {
         self.forget(&client);
-        let in_flight = client.release_all();
+        let in_flight = client.end();
         if in_flight.is_empty() || !self.brokers.is_remote() {
             self.brokers.closed(client.id(), self.runtime.now());
             return self.give_back_soon(&client, in_flight, false);

@@ -89,6 +89,17 @@ headers! {
         revive_qid: i32,
     }
 
+    /// Only in Skua. The answer is `NO_MESSAGE` unless the message is still invisible under this receipt.
+    /// That can outlast the time in the receipt, because a renewal keeps the receipt.
+    request CheckReceipt => () {
+        consumer_group: ByteString,
+        topic: ByteString,
+        queue_id: i32,
+        extra_info: ByteString,
+        offset: i64,
+        lite_topic: Option<ByteString>,
+    }
+
     /// Java: `NotificationRequestHeader`.
     request Notification => NotificationResponse {
         consumer_group: ByteString,

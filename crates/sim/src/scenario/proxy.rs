@@ -52,6 +52,12 @@ impl Proxy {
         self.sim.block_on(async move { grpc::call(&client, method, &request, ms).await })
     }
 
+    /// Starts a [`call`](Self::call), and does not wait for its answer.
+    pub fn start(&self, method: &'static str, request: impl prost::Message + 'static, ms: i64) {
+        let client = self.client.clone();
+        self.sim.spawn(async move { _ = grpc::call::<()>(&client, method, &request, ms).await });
+    }
+
     /// The first queue of each broker, in the order of their names. Empty if the call has failed.
     pub fn route(&self, topic: &str) -> Vec<MessageQueue> {
         let (client, topic) = (self.client.clone(), topic.to_owned());

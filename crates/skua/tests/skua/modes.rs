@@ -391,6 +391,8 @@ fn a_deletion_is_refused_while_a_broker_or_a_name_server_is_away() {
     }
     let dead = format!("127.0.0.1:{}", free_port());
     are_refused(&format!("{};{dead}", namesrv.addr), &dead);
+    let empty = Namesrv::start(&scene, Kind::Skua);
+    are_refused(&format!("{};{}", namesrv.addr, empty.addr), "lists the broker a");
     masters[1].stop();
     are_refused(&namesrv.addr, "skua cluster forget b");
     let created = run(&format!("user create ann --password-stdin -n {}", namesrv.addr), "secret");

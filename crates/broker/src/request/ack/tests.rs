@@ -88,6 +88,27 @@ fn a_proxy_cannot_give_back_a_message_that_is_acknowledged() {
 }
 
 #[test]
+fn a_receipt_holds_until_its_renewed_time_is_over() {
+    for order in [None, Some(true)] {
+        let mut test = with_topic("");
+        test.send("T", 0, "", "long work");
+        let pop = skua_protocol::request::PopMessage { order, invisible_time: 1000, ..request(1) };
+        let message = popped(&test.request(&pop)).remove(0);
+        let (only_in_flight, keep_receipt) = (Some(true), Some(true));
+        let renewal =
+            ChangeMessageInvisibleTime { only_in_flight, keep_receipt, ..change(&message, 5000) };
+        test.request(&renewal);
+        let ChangeMessageInvisibleTime { consumer_group, topic, extra_info, .. } = renewal;
+        let check = CheckReceipt { consumer_group, topic, extra_info, ..CheckReceipt::default() };
+        let holds = [4000, 2000].map(|ms| {
+            test.pass(ms);
+            test.request(&check).code == ResponseCode::Success as i32
+        });
+        assert_eq!(holds, [true, false], "{order:?}");
+    }
+}
+
+#[test]
 fn the_retries_of_a_dead_letter_count_from_zero() {
     let mut test = with_topic("");
     test.create_topic(TopicConfig::new("%DLQ%other", 1, 6));

@@ -74,6 +74,7 @@ fn all_headers() -> Vec<Headers> {
         UpdateAndCreateTopic, UpdateAndCreateTopicList, UpdateAndGetGroupForbidden,
         UpdateBrokerConfig, UpdateColdDataFlowCtrConfig, UpdateConsumerOffset,
         UpdateControllerConfig, UpdateNamesrvConfig, ViewBrokerStatsData, ViewMessageById, Vouch,
+        CheckReceipt,
         WipeWritePermOfBroker, SkipMessage, MarkDeadLetters, GetSumsOfGroup, GetKnownBrokers,
         ForgetBroker,
     }

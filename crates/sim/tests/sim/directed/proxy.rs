@@ -129,16 +129,22 @@ fn masters_with_group(sim: &Scenario) -> (Proxy, [Server; 2]) {
     (sim.proxy(TOPIC), masters)
 }
 
-/// The receipts that a push consumer gets from a queue.
-fn push(consumer: &Proxy, queue: &MessageQueue) -> Vec<String> {
-    let receive = ReceiveMessageRequest {
+/// A push consumer's long poll of so many seconds.
+fn push_receive(queue: &MessageQueue, seconds: i64) -> ReceiveMessageRequest {
+    let mut receive = ReceiveMessageRequest {
         group: named(GROUP),
         message_queue: Some(queue.clone()),
         batch_size: 32,
         auto_renew: true,
-        long_polling_timeout: Some(<_>::default()),
         ..ReceiveMessageRequest::default()
     };
+    receive.long_polling_timeout.get_or_insert_default().seconds = seconds;
+    receive
+}
+
+/// The receipts that a push consumer gets from a queue.
+fn push(consumer: &Proxy, queue: &MessageQueue) -> Vec<String> {
+    let receive = push_receive(queue, 0);
     let parts: Vec<ReceiveMessageResponse> = consumer.call("ReceiveMessage", receive, CLIENT_MS);
     let receipt = |part: ReceiveMessageResponse| match part.content? {
         Content::Message(message) => message.system_properties?.receipt_handle,
@@ -210,7 +216,8 @@ fn another_proxy_acknowledges_a_message_whose_time_was_renewed() {
         sim.sleep(40_000);
         acknowledge(&other, &receipts[1]);
         stays_empty(sim, &worker, queue, 60);
-        [0, 2].into_iter().for_each(|nth| acknowledge(&worker, &receipts[nth]));
+        acknowledge(&other, &receipts[0]);
+        acknowledge(&worker, &receipts[2]);
         stays_empty(sim, &worker, queue, 200);
     });
 }
@@ -228,11 +235,15 @@ fn a_consumer_that_ends_frees_its_messages_although_another_broker_is_dead() {
         hold(&worker, &a, &queues[0], 10);
         hold(&worker, &b, &queues[1], 10);
         assert!(beats(&worker, CLIENT_MS));
+        // This receive must not take the messages again.
+        worker.start("ReceiveMessage", push_receive(&queues[0], 20), 25_000);
         b.kill();
+        sim.sleep(100);
         let end = NotifyClientTerminationRequest { group: named(GROUP) };
         worker.call::<NotifyClientTerminationResponse>("NotifyClientTermination", end, CLIENT_MS);
+        sim.sleep(2000);
         let (next, mut count) = (worker.new_client(), 0);
-        sim.within(3000, "the messages of the living broker", || {
+        sim.within(1000, "the messages of the living broker", || {
             count += push(&next, &queues[0]).len();
             count == 10
         });
