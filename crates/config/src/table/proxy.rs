@@ -261,7 +261,7 @@ config_table! {
     needless file "remotingWaitTimeMillsInTopicRouteQueue": i64 = 3000;
     /// Milliseconds after which waiting requests for offsets at remotingListenPort are refused.
     needless file "remotingWaitTimeMillsInUpdateOffsetQueue": i64 = 3000;
-    /// Milliseconds before the end of an invisible time at which it is prolonged. Skua does it 60 seconds before.
+    /// Milliseconds before the end of an invisible time at which it is prolonged. Skua does it 30 seconds before.
     inert file "renewAheadTimeMillis": i64 = 10_000;
     /// The most threads that prolong invisible times.
     needless file "renewMaxThreadPoolNums": i32 = 4;

@@ -90,7 +90,7 @@ headers! {
     }
 
     /// Only in Skua. The answer is `NO_MESSAGE` unless the message is still invisible under this receipt.
-    /// That can outlast the time in the receipt, because a renewal keeps the receipt.
+    /// A message can stay invisible for longer than its receipt says, because renewals keep the receipt.
     request CheckReceipt => () {
         consumer_group: ByteString,
         topic: ByteString,
