@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use skua_protocol::request::NotifyUnsubscribeLite;
+use skua_protocol::share::Holder;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId};
 use skua_store::Store;
@@ -143,11 +144,15 @@ impl LiteTopics<'_> {
                     });
                 }
             }
+            Effect::Begin { group, queue, by } => {
+                if self.tables.topics.contains(&queue) && self.make_room(&group, &queue, by) {
+                    let key = GroupQueue { topic: &*queue, group: &*group, queue: QUEUE };
+                    self.tables.offsets.commit_forward(key, 0, now);
+                    self.scheduler.wake_to_save_offsets(now);
+                }
+            }
             Effect::Reset { group, queue, offset, by } => {
-                if let Err(error) =
-                    self.tables.offsets.make_room(&group, &queue, QUEUE..=QUEUE, || by)
-                {
-                    tracing::debug!(%group, %queue, %error, "the offset of a lite topic is not set");
+                if !self.make_room(&group, &queue, by) {
                     return;
                 }
                 let key = GroupQueue { topic: &*queue, group: &*group, queue: QUEUE };
@@ -168,6 +173,13 @@ impl LiteTopics<'_> {
                 }
             }
         }
+    }
+
+    /// Returns false if there is no room for the group's offset.
+    fn make_room(&self, group: &str, queue: &str, by: Holder) -> bool {
+        let offsets = &self.tables.offsets;
+        let room = offsets.make_room(group, queue, QUEUE..=QUEUE, || by);
+        room.inspect_err(|full| offsets.note_dropped(group, queue, full)).is_ok()
     }
 
     /// Handles a new message in a lite topic.
@@ -228,9 +240,35 @@ impl LiteTopics<'_> {
                 tracing::warn!(%error, "expired lite topics are not deleted");
             }
         }
+        self.expire_unused(lives, now);
         let next = now.plus(interval_ms);
         self.lite.expiry_due.store(next.0, Ordering::Relaxed);
         Some(next)
+    }
+
+    /// Removes the offsets of lite topics that have had no message and no subscriber for their
+    /// lifetime. Otherwise these offsets would fill the table.
+    fn expire_unused(&self, lives_min_ms: i64, now: Millis) {
+        let lives_ms = |queue: &str| {
+            let minutes = i64::from(expiration(&*self.tables.topics.get(parent_of(queue)?)?));
+            (minutes > 0).then(|| lives_min_ms.max(minutes * 60_000))
+        };
+        let mut unused_since = lock(&self.lite.unused_since);
+        let before = std::mem::take(&mut *unused_since);
+        for (queue, _) in self.tables.offsets.committed_pairs() {
+            let Some(lives_ms) = lives_ms(&queue) else { continue };
+            let end = self.store.assigned_end_of_queue(&queue, QUEUE_ID);
+            if !end.is_ok_and(|end| end.0 == 0) || self.lite.read(|it| it.is_subscribed(&queue)) {
+                continue;
+            }
+            let since = before.get(&queue).copied().unwrap_or(now);
+            if now.since(since) > lives_ms {
+                self.tables.offsets.remove_topic(&queue);
+                self.scheduler.wake_to_save_offsets(now);
+            } else {
+                unused_since.insert(queue, since);
+            }
+        }
     }
 
     /// When the message at `offset` was stored.

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use skua_protocol::body::{PERM_READ, Stranded, TopicConfig};
 use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
-use skua_store::{Store, is_lmq};
+use skua_store::Store;
 
 use super::messages::Messages;
 use crate::consumer_offsets::GroupProgress;
@@ -40,14 +40,12 @@ pub(crate) struct TopicQueues<'a> {
 }
 
 impl TopicQueues<'_> {
-    /// The queue if it may have messages. Requests may name any topic and queue. Queues that cannot
-    /// exist must not use memory in the store.
+    /// The queue if it may have messages, now or later. Requests may name any topic and queue. Queues
+    /// that cannot exist must not use memory in the store. The store itself keeps no light queue
+    /// without messages.
     #[inline]
     pub(crate) fn find(&self, topic: &str, queue: i32) -> Option<QueueId> {
         let found = self.tables.topics.get(topic)?;
-        if is_lmq(topic) && self.store.max_offset(topic, QueueId(0)).is_none() {
-            return None;
-        }
         let config = &found.config;
         let most =
             config.write_queue_nums.get().max(config.read_queue_nums.get()).max(QUEUES_ASKED_MAX);

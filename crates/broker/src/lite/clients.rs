@@ -75,6 +75,8 @@ pub struct Change<'a> {
 pub enum Effect {
     /// A waiting pop of the client must try again.
     Wake { client: Name, group: Name },
+    /// The lite topic is empty, so a group without an offset begins with its first message.
+    Begin { group: Name, queue: Name, by: Holder },
     /// The group goes on at another offset.
     Reset { group: Name, queue: Name, offset: i64, by: Holder },
     /// The client has lost the lite topic to another client.
@@ -188,6 +190,11 @@ impl LiteClients {
         own.chain(wildcards.filter(has_clients).map(|group| ("*".into(), group.clone()))).collect()
     }
 
+    /// Whether a client subscribes to the light queue by its name.
+    pub fn is_subscribed(&self, queue: &str) -> bool {
+        self.members.contains_key(queue)
+    }
+
     fn has_clients(&self, parent: &str, group: &str) -> bool {
         self.members.contains_key(&*wildcard_mark(parent, group))
     }
@@ -252,7 +259,7 @@ impl LiteClients {
             // The client itself may have been excluded.
             self.subscription(&member, of.holder, at).change(|queues| queues.insert(queue.clone()));
             reset(&queue, of, start, at);
-            self.join(member.clone(), &queue, at);
+            self.join(member.clone(), &queue, of.holder, at);
         }
         Ok(())
     }
@@ -300,7 +307,7 @@ impl LiteClients {
             self.leave(&member, queue);
         }
         for queue in new {
-            self.join(member.clone(), &queue, at);
+            self.join(member.clone(), &queue, of.holder, at);
         }
         Ok(())
     }
@@ -328,7 +335,7 @@ impl LiteClients {
         }
     }
 
-    fn join(&mut self, member: Member, queue: &Name, at: &mut Change<'_>) {
+    fn join(&mut self, member: Member, queue: &Name, by: &Holder, at: &mut Change<'_>) {
         let group = member.1.clone();
         if !self.members.entry(queue.clone()).or_default().insert(member) {
             return;
@@ -338,6 +345,8 @@ impl LiteClients {
             self.schedule(Round::Wildcard { group }, WILDCARD_FIRST_MS, at.now);
         } else if at.broker.max_offset(queue) > 0 {
             self.dispatch(Some(&group), queue, None, at);
+        } else {
+            at.effects.push(Effect::Begin { group, queue: queue.clone(), by: by.clone() });
         }
     }
 

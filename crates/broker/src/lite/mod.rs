@@ -6,6 +6,7 @@
 
 pub mod clients;
 
+use std::collections::HashMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
@@ -90,6 +91,8 @@ pub struct Lite {
     pub in_use: AtomicBool,
     pub orders: Orders,
     pub expiry_due: AtomicI64,
+    /// Since when a lite topic has had offsets, but no messages and no subscriber.
+    pub unused_since: Mutex<HashMap<Box<str>, Millis>>,
 }
 
 impl Lite {
@@ -99,6 +102,7 @@ impl Lite {
             in_use: AtomicBool::new(false),
             orders: Orders::in_memory(),
             expiry_due: AtomicI64::new(now.0),
+            unused_since: Mutex::default(),
         }
     }
 

@@ -15,6 +15,8 @@ mod dead_letters;
 mod deletion;
 mod durability;
 #[cfg(test)]
+mod empty_light_queues;
+#[cfg(test)]
 mod empty_store;
 mod failed_send;
 mod fetching;

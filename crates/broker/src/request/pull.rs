@@ -349,11 +349,11 @@ fn first_attempt(
     let group = &pull.group.group_name;
     let queue = pull.queue.0 as i32;
     let key = GroupQueue { topic: topic.as_str(), group: group.as_str(), queue };
-    // Consumers may pull from light queues that do not exist. Offsets there would only cost memory.
-    let exists = read.max_offset > 0 || !is_lmq(topic);
+    // Consumers may pull from any light queue. An entry for an empty one is needed only for a commit.
+    let needs_entry = pull.commit.is_some() || read.max_offset > 0 || !is_lmq(topic);
     let queues = std::iter::once(queue);
-    let room =
-        exists.then(|| broker.tables.offsets.make_room(group, topic, queues, || peer.holder()));
+    let room = needs_entry
+        .then(|| broker.tables.offsets.make_room(group, topic, queues, || peer.holder()));
     if let (Some(Err(full)), Some(_)) = (&room, pull.commit) {
         broker.tables.offsets.note_dropped(group, topic, full);
     }
