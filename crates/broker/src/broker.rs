@@ -26,7 +26,7 @@ pub mod scheduler;
 pub mod slave;
 mod statistics;
 pub mod stuck;
-mod timed;
+pub mod timed;
 pub mod transactions;
 
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
@@ -54,6 +54,7 @@ use crate::filters::Filters;
 use crate::identity::Identity;
 use crate::limits::Limits;
 use crate::lite::Lite;
+use crate::outage::Outage;
 use crate::pop::PopState;
 use crate::registration::WholeBody;
 use crate::replica_set::ReplicaSetRules;
@@ -94,6 +95,7 @@ pub struct Broker {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) slave_state: SlaveState,
     pub(crate) controlled: ControlledState,
+    outage: Outage,
     acting: acting::Acting,
     pub(crate) escaped: Arc<Escaped>,
     pub(crate) system_topics: SystemTopics,
@@ -227,6 +229,7 @@ impl Broker {
             replicas,
             slave_state: SlaveState::new(&settings),
             controlled: ControlledState::default(),
+            outage: Outage::default(),
             acting: acting::Acting::default(),
             escaped,
             deletions: deletion::StartedDeletions::default(),

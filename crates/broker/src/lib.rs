@@ -35,6 +35,7 @@ mod lite;
 mod long_poll;
 mod master_calls;
 mod oneshot;
+mod outage;
 mod pop;
 mod queue_locks;
 mod registration;

@@ -244,6 +244,13 @@ impl QueueLocks {
         table.next_sweep = (!table.groups.is_empty()).then(|| now.plus(SWEEP_EVERY_MS));
     }
 
+    /// Lets all locks live `ms` longer, because their holders could not renew them for that time.
+    pub fn extend(&self, ms: i64, now: Millis) {
+        for queue_lock in lock(&self.0).groups.values_mut().flat_map(HashMap::values_mut) {
+            queue_lock.renewed = queue_lock.renewed.map(|renewed| renewed.plus(ms).min(now));
+        }
+    }
+
     /// Another broker is master now. Locks expire there.
     pub fn follow(&self) {
         let mut table = lock(&self.0);

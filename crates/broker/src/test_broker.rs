@@ -313,6 +313,20 @@ impl TestBroker {
         Self::on(disk, &conf, now)
     }
 
+    /// Makes the broker refuse the answers of clients, or take them again.
+    pub fn refuse(&mut self, cause: Refusal, is_on: bool) {
+        match cause {
+            Refusal::NoLease => self.asked.lacks_lease.store(is_on, Ordering::SeqCst),
+            Refusal::FullDisk => {
+                let available = is_on.then_some(1 << 30);
+                self.disk.set_faults(skua_store::disk::Faults { available, ..Default::default() });
+                self.pass(10_000);
+                self.store.files_due(self.now);
+                assert_eq!(self.store.check_space().is_err(), is_on);
+            }
+        }
+    }
+
     /// Lets time pass, without any timed work.
     pub fn pass(&mut self, ms: i64) {
         self.now = self.now.plus(ms);
@@ -519,4 +533,11 @@ pub fn ready<T>(waiting: impl Future<Output = T>) -> T {
         Poll::Ready(answer) => answer,
         Poll::Pending => panic!("there is no answer yet"),
     }
+}
+
+/// Why a master refuses the answers of clients.
+#[derive(Clone, Copy, Debug)]
+pub enum Refusal {
+    NoLease,
+    FullDisk,
 }

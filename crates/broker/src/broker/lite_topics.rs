@@ -17,6 +17,7 @@ use crate::lite::clients::{BrokerView, Change, Effect, GroupFacts, LiteClients, 
 use crate::lite::{
     Lite, QUEUE, bound_topic, expiration, is_parent, is_wildcard, lite_of, parent_of, prefix_of,
 };
+use crate::outage::Outage;
 use crate::pop::polls::ANY_QUEUE;
 use crate::role::RoleState;
 use crate::runtime::TimedWork;
@@ -43,6 +44,7 @@ pub(crate) trait LiteDeleter {
 /// Gives the messages of lite topics to their subscribers, and finds expired lite topics.
 pub(crate) struct LiteTopics<'a> {
     pub(super) lite: &'a Lite,
+    pub(super) outage: &'a Outage,
     pub(super) messages: Messages<'a>,
     pub(super) store: &'a Store,
     pub(super) tables: &'a Tables,
@@ -215,7 +217,12 @@ impl LiteTopics<'_> {
         }
         let interval_ms = settings.broker.lite_ttl_check_interval.max(1_000);
         let due = Millis(self.lite.expiry_due.load(Ordering::Relaxed));
-        for (at, interval_ms) in [(self.clock.started.plus(lives), lives), (due, interval_ms)] {
+        // Nobody could use a lite topic before the start, or during an outage.
+        if self.outage.is_on() {
+            return Some(now.plus(interval_ms));
+        }
+        let usable_since = self.clock.started.max(self.outage.last(now));
+        for (at, interval_ms) in [(usable_since.plus(lives), lives), (due, interval_ms)] {
             if !is_due(at, interval_ms, now) {
                 return Some(at);
             }

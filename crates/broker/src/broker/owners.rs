@@ -139,6 +139,7 @@ impl Broker {
     pub(crate) fn pops(&self) -> Pops<'_> {
         Pops {
             pop: &self.pop,
+            outage: &self.outage,
             expired_unread: &self.expired_unread,
             store: &self.store,
             tables: &self.tables,
@@ -164,6 +165,7 @@ impl Broker {
     #[inline]
     pub(crate) fn transaction_context(&self) -> TransactionContext<'_> {
         TransactionContext {
+            outage: &self.outage,
             store: &self.store,
             tables: &self.tables,
             escaped: &self.escaped,
@@ -185,6 +187,7 @@ impl Broker {
     pub(crate) fn lite_topics(&self) -> LiteTopics<'_> {
         LiteTopics {
             lite: &self.lite,
+            outage: &self.outage,
             messages: self.into(),
             store: &self.store,
             tables: &self.tables,

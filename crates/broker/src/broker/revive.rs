@@ -24,6 +24,7 @@ use crate::expired_unread::{Counted, ExpiredUnreadTable, ReportedAfter, Unread};
 use crate::group_queue::GroupQueue;
 use crate::identity::Identity;
 use crate::long_poll::Woken;
+use crate::outage::Outage;
 use crate::pop::receipt::{Receipt, retry_topic_v1, retry_topic_v2};
 use crate::pop::record::{
     Ack, CheckPoint, Entry, Outgoing, Stored, is_retried_for, is_retried_for_other,
@@ -48,6 +49,8 @@ const READ_AFTER_MS: i64 = 50;
 const BARRIER_MS: i64 = 5;
 /// Pause after a message could not be read or stored.
 const RETRY_AFTER_MS: i64 = 1000;
+/// After an outage, clients have this time to repeat the acknowledgements that were refused.
+const AFTER_OUTAGE_MS: i64 = 3000;
 /// Most check points of each revive queue in one round.
 const CHECK_POINTS_AT_A_TIME: usize = 32;
 /// Most reads of each revive queue in one step of the recovery.
@@ -76,6 +79,7 @@ pub fn revive_group() -> String {
 /// Writes and reads the revive topic, and delivers popped messages again.
 pub(crate) struct Pops<'a> {
     pub(super) pop: &'a PopState,
+    pub(super) outage: &'a Outage,
     pub(super) expired_unread: &'a ExpiredUnreadTable,
     pub(super) store: &'a Store,
     pub(super) tables: &'a Tables,
@@ -353,6 +357,10 @@ impl Pops<'_> {
         {
             return earlier(next, Some(again));
         }
+        let resumes = self.outage.last(now).plus(AFTER_OUTAGE_MS);
+        if !is_due(resumes, AFTER_OUTAGE_MS, now) {
+            return earlier(next, Some(resumes));
+        }
         if self.escaped.is_complete(self.clock.monotonic(now)) {
             next = earlier(next, self.follow_revive_topic(now));
             for revival in &self.pop.revivals {
@@ -490,7 +498,10 @@ impl Pops<'_> {
 
     /// Stores messages again that were due at `time`.
     fn revive_due(&self, queue: i32, time: Millis, now: Millis) -> Option<Millis> {
-        let due = lock(&self.pop.revivals[queue as usize]).due(time, CHECK_POINTS_AT_A_TIME);
+        let mut due = lock(&self.pop.revivals[queue as usize]).due(time, CHECK_POINTS_AT_A_TIME);
+        // An attempt has not failed if its acknowledgement may have been refused.
+        let outage = self.outage.last(now);
+        due.iter_mut().for_each(|due| due.suspend |= due.pop_time < outage.0);
         let more = due.len() == CHECK_POINTS_AT_A_TIME;
         self.revive_all(queue, due, now);
         more.then_some(now)

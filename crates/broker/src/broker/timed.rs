@@ -13,9 +13,9 @@ use skua_store::{Arrival, ExpiryWatcher, UncheckedRecord};
 use super::expiry::Expiry;
 use super::{Broker, deletion};
 use crate::clock::earlier;
-use crate::lite;
 use crate::runtime::TimedWork;
 use crate::stats::Traffic;
+use crate::{lite, outage};
 
 /// Most filters by properties that are evaluated when a message arrives.
 const FILTERS_AT_ARRIVAL: u32 = 64;
@@ -34,6 +34,15 @@ impl ExpiryWatcher for Watcher {
         let lost = Expiry::from(&*broker).lost_before(end, timers, now);
         Box::new(move || Expiry::from(&*broker).note_deleted(lost, now))
     }
+}
+
+/// Notes whether this master refuses the answers of clients. Call this before such an answer is
+/// served, and before timed work that waits for answers.
+#[inline]
+pub(crate) fn note_outage(broker: &Broker, now: Millis) {
+    let is_full = || broker.store.check_space().is_err() && broker.is_master();
+    let refuses = broker.lacks_lease() || is_full();
+    broker.outage.note(refuses, &broker.tables.locks, &broker.clock, now);
 }
 
 impl Broker {
@@ -155,6 +164,7 @@ impl Broker {
     }
 
     fn deliver_due(&self, now: Millis) -> Option<Millis> {
+        note_outage(self, now);
         let mut next = None;
         // A slave copies delivered messages from its master.
         if self.is_master() && self.escaped.is_complete(self.clock.monotonic(now)) {
@@ -171,12 +181,17 @@ impl Broker {
         next = earlier(next, self.lite_topics().run_lite(now));
         next = earlier(next, self.transactions.run_due(&self.transaction_context(), now));
         self.durability().update_high_watermark();
-        next
+        earlier(next, self.outage.is_on().then(|| now.plus(outage::CHECK_EVERY_MS)))
     }
 
     fn run_upkeep(&self, now: Millis) -> Option<Millis> {
         let monotonic = self.clock.monotonic(now);
-        let mut next = self.tables.locks.run_due(monotonic).map(|at| now.plus(at.since(monotonic)));
+        note_outage(self, now);
+        let mut next = if self.outage.is_on() {
+            Some(now.plus(outage::CHECK_EVERY_MS))
+        } else {
+            self.tables.locks.run_due(monotonic).map(|at| now.plus(at.since(monotonic)))
+        };
         next = earlier(next, self.counters.tick_due(now));
         next = earlier(next, lock(&self.cold_data).run_due(&self.settings.cold_rules(), now));
         next = earlier(next, self.producers.run_due(now));

@@ -28,6 +28,7 @@ use crate::delay::DelayLevels;
 use crate::escaped::{Escaped, Key};
 use crate::group_queue::GroupQueue;
 use crate::identity::Identity;
+use crate::outage::Outage;
 use crate::role::{Role, RoleState};
 use crate::runtime::TimedWork;
 use crate::settings::LiveSettings;
@@ -80,6 +81,7 @@ pub enum Ended {
 
 /// The parts of the broker that [`Transactions`] uses.
 pub(crate) struct TransactionContext<'a> {
+    pub(super) outage: &'a Outage,
     pub(super) store: &'a Store,
     pub(super) tables: &'a Tables,
     pub(super) escaped: &'a Escaped,
@@ -108,6 +110,8 @@ pub struct Transactions {
     queue: ArcSwapOption<Mutex<HalfQueue>>,
     /// Held while the queue is read.
     loading: Mutex<()>,
+    /// When this master read the queue. It took no decisions before.
+    loaded_at: AtomicI64,
     /// A thread holds the queue and reads it from the disk.
     is_reading: AtomicBool,
     /// The offsets that were last exchanged with the consumer offsets.
@@ -199,6 +203,7 @@ impl Transactions {
         let progress = stored_progress(broker);
         let queue = Arc::new(Mutex::new(work::load(&queues, progress, now)?));
         *lock(&self.kept) = Some(progress);
+        self.loaded_at.store(now.0, Ordering::Release);
         self.queue.store(Some(queue.clone()));
         broker.clock.wake_at(TimedWork::Deliveries, now);
         Ok(queue)
@@ -338,7 +343,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Continues the current round, or begins one if it is due.
+    /// Continues the current round, or begins one if it is due. No round runs during an outage.
     fn round(
         &self,
         broker: &TransactionContext<'_>,
@@ -346,7 +351,12 @@ impl Transactions {
         shared: &Arc<Mutex<HalfQueue>>,
         now: Millis,
     ) -> Result<Option<Millis>, WorkError> {
+        if broker.outage.is_on() {
+            return Ok(None);
+        }
+        let loaded_at = Millis(self.loaded_at.load(Ordering::Acquire));
         let rules = Rules {
+            answers_since: broker.outage.last(now).max(loaded_at).min(now),
             timeout_ms: settings.broker.transaction_time_out,
             check_max: settings.broker.transaction_check_max,
             reserved_ms: i64::from(settings.store.file_reserved_time.max(OPEN_HOURS_MIN)) * HOUR_MS,

@@ -60,6 +60,7 @@ use skua_protocol::{Command, Millis, RequestCode, sync};
 
 use crate::broker::Broker;
 use crate::broker::denied::is_send;
+use crate::broker::timed::note_outage;
 use crate::error::RequestError;
 use crate::replica_deletions::ReplicaDeletions;
 use crate::replica_set::Quorum;
@@ -133,6 +134,9 @@ fn serve(broker: &Arc<Broker>, peer: &Arc<dyn Peer>, request: Command, now: Mill
     }
     // The fence: a master that may have lost its role acknowledges no change.
     let is_fenced = row.is_fenced(&request);
+    if is_fenced && row.share == Share::Vital {
+        note_outage(broker, now);
+    }
     if is_fenced && broker.lacks_lease() {
         return Outcome::Reply(durability::no_lease(broker));
     }

@@ -62,6 +62,8 @@ struct Immune {
 /// When producers are asked.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
+    /// The broker may have refused or missed answers before this time.
+    pub answers_since: Millis,
     /// `transactionTimeOut`
     pub timeout_ms: i64,
     /// `transactionCheckMax`
@@ -359,10 +361,12 @@ impl HalfQueue {
             return NextAction::Superseded;
         }
         let age = now.since(half.born);
-        if half.checks.is_some_and(|checks| checks >= rules.check_max) {
+        // Each question stores the message again. If the last answer may be lost, ask once more.
+        let may_give_up = half.stored >= rules.answers_since;
+        if may_give_up && half.checks.is_some_and(|checks| checks >= rules.check_max) {
             return NextAction::GiveUp(GiveUpReason::AskedTooOften);
         }
-        if age > rules.reserved_ms {
+        if may_give_up && age > rules.reserved_ms {
             return NextAction::GiveUp(GiveUpReason::TooOld);
         }
         if half.physical_offset >= log_end {

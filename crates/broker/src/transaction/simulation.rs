@@ -24,6 +24,7 @@ const STEPS: u64 = 120;
 const OP_SIZE_MAX: usize = 12;
 const OP_INTERVAL_MS: i64 = 300;
 const RULES: Rules = Rules {
+    answers_since: Millis(i64::MIN),
     timeout_ms: 1000,
     check_max: 6,
     reserved_ms: 1_000_000,

@@ -141,7 +141,7 @@ impl Store {
     }
 
     /// Returns an error if the disk is too full for messages.
-    fn check_space(&self) -> Result<(), AppendError> {
+    pub fn check_space(&self) -> Result<(), AppendError> {
         match self.retention.full() {
             Some(full) if !self.retention.is_kept() => Err(full.into()),
             _ => Ok(()),

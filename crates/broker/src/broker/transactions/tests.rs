@@ -9,7 +9,7 @@ use skua_protocol::request::{
 use skua_protocol::{Command, RequestCode, ResponseCode};
 
 use crate::group_queue::GroupQueue;
-use crate::test_broker::TestBroker;
+use crate::test_broker::{Refusal, TestBroker};
 
 const CONF: &str = "transactionCheckMax=2\n";
 const HALF: &str = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}PG\u{2}UNIQ_KEY\u{1}0A\u{2}";
@@ -365,4 +365,62 @@ fn decisions_are_written_after_the_clock_was_ahead() {
     test.run_after(3000);
     test.dispatch();
     assert_eq!(test.stored(OP_HALF_TOPIC, 0).len(), 1);
+}
+
+/// Runs a round, and answers its only question with a commit. Returns whether that was accepted.
+fn commits_when_asked(test: &mut TestBroker) -> bool {
+    pass_a_round(test);
+    let [(header, _)] = &questions(test)[..] else { panic!("one question") };
+    let answer = EndTransaction {
+        producer_group: "PG".into(),
+        tran_state_table_offset: header.tran_state_table_offset,
+        commit_log_offset: header.commit_log_offset,
+        commit_or_rollback: TRANSACTION_COMMIT,
+        from_transaction_check: Some(true),
+        ..EndTransaction::default()
+    };
+    end(test, &answer).code == 0 && test.stored("T", 1).len() == 1
+}
+
+#[test]
+fn an_outage_counts_no_round_and_gives_nothing_up_by_age() {
+    for cause in [Refusal::NoLease, Refusal::FullDisk] {
+        let mut test = TestBroker::with(CONF);
+        half(&test, "");
+        test.refuse(cause, true);
+        (0..5).for_each(|_| pass_a_round(&mut test));
+        test.run_after(100 * super::HOUR_MS);
+        assert_eq!(test.stored(HALF_TOPIC, 0).len(), 1, "{cause:?}");
+        test.refuse(cause, false);
+        test.beat(&test.peer.clone(), "G", Vec::new());
+        assert!(commits_when_asked(&mut test), "{cause:?}");
+    }
+}
+
+#[test]
+fn a_producer_is_asked_again_if_its_last_answer_was_refused() {
+    for cause in [Refusal::NoLease, Refusal::FullDisk] {
+        let mut test = TestBroker::with(CONF);
+        let sent = half(&test, "");
+        (0..2).for_each(|_| pass_a_round(&mut test));
+        // No timed work sees this outage.
+        test.refuse(cause, true);
+        assert_ne!(end(&test, &end_of(&sent, TRANSACTION_COMMIT)).code, 0);
+        test.refuse(cause, false);
+        test.beat(&test.peer.clone(), "G", Vec::new());
+        assert!(commits_when_asked(&mut test), "{cause:?}");
+    }
+}
+
+#[test]
+fn a_new_master_asks_once_before_it_gives_a_transaction_up() {
+    let mut test = TestBroker::with(CONF);
+    half(&test, "");
+    (0..2).for_each(|_| pass_a_round(&mut test));
+    let mut test = test.restart();
+    test.beat(&test.peer.clone(), "G", Vec::new());
+    pass_a_round(&mut test);
+    assert_eq!(questions(&test).len(), 1);
+    pass_a_round(&mut test);
+    assert_eq!(test.stored(CHECK_MAX_TIME_TOPIC, 0).len(), 1);
 }

@@ -7,7 +7,7 @@ use skua_protocol::service::Service;
 use super::*;
 use crate::group_queue::GroupQueue;
 use crate::pop::receipt::{ORDERED, Receipt};
-use crate::test_broker::{TestBroker, Waiting, poll, ready};
+use crate::test_broker::{Refusal, TestBroker, Waiting, poll, ready};
 use crate::test_peer::TestPeer;
 
 const INVISIBLE_MS: i64 = 10_000;
@@ -466,5 +466,27 @@ fn messages_return_after_the_clock_was_ahead() {
         assert_eq!(bodies(&test.request(&request(2))), [""; 0]);
         after(&mut test, 100);
         assert_eq!(bodies(&test.request(&request(2))).len(), 2);
+    }
+}
+
+#[test]
+fn a_refused_acknowledgement_can_be_repeated_and_is_no_failed_attempt() {
+    for cause in [Refusal::NoLease, Refusal::FullDisk] {
+        let mut test = with_topic("");
+        for body in ["a", "b"] {
+            test.send("T", 0, "", body);
+        }
+        let first = popped(&test.request(&request(32)));
+        test.refuse(cause, true);
+        assert_ne!(test.request(&ack(&first[0])).code, 0);
+        after(&mut test, 2 * INVISIBLE_MS);
+        test.refuse(cause, false);
+        after(&mut test, 1000);
+        ok(&test.request(&ack(&first[0])));
+        for attempts in [0, 1] {
+            after(&mut test, INVISIBLE_MS);
+            let [again] = &popped(&test.request(&request(32)))[..] else { panic!("{cause:?}") };
+            assert_eq!((&*again.body, again.message.reconsume_times), ("b", attempts));
+        }
     }
 }
