@@ -18,3 +18,9 @@ pub(crate) fn base_of(name: &str) -> Option<u64> {
 pub fn is_storable_topic(topic: &str) -> bool {
     !matches!(topic, "" | "." | "..") && !topic.bytes().any(|byte| matches!(byte, b'/' | 0))
 }
+
+/// Returns true if the topic's queues can have a directory. File systems take names of up to 255
+/// bytes, but a record of the log can have a longer topic.
+pub fn can_have_queues(topic: &str) -> bool {
+    topic.len() <= skua_protocol::names::PREFIXED_TOPIC_LEN_MAX && is_storable_topic(topic)
+}

@@ -51,7 +51,7 @@ pub use error::{
     AppendError, Damage, DiskFull, Failure, FlushError, Obstacle, OpenError, ReadError,
     ReplicateError, Unconfirmed,
 };
-pub use file_names::{IMPORT_MARK, is_storable_topic};
+pub use file_names::{IMPORT_MARK, can_have_queues, is_storable_topic};
 pub use flush::Flushed;
 pub use index::{Found, KeyKind, KeyQuery};
 pub use log_end::{OnFlush, OnRound};

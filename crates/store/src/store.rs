@@ -33,7 +33,7 @@ use crate::checkpoint::LastRun;
 use crate::checkpoint::{Checkpoint, CheckpointFile};
 use crate::commit_log::{AbortFile, CommitLog};
 use crate::config_files::ConfigFiles;
-use crate::consume_queue::{Queues, check_storable, gets_queue_entry, inner_messages};
+use crate::consume_queue::{Queues, gets_queue_entry, inner_messages};
 use crate::disk::{Disk, DiskError, DiskLock, DiskResult, Space, Wait};
 use crate::dispatch::{Arrival, BitMap, Dispatcher};
 use crate::error::{Failure, FlushError, OpenError, ReadError};
@@ -643,9 +643,11 @@ impl Store {
 
     /// Deletes the topic's queues. Its records stay in the log until they expire. If the topic is
     /// created again, its queue offsets start at 0. Returns the end of the log at the deletion: later
-    /// records belong to a new topic of the same name.
+    /// records belong to a new topic of the same name. No name makes this fail.
     pub fn delete_topic(&self, topic: &str) -> DiskResult<PhysicalOffset> {
-        check_storable(topic)?;
+        if !crate::can_have_queues(topic) {
+            return Ok(self.appended());
+        }
         let end = {
             // A round of dispatch would create the files again.
             let _dispatcher = lock(&self.dispatcher);
@@ -669,6 +671,9 @@ impl Store {
     /// ended at `end`. Keeps queues that have later records, because those belong to a new topic of
     /// the same name. This broker must not append meanwhile.
     pub fn empty_deleted_topic(&self, topic: &str, end: PhysicalOffset) -> DiskResult<()> {
+        if !crate::can_have_queues(topic) {
+            return Ok(());
+        }
         {
             // A running checkpoint could save the old bounds after they are removed.
             let _flushing = lock(&self.flushing_queues);

@@ -4,6 +4,9 @@
 //! only when that record is confirmed. A second record says that the work is done. If that record is
 //! missing, the next master or the next start does the work again. Nobody may send to the topics or create them
 //! between the two records.
+//!
+//! Deletions are done in the order of the log. A deletion that fails is logged again after those
+//! that wait for it, so that it cannot block them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -56,7 +59,7 @@ pub(crate) struct Deletion {
     pub groups: BTreeMap<String, bool>,
 }
 
-/// The body of a record. It has `started` or `done`.
+/// The body of a record. It has `started` or `done`, or both if a failed deletion is logged again.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Logged {
@@ -84,6 +87,7 @@ struct Started {
     deletion: Deletion,
     done: Option<Sender<()>>,
     not_before: Millis,
+    has_failed: bool,
 }
 
 impl StartedDeletions {
@@ -127,6 +131,11 @@ pub(crate) struct Deleter<'a> {
 }
 
 impl Deleter<'_> {
+    /// Returns false for a name that has no entry in the table of topics, and cannot have queues.
+    pub(crate) fn can_exist(&self, topic: &str) -> bool {
+        skua_store::can_have_queues(topic) || self.tables.topics.contains(topic)
+    }
+
     /// The retry topics that are deleted together with `topics`, or with the offsets of `groups`. Only
     /// these offsets lead to them.
     pub(crate) fn pop_retry_topics(
@@ -185,8 +194,10 @@ impl Deleter<'_> {
         if self.role.is_slave() && self.tables.follows_java.load(Ordering::SeqCst) {
             return self.delete_here(&self.with_new_retry_topics(deletion), now).map(|()| None);
         }
-        drop(self.start(deletion, now)?);
-        while self.finish_oldest(now)? {}
+        let own = self.start(deletion, now)?.0.queue_offset.0;
+        while lock(&self.deletions.all).contains_key(&own) {
+            self.finish_oldest(now)?;
+        }
         Ok(None)
     }
 
@@ -195,8 +206,7 @@ impl Deleter<'_> {
         deletion: Deletion,
         now: Millis,
     ) -> Result<(Receipt, Receiver<()>), RequestError> {
-        let epoch = self.tables.topics.version().state_version;
-        let logged = Logged { started: Some(deletion.clone()), epoch, ..Logged::default() };
+        let logged = self.first_record(&deletion);
         let mut all = lock(&self.deletions.all);
         self.deletions.has_any.store(true, Ordering::SeqCst);
         let receipt = self.log_deletion(logged, now)?;
@@ -206,6 +216,11 @@ impl Deleter<'_> {
             Started { deletion, done: Some(done), ..Started::default() },
         );
         Ok((receipt, receiver))
+    }
+
+    fn first_record(&self, deletion: &Deletion) -> Logged {
+        let epoch = self.tables.topics.version().state_version;
+        Logged { started: Some(deletion.clone()), epoch, ..Logged::default() }
     }
 
     fn log_deletion(&self, logged: Logged, now: Millis) -> Result<Receipt, RequestError> {
@@ -252,33 +267,50 @@ impl Deleter<'_> {
         Some(now)
     }
 
-    /// Returns false if no deletion is left. The caller holds the turn.
-    fn finish_oldest(&self, now: Millis) -> Result<bool, RequestError> {
+    /// Finishes the oldest deletion, or moves it out of the way. The caller holds the turn.
+    fn finish_oldest(&self, now: Millis) -> Result<(), RequestError> {
         let oldest =
             lock(&self.deletions.all).iter().next().map(|(at, it)| (*at, it.deletion.clone()));
-        let Some((at, deletion)) = oldest else { return Ok(false) };
+        let Some((at, deletion)) = oldest else { return Ok(()) };
         // This takes time, so it must not hold the lock that sends need.
         let deletion = self.with_new_retry_topics(deletion);
         lock(&self.deletions.all).entry(at).and_modify(|it| it.deletion = deletion.clone());
-        self.finish_deletion(at, &deletion, now)?;
-        if let Some(done) = lock(&self.deletions.all).remove(&at).and_then(|it| it.done) {
-            done.send(());
+        if let Err(error) = self.delete_here(&deletion, now) {
+            return self.postpone(at, &deletion, error, now);
         }
-        Ok(true)
-    }
-
-    fn finish_deletion(
-        &self,
-        at: u64,
-        deletion: &Deletion,
-        now: Millis,
-    ) -> Result<(), RequestError> {
-        self.delete_here(deletion, now)?;
         // A member that has the second record must have the changed tables, too.
         if !self.agreement.log_tables(now) {
             return Err(RequestError::NotAgreed);
         }
-        self.log_deletion(Logged { done: at + 1, ..Logged::default() }, now).map(drop)
+        self.log_deletion(Logged { done: at + 1, ..Logged::default() }, now)?;
+        if let Some(done) = lock(&self.deletions.all).remove(&at).and_then(|it| it.done) {
+            done.send(());
+        }
+        Ok(())
+    }
+
+    /// Moves the oldest deletion, which has failed, after all others. Its topics stay closed, because
+    /// they may still have old messages. Returns `error` if all others have failed too, so that
+    /// failed deletions do not fill the log.
+    fn postpone(
+        &self,
+        at: u64,
+        deletion: &Deletion,
+        error: RequestError,
+        now: Millis,
+    ) -> Result<(), RequestError> {
+        let logged = Logged { done: at + 1, ..self.first_record(deletion) };
+        let mut all = lock(&self.deletions.all);
+        all.entry(at).and_modify(|it| it.has_failed = true);
+        if all.values().all(|it| it.has_failed) {
+            return Err(error);
+        }
+        let again = self.log_deletion(logged, now)?.queue_offset.0;
+        if let Some(failed) = all.remove(&at) {
+            all.insert(again, failed);
+        }
+        tracing::warn!(%error, "a deletion has failed, and is tried again after the later ones");
+        Ok(())
     }
 
     /// Finds the deletions that earlier masters have not finished. This broker leads in `epoch`.
@@ -355,6 +387,10 @@ impl Deleter<'_> {
 
     fn delete_topic(&self, topic: &str, now: Millis) -> Result<(), RequestError> {
         self.check_may_delete()?;
+        // Skua 0.3.0 has logged deletions of such names.
+        if !self.can_exist(topic) {
+            return Ok(());
+        }
         self.delete_lites_of(topic, now)?;
         self.tables.topics.remove(topic, now)?;
         // A running pop could write its check point and its offset after they are removed.

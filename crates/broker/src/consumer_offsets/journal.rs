@@ -10,7 +10,7 @@ use skua_protocol::sync::lock;
 
 use super::{ConsumerOffsets, GroupOffsets, LocalCommit, SEPARATOR};
 use crate::group_queue::GroupQueue;
-use crate::table_change::{Change, LoggedTable, OFFSETS_MAX, OffsetChanges};
+use crate::table_change::{CONFIGS_MAX, Change, LoggedTable, OFFSETS_MAX, OffsetChanges};
 
 /// The changes since the last [`LoggedTable::take_changes`]. Has no values,
 /// because only the newest value counts.
@@ -143,11 +143,14 @@ impl LoggedTable for ConsumerOffsets {
 
     fn take_changes(&self, change: &mut Change) {
         let (keys, removed_topics, removed_groups) = {
-            let mut changes = lock(&self.journal.changes);
-            let len = changes.keys.len().min(OFFSETS_MAX);
-            let keys: Vec<_> = changes.keys.drain(..len).collect();
-            let topics = std::mem::take(&mut changes.topics);
-            (keys, topics, std::mem::take(&mut changes.groups))
+            let Changes { keys, topics, groups } = &mut *lock(&self.journal.changes);
+            // A record that is too long for the log would block all later changes.
+            let some =
+                |names: &mut Vec<_>| names.split_off(names.len().saturating_sub(CONFIGS_MAX));
+            let (removed_topics, removed_groups) = (some(topics), some(groups));
+            // Offsets wait for the removals, because a later removal would drop them.
+            let most = if topics.is_empty() && groups.is_empty() { OFFSETS_MAX } else { 0 };
+            (Vec::from_iter(keys.drain(..keys.len().min(most))), removed_topics, removed_groups)
         };
         let mut taken = OffsetChanges { removed_topics, removed_groups, ..Default::default() };
         for GroupQueue { topic, group, queue } in keys {

@@ -150,8 +150,9 @@ fn delete_all(call: &Call<'_>, request: &Command, topics: &[&str]) -> Served {
         if topic.trim().is_empty() {
             return Err(RequestError::BlankTopic);
         }
-        if !skua_store::is_storable_topic(topic) {
-            let (value, accepted) = (names::shown(topic), "the name of a topic");
+        if !call.broker.deleter().can_exist(topic) {
+            let accepted = "the name of a topic, with at most 255 bytes";
+            let value = names::shown(topic);
             return Err(RequestError::Parameter { name: "topic", value, accepted });
         }
         check_not_system(call.broker, topic)?;

@@ -1,5 +1,6 @@
 mod deleted_topics;
 mod elections;
+mod failed_deletions;
 
 use std::task::Poll;
 

@@ -39,7 +39,7 @@ use smol_str::SmolStr;
 use crate::commit_log::CommitLog;
 use crate::disk::{Disk, DiskError, DiskResult, FileSystem};
 use crate::error::OpenError;
-use crate::file_names::is_storable_topic;
+use crate::file_names::{can_have_queues, is_storable_topic};
 use crate::handles::Handles;
 use crate::multi_dispatch::is_lmq;
 use crate::options::{FileSize, StoreOptions};
@@ -325,8 +325,7 @@ impl Queues {
         if let Some(queue) = self.get_loaded(topic, id) {
             return Ok(queue);
         }
-        if !is_storable_topic(topic)
-            || topic.len() > skua_protocol::names::PREFIXED_TOPIC_LEN_MAX
+        if !can_have_queues(topic)
             || is_lmq(topic) && !self.exists(topic, id, &self.topic_dir(topic, false))?
         {
             let queue = Queue::new(topic.into(), id, NO_OWNER, false);

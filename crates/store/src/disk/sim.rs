@@ -47,6 +47,8 @@ pub struct Faults {
     pub no_space: bool,
     /// Nothing can be deleted.
     pub remove_fails: bool,
+    /// The disk refuses every path that has a file or directory with this name.
+    pub refused_name: Option<String>,
     /// Available bytes that the disk reports, of 2^40. `None`: the real number.
     pub available: Option<u64>,
 }
@@ -181,6 +183,11 @@ impl SimDisk {
         let mut state = lock(&self.state);
         let boot = state.boot;
         state.work.calls += 1;
+        if let Some(name) = &state.faults.refused_name
+            && path.iter().any(|part| part == name.as_str())
+        {
+            return Err(DiskError::new(call, path, io::ErrorKind::InvalidFilename));
+        }
         state.alive(boot).and_then(|()| run(&mut state)).map_err(|e| DiskError::new(call, path, e))
     }
 
