@@ -9,7 +9,10 @@ use skua_protocol::message_id::parse_offset_id;
 use skua_protocol::names::{
     DLQ_PREFIX, RETRY_PREFIX, dlq_topic, is_of_group, normal_topic, retry_topic,
 };
-use skua_protocol::properties::{DLQ_ORIGIN_TOPIC, ORIGIN_GROUP, RETRY_TOPIC, SHARDING_KEY};
+use skua_protocol::properties::{
+    DLQ_ORIGIN_TOPIC, INNER_MULTI_DISPATCH, INNER_MULTI_QUEUE_OFFSET, ORIGIN_GROUP,
+    ORIGIN_MESSAGE_ID, RETRY_TOPIC, SHARDING_KEY,
+};
 use skua_protocol::record::Message;
 use skua_protocol::request::QueryMessage;
 
@@ -20,6 +23,7 @@ use crate::client::route::{self, Queue};
 use crate::commands::message::{by_offset_id, search};
 use crate::failure::Failure;
 use crate::message::{plain_body, properties};
+use crate::table::one_line;
 use crate::topics;
 
 /// Most messages that one broker finds for a key.
@@ -187,9 +191,16 @@ pub async fn read_as(
 }
 
 /// Sends copies of stored messages to one group, or else to the topic of each message.
+///
+/// A consumer can write any retry or dead letter for its own group, with any properties. So with
+/// access control, such a message leaves its group only as a copy of its original.
 pub struct Copier<'a> {
     cluster: &'a Cluster,
     group: Option<&'a str>,
+    /// The operator allows retries and dead letters of this topic without an original.
+    trusted_topic: Option<&'a str>,
+    /// Whether the broker at each address uses ACL 1.0.
+    has_plain_acl: BTreeMap<String, bool>,
     /// The topic that gets the copies of each topic's messages, and its producer.
     targets: BTreeMap<String, String>,
     producers: BTreeMap<String, Producer<'a>>,
@@ -197,7 +208,13 @@ pub struct Copier<'a> {
 
 impl<'a> Copier<'a> {
     pub fn new(cluster: &'a Cluster, group: Option<&'a str>) -> Self {
-        Self { cluster, group, targets: BTreeMap::new(), producers: BTreeMap::new() }
+        let (has_plain_acl, targets, producers) = Default::default();
+        Self { cluster, group, trusted_topic: None, has_plain_acl, targets, producers }
+    }
+
+    /// Needs no original for the retries and dead letters that name this topic.
+    pub fn trusting(self, trusted_topic: Option<&'a str>) -> Self {
+        Self { trusted_topic, ..self }
     }
 
     /// Makes the copy, and returns it with its topic. Changes nothing, and fails if the copy would not
@@ -208,7 +225,17 @@ impl<'a> Copier<'a> {
         message: &'m Message,
     ) -> Result<(NewMessage, &'m str), Failure> {
         let topic = first_topic(message)?;
-        let mut copy = copy(message)?;
+        let original = if self.needs_original(addr, message, topic).await? {
+            Some(original(self.cluster, topic, message).await?)
+        } else {
+            None
+        };
+        let mut copy = copy(original.as_ref().unwrap_or(message))?;
+        // Further queues belong to other readers, and have got the original already.
+        if self.group.is_some() || is_of_group(&message.topic) {
+            copy.properties.remove(INNER_MULTI_DISPATCH);
+            copy.properties.remove(INNER_MULTI_QUEUE_OFFSET);
+        }
         // A pop skips a retry that does not name its group.
         if let Some(group) = self.group {
             copy.properties.insert(RETRY_TOPIC.to_owned(), topic.to_owned());
@@ -225,6 +252,31 @@ impl<'a> Copier<'a> {
         Ok((copy, topic))
     }
 
+    /// Returns true if only a consumer's word says that the message comes from `topic`, and others
+    /// would get the copy.
+    async fn needs_original(
+        &mut self,
+        addr: &str,
+        message: &Message,
+        topic: &str,
+    ) -> Result<bool, Failure> {
+        let owner = group_of(&message.topic, message);
+        if owner.is_none() || owner == self.group || self.trusted_topic == Some(topic) {
+            return Ok(false);
+        }
+        // The configuration of a broker does not show `authorizationEnabled`.
+        if self.cluster.has_account() {
+            return Ok(true);
+        }
+        // ACL 1.0 lets some addresses in without an account.
+        if !self.has_plain_acl.contains_key(addr) {
+            let config = self.cluster.broker_config(addr).await?;
+            let is_on = config.get("aclEnable").is_some_and(|on| on == "true");
+            self.has_plain_acl.insert(addr.to_owned(), is_on);
+        }
+        Ok(self.has_plain_acl[addr])
+    }
+
     pub async fn send(&mut self, addr: &str, message: &Message) -> Result<Sent, Failure> {
         let (copy, topic) = self.prepare(addr, message).await?;
         if !self.producers.contains_key(topic) {
@@ -238,7 +290,7 @@ impl<'a> Copier<'a> {
         }
         let producer = &self.producers[topic];
         // The same queue keeps the order of a key. A dead letter has left its queue.
-        let queue = match message.property(SHARDING_KEY) {
+        let queue = match copy.properties.get(SHARDING_KEY) {
             Some(key) if self.group.is_none() && *message.topic != *topic => {
                 Some(producer.queue_of(key).await?)
             }
@@ -267,8 +319,41 @@ fn copy(message: &Message) -> Result<NewMessage, Failure> {
     Ok(NewMessage { body, properties, ..NewMessage::default() })
 }
 
-/// The topic that a message was sent to first, also if it is a retry or a dead letter now.
-pub fn first_topic(message: &Message) -> Result<&str, Failure> {
+/// The group that owns a retry or a dead letter in `topic`. `None` for other topics.
+pub fn group_of<'a>(topic: &'a str, message: &'a Message) -> Option<&'a str> {
+    let Some(named) = topic.strip_prefix(RETRY_PREFIX) else {
+        return topic.strip_prefix(DLQ_PREFIX);
+    };
+    // A sender can write any group there, so it counts only in a retry topic for that group's pops.
+    let popping = message.property(ORIGIN_GROUP).filter(|it| normal_topic(topic, it) != topic);
+    Some(popping.unwrap_or(named))
+}
+
+/// Finds the message in `topic` that a retry or a dead letter is a copy of. It has the same id and
+/// the same body.
+async fn original(cluster: &Cluster, topic: &str, retry: &Message) -> Result<Message, Failure> {
+    let body = plain_body(retry).map_err(|cause| Failure::other(cause.to_string()))?;
+    for id in [retry.property(ORIGIN_MESSAGE_ID), retry.unique_id()].into_iter().flatten() {
+        let mut found = by_id(cluster, topic, id).await?.into_iter().map(|(_, message)| message);
+        let is_same = |it: &Message| {
+            it.unique_id() == retry.unique_id() && plain_body(it).is_ok_and(|its| its == body)
+        };
+        if let Some(original) = found.find(is_same) {
+            return Ok(original);
+        }
+    }
+    let (offset, topic) = (retry.queue_offset, one_line(topic));
+    Err(Failure::other(format!(
+        "the message at offset {offset} says that it comes from the topic {topic}, but that topic \
+         has no message with its id and body. The original has expired, or a consumer has forged \
+         the message. If the consumers of this group may write to that topic, use `skua message \
+         resend` with --trust-topic {topic}"
+    )))
+}
+
+/// The topic that a message was sent to first, also if it is a retry or a dead letter now. In that
+/// case the name comes from a property, which a consumer can forge.
+fn first_topic(message: &Message) -> Result<&str, Failure> {
     if !is_of_group(&message.topic) {
         return Ok(&message.topic);
     }

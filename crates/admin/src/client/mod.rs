@@ -64,6 +64,7 @@ pub fn account() -> Option<String> {
 /// demand.
 pub struct Cluster {
     client: Client,
+    has_account: bool,
     name_servers: Vec<String>,
     timeout: Duration,
     rehearsal: Option<Rehearsal>,
@@ -188,12 +189,18 @@ impl Cluster {
         // A whole table of topics or groups can be longer than the frames that servers accept.
         options.limits.frame_len_max = json::TEXT_LEN_MAX;
         Self {
+            has_account: options.hook.is_some(),
             client: Client::new(options),
             name_servers,
             timeout,
             rehearsal: None,
             versions: RefCell::default(),
         }
+    }
+
+    /// Returns true if the requests are signed.
+    pub fn has_account(&self) -> bool {
+        self.has_account
     }
 
     /// Starts a dry run: requests that would change something are recorded and not sent.

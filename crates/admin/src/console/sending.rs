@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use skua_protocol::names::{DLQ_PREFIX, RETRY_PREFIX, dlq_topic};
-use skua_protocol::properties::ORIGIN_GROUP;
+use skua_protocol::names::dlq_topic;
 
 use crate::client::Cluster;
 use crate::client::consumer::Consumer;
@@ -68,8 +67,7 @@ pub async fn again(cluster: &Cluster, selection: Selection) -> Result<Value, Fai
     let queue = stored::queue(cluster, topic, broker, *queue_id).await?;
     let message = stored::at(cluster, topic, &queue, *queue_offset).await?;
     // A retry or a dead letter must not reach other groups.
-    let group = [DLQ_PREFIX, RETRY_PREFIX].iter().find_map(|prefix| topic.strip_prefix(prefix));
-    let group = group.map(|named| message.property(ORIGIN_GROUP).unwrap_or(named));
+    let group = stored::group_of(topic, &message);
     Ok(told(&Copier::new(cluster, group).send(&queue.addr, &message).await?))
 }
 

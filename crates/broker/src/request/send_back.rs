@@ -131,7 +131,8 @@ pub fn send_back(call: &Call<'_>, request: Command) -> Answer {
 
 /// Notes in the properties of a retry or a dead letter which message it is a copy of.
 pub(super) fn note_origin(message: &mut PropertiesEditor, record: &Record<'_>) {
-    if message.get(properties::RETRY_TOPIC).is_none() {
+    // Java keeps the property in every topic, but there a producer has written it.
+    if !names::is_of_group(record.topic()) || message.get(properties::RETRY_TOPIC).is_none() {
         message.set(properties::RETRY_TOPIC, record.topic());
     }
     if message.get(properties::ORIGIN_MESSAGE_ID).is_none_or(str::is_empty) {

@@ -379,6 +379,45 @@ fn skips_and_dead_letters(desk: &Desk) {
     desk.fails("group describe g_t", "does not exist");
 }
 
+/// Each consumer may write such letters for its own group, so the sender's rights do not matter here.
+#[test]
+fn a_forged_dead_letter_does_not_leave_its_group() {
+    let mut desk = Desk::new();
+    desk.says("context add test -n ADDR -u root --password-stdin < secret-1", "");
+    let conf = r#"authenticationEnabled=true
+        authorizationEnabled=true
+        initAuthenticationUser={"username":"root","password":"secret-1"}"#;
+    desk.start("a", conf);
+    for line in ["topic create paid -q 1", "group create g", "group create other"] {
+        desk.says(line, "");
+    }
+    desk.says("message send paid real --tag A", "");
+    desk.says("group skip g -t paid -q 0 -o 0 -y", "");
+    desk.wait("message find %DLQ%g", "real");
+    let resend = "message resend --dead-letters g --to topic -y";
+    desk.says(resend, "Sent 1 message to all groups of paid");
+
+    let real = &desk.json("message find %DLQ%g -q 0 -o 0")[0]["properties"];
+    let id = real["ORIGIN_MESSAGE_ID"].as_str().expect("an id");
+    let forged = [
+        "-p RETRY_TOPIC=paid",
+        "-p DLQ_ORIGIN_TOPIC=paid",
+        "-p RETRY_TOPIC=%RETRY%g_paid -p ORIGIN_GROUP=other",
+        &format!("-p RETRY_TOPIC=paid -p ORIGIN_MESSAGE_ID={id}"),
+    ];
+    for (offset, properties) in (1..).zip(forged) {
+        desk.says(&format!("message send %DLQ%g forged {properties}"), "");
+        desk.wait(&format!("message find %DLQ%g -q 0 -o {offset}"), "forged");
+        desk.fails(resend, "--trust-topic paid");
+        desk.fails(&format!("{resend} --trust-topic another"), "--trust-topic paid");
+        let to_other = format!("message resend --dead-letters g -q 0 -o {offset} -g other -y");
+        desk.fails(&to_other, "has no message with its id and body");
+        desk.says(&format!("{resend} --dismiss-first a"), "");
+    }
+    assert_eq!(column(&desk.json("message find paid"), "body"), json!(["real", "real"]));
+    desk.says("message resend --dead-letters g -q 0 -o 1 --to topic --trust-topic paid -y", "Sent");
+}
+
 #[test]
 fn contexts_bring_user_and_tls_and_no_output_has_a_password() {
     let mut desk = Desk::new();

@@ -234,6 +234,15 @@ fn the_console_shows_a_cluster_finds_messages_and_makes_changes() {
     assert_eq!(place.post("mark-dead-letters", OWN, &mark).0, 200);
     assert_eq!(place.get("dead-letters?group=Billing")["queues"][0]["firstNew"], 1);
 
+    // A dead letter cannot choose the group that gets its copy.
+    let forged = ["-p", "RETRY_TOPIC=Orders", "-p", "ORIGIN_GROUP=Foreign", file];
+    place.run(&[&["produce", "-t", "%DLQ%Billing"][..], &forged].concat());
+    place.get_when("dead-letters?group=Billing", |of| !of["messages"][1].is_null());
+    let forged =
+        json!({"topic": "%DLQ%Billing", "broker": "broker-a", "queueId": 0, "queueOffset": 1});
+    assert_eq!(place.post("send-again", OWN, &forged).0, 200);
+    place.get_when("messages?topic=%25RETRY%25Billing", |of| !of[1].is_null());
+
     // Finds a message by its offset, and skips it once.
     let queue = &by_key[0]["queueId"];
     assert_eq!(

@@ -40,6 +40,9 @@ pub struct Args {
     /// can get them only there [default: group]
     #[arg(long, value_parser = ["group", "topic"])]
     to: Option<String>,
+    /// Send dead letters and retries that name this topic, even if it does not have their originals
+    #[arg(long, value_name = "TOPIC")]
+    trust_topic: Option<String>,
     /// Also send the dead letters that were sent again or dismissed before
     #[arg(short, long, conflicts_with_all = FILTERS)]
     all: bool,
@@ -68,7 +71,7 @@ pub(super) async fn run(tool: &Tool, args: &Args) -> Result<(), Failure> {
     if let Some(group) = group.or(owner) {
         tool.group_config(&brokers, group).await?;
     }
-    let copier = Copier::new(&tool.cluster, group);
+    let copier = Copier::new(&tool.cluster, group).trusting(args.trust_topic.as_deref());
     let resend = Resend { tool, args, brokers, group, copier, sent: Vec::new() };
     // Only the owner's own letters count as handled, and only if none is left out.
     match owner.filter(|it| !args.wanted.is_filtered() && group.is_none_or(|group| group == *it)) {

@@ -54,6 +54,14 @@ fn a_message_comes_again_after_its_delay_with_its_origin_noted() {
 }
 
 #[test]
+fn a_producer_cannot_choose_the_topic_that_a_dead_letter_names() {
+    let test = with_message();
+    test.send("T", 0, "RETRY_TOPIC\u{1}Foreign\u{2}", "forged");
+    give_back(&test, &test.stored("T", 0).remove(1), -1);
+    assert_eq!(test.stored("%DLQ%g", 0)[0].property("RETRY_TOPIC"), Some("T"));
+}
+
+#[test]
 fn a_message_given_up_or_tried_too_often_goes_to_the_dead_letters() {
     let test = with_message();
     let original = test.stored("T", 0).remove(0);
