@@ -225,8 +225,6 @@ impl Namesrv {
         self.started
     }
 
-    /// The tables are usable even after a handler has panicked, because each change is one call
-    /// into them and later registrations add what is missing.
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }

@@ -274,7 +274,7 @@ impl Runtime {
     ) -> impl Future<Output = io::Result<F::Output>> + use<F> {
         let (done, result) = oneshot::channel();
         self.detach(async move { drop(done.send(work.await)) });
-        async { result.await.map_err(|_| io::Error::other("a task has panicked")) }
+        async { result.await.map_err(|_| io::Error::other("the process is stopping")) }
     }
 
     /// Starts work that may wait for the disk. It runs to its end even if the result is dropped.
@@ -284,7 +284,7 @@ impl Runtime {
     ) -> impl Future<Output = io::Result<T>> + use<T, F> {
         let ((done, result), runtime) = (oneshot::channel(), self.clone());
         self.0.executor.spawn_blocking(Box::new(move || drop(done.send(work(&runtime)))));
-        async { result.await.map_err(|_| io::Error::other("blocking work has panicked")) }
+        async { result.await.map_err(|_| io::Error::other("the process is stopping")) }
     }
 
     /// Starts a thread that calls `step` until it has ended.
@@ -297,7 +297,7 @@ impl Runtime {
                 None
             })
         });
-        self.0.executor.spawn_thread(name, step).map(|()| Thread { name, ended })
+        self.0.executor.spawn_thread(name, step).map(|()| Thread { ended })
     }
 
     /// Starts the threads of a store. They end when it is closed.
@@ -370,16 +370,13 @@ impl Drop for Task {
 
 /// A running thread.
 pub struct Thread {
-    name: &'static str,
     ended: oneshot::Receiver<()>,
 }
 
 impl Thread {
     /// Returns after the thread's last step.
     pub async fn join(self) {
-        if self.ended.await.is_err() {
-            tracing::error!(thread = self.name, "a thread had panicked");
-        }
+        let _ = self.ended.await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! Locks, and a list of waiting futures that needs no runtime.
 //!
-//! The functions take a lock even if a thread panicked while it held the lock. Code restores its
-//! invariants before a call that could panic, so one failed request does not stop all others.
+//! The functions ignore the poisoning of locks. A server never sees a poisoned lock, because a panic
+//! ends its process while the lock is still held (`crates/skua/src/panics.rs`).
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -20,7 +20,6 @@ use std::sync::Arc;
 use raft::eraftpb::{Message, MessageType};
 use raft::{RawNode, StateRole};
 use skua_protocol::blocking::block_in_place;
-use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Store;
 
@@ -131,41 +130,11 @@ pub struct Group {
     diverged: bool,
     /// An error of a method that could not return it. The next tick returns it.
     failed: Option<GroupError>,
-    state_before_call: Arc<std::sync::Mutex<StateBeforeCall>>,
 }
 
 impl std::fmt::Debug for Group {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Group").field("status", &self.status()).finish_non_exhaustive()
-    }
-}
-
-/// Ends the process when the library panics, because the library's state may then be wrong.
-struct AbortOnPanic(Option<Arc<std::sync::Mutex<StateBeforeCall>>>);
-
-/// The state before the current call, which is logged if the call panics.
-#[derive(Clone, Copy, Debug, Default)]
-#[allow(dead_code, reason = "printed")]
-struct StateBeforeCall {
-    term: u64,
-    vote: u64,
-    leader: u64,
-    committed: u64,
-    applied: u64,
-    last: u64,
-    log_end: u64,
-    confirmed: u64,
-}
-
-impl Drop for AbortOnPanic {
-    fn drop(&mut self) {
-        if let Some(words) = self.0.as_ref().filter(|_| std::thread::panicking()) {
-            let words = *lock(words);
-            tracing::error!(
-                "the raft library panicked, so the process ends. State before the call: {words:?}"
-            );
-            std::process::abort();
-        }
     }
 }
 
@@ -182,7 +151,6 @@ impl Group {
 
     /// Tells the group that the read with this number has finished.
     pub fn read_done(&mut self, number: u64) -> Result<(), GroupError> {
-        let _guard = self.guard();
         let purpose = self.log.lock().cold.done(number);
         // While a `Ready` waits for space, nothing is sent. The peer's next answer starts the read
         // again.
@@ -196,7 +164,6 @@ impl Group {
 
     /// Must be called every `tick_ms`.
     pub fn tick(&mut self) -> Result<(), GroupError> {
-        let _guard = self.guard();
         if let Some(cause) = self.failed.take() {
             return Err(cause);
         }
@@ -257,13 +224,11 @@ impl Group {
 
     /// Tells the group that the store has grown.
     pub fn log_grew(&mut self) -> Result<(), GroupError> {
-        let _guard = self.guard();
         self.advance()
     }
 
     /// Tells the group that the sync with this number, and all before it, have finished.
     pub fn synced(&mut self, number: u64) -> Result<(), GroupError> {
-        let _guard = self.guard();
         self.done_sync = self.done_sync.max(number);
         if self.pending.is_some() { Ok(()) } else { self.advance() }
     }
@@ -290,7 +255,6 @@ impl Group {
     /// suspect lost entries. Call this before the store is closed, and call no other method after
     /// it.
     pub fn close(&mut self) -> Result<(), GroupError> {
-        let _guard = self.guard();
         self.store.close_appends();
         if self.pending.is_some() {
             // Some entries could not be written, so this run counts as a crash.
@@ -390,24 +354,6 @@ impl Group {
                 .map(|(id, what)| (PeerId(*id), what.clone()))
                 .collect(),
         }
-    }
-
-    fn guard(&self) -> AbortOnPanic {
-        if !self.options.abort_on_panic {
-            return AbortOnPanic(None);
-        }
-        let raft = &self.node.raft;
-        *lock(&self.state_before_call) = StateBeforeCall {
-            term: raft.term,
-            vote: raft.vote,
-            leader: raft.leader_id,
-            committed: raft.raft_log.committed,
-            applied: raft.raft_log.applied,
-            last: raft.raft_log.last_index(),
-            log_end: self.store.appended().0,
-            confirmed: self.store.confirmed().0,
-        };
-        AbortOnPanic(Some(Arc::clone(&self.state_before_call)))
     }
 
     /// True if this member may try to become the leader.

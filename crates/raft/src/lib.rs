@@ -39,7 +39,7 @@
 //!   it knows no later leader. One round of frames answers all who ask in the meantime.
 //! - **Readers** see the log only up to the confirmed offset, because dispatch stops there.
 //! - **Errors** that a method returns are final: the process must end and name the cause. A panic
-//!   in the library ends the process itself (`abort_on_panic`).
+//!   in the library must end the process, too.
 //! - **Frames** are self-contained. On a stream, [`frame_len`] reads the length of a frame from its
 //!   first [`FRAME_HEAD`] bytes. Frames may be lost, late, out of order or doubled. Frames from an
 //!   earlier run of a peer are dropped. The peer port is for a trusted network.

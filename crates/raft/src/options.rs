@@ -83,8 +83,6 @@ pub struct GroupOptions {
     pub uncommitted_bytes: u64,
     /// Entries in one file of the index.
     pub index_file_slots: u64,
-    /// A panic in the library ends the process at once. Tests turn this off to see the panic.
-    pub abort_on_panic: bool,
 }
 
 impl GroupOptions {
@@ -109,7 +107,6 @@ impl GroupOptions {
             rounds: 4,
             uncommitted_bytes: 128 << 20,
             index_file_slots: 1 << 20,
-            abort_on_panic: true,
         }
     }
 

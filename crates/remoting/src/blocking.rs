@@ -11,7 +11,7 @@ use skua_protocol::service::ConnectionId;
 use skua_protocol::share::{Holder, Part, give_way, may_take, room};
 use skua_protocol::sync::lock;
 
-/// Called exactly once, whether the job runs or is refused. Must not panic.
+/// Called exactly once, whether the job runs or is refused.
 pub(crate) type Job = Box<dyn FnOnce(Turn) + Send>;
 
 pub(crate) enum Turn {

@@ -11,7 +11,6 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -34,7 +33,7 @@ use crate::proxy_protocol::{self, Preamble};
 use crate::read_buffer::ReadBuffer;
 use crate::shared::{Registration, Shared, Stage};
 use crate::tls::{self, Mode, Stream};
-use crate::under_way::{BlockingJob, Finished, Requests, Ticket, UnderWay, Work, panic_text};
+use crate::under_way::{BlockingJob, Finished, Requests, Ticket, UnderWay, Work};
 use crate::write_queue::WriteQueue;
 use crate::wrong_port::Protocol;
 use crate::{AnswerCodec, Limits, Metrics};
@@ -498,27 +497,17 @@ impl Connection {
             let why = "this pop takes no messages, because its client has closed the connection";
             return self.answer(&ticket, Command::error(ResponseCode::SystemError, why));
         }
-        let service = Arc::clone(&self.shared().service);
-        let peer = &self.peer;
-        let outcome = catch_unwind(AssertUnwindSafe(|| service.serve(peer, request, wall_now)));
-        self.settle(ticket, outcome.map_err(|panic| panic_text(&*panic)));
+        let outcome = Arc::clone(&self.shared().service).serve(&self.peer, request, wall_now);
+        self.settle(ticket, outcome);
     }
 
-    fn settle(&mut self, ticket: Ticket, outcome: Result<Outcome, String>) {
+    fn settle(&mut self, ticket: Ticket, outcome: Outcome) {
         match outcome {
-            Ok(Outcome::Reply(answer)) => self.answer(&ticket, answer),
-            Ok(Outcome::Later(future)) => self.put_under_way(ticket, Work::Later(future)),
-            Ok(Outcome::Blocking(job)) => {
+            Outcome::Reply(answer) => self.answer(&ticket, answer),
+            Outcome::Later(future) => self.put_under_way(ticket, Work::Later(future)),
+            Outcome::Blocking(job) => {
                 self.memory.hold(&ticket);
                 self.blocking_waiting.push_back((ticket, job));
-            }
-            Err(panic) => {
-                Metrics::add(&self.metrics().panics, 1);
-                tracing::error!(
-                    client = %self.peer.remote_addr(), code = ticket.code, panic, "handler panicked"
-                );
-                let remark = format!("request {} failed inside the server: {panic}", ticket.code);
-                self.answer(&ticket, Command::error(ResponseCode::SystemError, remark));
             }
         }
     }
@@ -546,21 +535,21 @@ impl Connection {
                 let outcome = match turn {
                     // The pool has filled while the job waited. The job goes back for another turn.
                     Turn::Runs if answers.as_ref().is_some_and(|all| all.held() > all.limit()) => {
-                        Ok(Outcome::Blocking(job))
+                        Outcome::Blocking(job)
                     }
-                    Turn::Runs => catch_unwind(AssertUnwindSafe(job)),
+                    Turn::Runs => job(),
                     Turn::Refused(overloaded) => {
                         Metrics::add(&metrics.overloads, 1);
                         let busy = ResponseCode::SystemBusy;
-                        Ok(Outcome::Reply(Command::error(busy, overloaded.to_string())))
+                        Outcome::Reply(Command::error(busy, overloaded.to_string()))
                     }
                 };
                 let mut lease = answers.map(|all| all.lease());
-                if let (Some(lease), Ok(Outcome::Reply(answer))) = (&mut lease, &outcome) {
+                if let (Some(lease), Outcome::Reply(answer)) = (&mut lease, &outcome) {
                     lease.set(answer.body.len() as u64);
                 }
                 // The receiver is gone if the connection has ended meanwhile.
-                let _ = done.send((outcome.map_err(|panic| panic_text(&*panic)), lease));
+                let _ = done.send((outcome, lease));
             });
             let link = self.link();
             self.shared().blocking.submit(link.id(), link.holder(), job);

@@ -42,8 +42,6 @@ pub struct Metrics {
     pub bytes_out: AtomicU64,
     /// Bytes of queued answers and of unfinished long frames.
     pub buffered_bytes_now: AtomicU64,
-    /// Requests whose handler panicked.
-    pub panics: AtomicU64,
     /// Requests answered SYSTEM_BUSY because too many blocking jobs were waiting.
     pub overloads: AtomicU64,
     /// Connections closed because of invalid input.

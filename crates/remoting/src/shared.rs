@@ -1,7 +1,6 @@
 //! State that all connections of one server or client share, and how they are stopped.
 
 use std::collections::HashMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -252,10 +251,7 @@ impl Drop for Registration {
     fn drop(&mut self) {
         // The connection has already ended, unless the runtime was shut down before the task.
         self.link.end("this side is stopping".into());
-        let closed = || self.shared.service.closed(self.link.id(), wall_clock());
-        if catch_unwind(AssertUnwindSafe(closed)).is_err() {
-            Metrics::add(&self.shared.metrics.panics, 1);
-        }
+        self.shared.service.closed(self.link.id(), wall_clock());
         Metrics::shift(&self.shared.metrics.connections_now, 1, 0);
         let mut links = self.shared.links();
         links.remove(&self.link.id());

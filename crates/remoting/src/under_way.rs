@@ -1,15 +1,13 @@
 //! Requests that are answered later.
 
-use std::any::Any;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use skua_protocol::RequestCode;
 use skua_protocol::command::{Command, HeaderCodec};
 use skua_protocol::service::{BoxFuture, Outcome};
+use skua_protocol::{RequestCode, ResponseCode};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -96,7 +94,7 @@ impl Ticket {
 }
 
 /// The result of a blocking job. The lease counts its answer until the connection has queued it.
-pub(crate) type Done = (Result<Outcome, String>, Option<Lease>);
+pub(crate) type Done = (Outcome, Option<Lease>);
 
 pub(crate) enum Work {
     Later(BoxFuture<Command>),
@@ -112,7 +110,7 @@ pub(crate) struct UnderWay {
 pub(crate) struct Finished {
     pub ticket: Ticket,
     pub was_blocking: bool,
-    pub outcome: Result<Outcome, String>,
+    pub outcome: Outcome,
     pub lease: Option<Lease>,
 }
 
@@ -122,18 +120,16 @@ impl Future for UnderWay {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Finished> {
         let mut lease = None;
         let (was_blocking, outcome) = match &mut self.work {
-            Work::Later(future) => {
-                match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
-                    Ok(polled) => (false, Ok(Outcome::Reply(ready!(polled)))),
-                    Err(panic) => (false, Err(panic_text(&*panic))),
-                }
-            }
+            Work::Later(future) => (false, Outcome::Reply(ready!(future.as_mut().poll(cx)))),
             Work::Blocking(result) => match ready!(Pin::new(result).poll(cx)) {
                 Ok((outcome, of_answer)) => {
                     lease = of_answer;
                     (true, outcome)
                 }
-                Err(_) => (true, Err("the runtime is shutting down".to_owned())),
+                Err(_) => {
+                    let why = "the server is stopping";
+                    (true, Outcome::Reply(Command::error(ResponseCode::SystemError, why)))
+                }
             },
         };
         let ticket = self.ticket.take().expect("a finished future is not polled again");
@@ -142,9 +138,3 @@ impl Future for UnderWay {
 }
 
 pub(crate) type BlockingJob = Box<dyn FnOnce() -> Outcome + Send>;
-
-pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "panic without a text".to_owned())
-}

@@ -420,6 +420,5 @@ impl System for Shared {
 
     fn size_group(&self, options: &mut GroupOptions) {
         options.index_file_slots = 1000;
-        options.abort_on_panic = false;
     }
 }

@@ -19,6 +19,7 @@ pub mod java_options;
 mod logging;
 mod memory;
 mod object_store;
+mod panics;
 mod playground;
 mod role;
 mod runtime;

@@ -31,7 +31,7 @@ use crate::role::namesrv::NameServer as NameServerRole;
 use crate::role::proxy::Proxy as ProxyRole;
 use crate::security::{Tls, tool_options};
 use crate::signals::{Signals, start_again_if};
-use crate::{files, java_options, logging, runtime, signals};
+use crate::{files, java_options, logging, panics, runtime, signals};
 
 /// After this many tasks, a busy thread checks the sockets. Each task may serve two rounds of a
 /// connection's requests. With tokio's default of 61, a pull can wait for tens of milliseconds
@@ -587,10 +587,7 @@ fn run<T>(role: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     if workers_max < environment::cores() {
         runtime.worker_threads(workers_max);
     }
-    runtime
-        .enable_all()
-        .event_interval(TASKS_PER_LOOK)
-        .build()
-        .context("cannot start the runtime")?
-        .block_on(role)
+    runtime.enable_all().event_interval(TASKS_PER_LOOK);
+    let runtime = runtime.build().context("cannot start the runtime")?;
+    panics::end_process_during(|| runtime.block_on(role))
 }

@@ -7,7 +7,6 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -114,8 +113,7 @@ impl<C: Calls> Rounds<C> {
                         spawn(Box::pin(answer(call)));
                         continue;
                     }
-                    // A panic ends only its own call, as it does in a task.
-                    let _ = catch_unwind(AssertUnwindSafe(|| start(answer(call), &mut spare)));
+                    start(answer(call), &mut spare);
                     if started.elapsed() > TURN_MAX {
                         break;
                     }
@@ -193,20 +191,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn calls_start_in_their_order_and_a_panic_ends_only_one() {
+    async fn calls_start_in_their_order() {
         let started = Arc::new(Mutex::new(Vec::new()));
         let answer = |call| {
             let started = started.clone();
             lazy(move |_| {
-                assert!(call != 7, "a fault");
                 lock(&started).push((call, is_open()));
                 ready(())
             })
         };
         let rounds = Cell::new(0);
         Rounds::new(Burst((0..200).collect())).run(answer, || rounds.set(rounds.get() + 1)).await;
-        let expected: Vec<_> =
-            (0..200).filter(|call| *call != 7).map(|call| (call, true)).collect();
+        let expected: Vec<_> = (0..200).map(|call| (call, true)).collect();
         assert_eq!(*lock(&started), expected);
         assert!(rounds.get() > 200 / CALLS_MAX && !is_open());
     }

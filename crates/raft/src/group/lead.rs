@@ -197,7 +197,6 @@ impl Group {
 
     /// Proposes a change of the members. The status shows when it is done.
     pub fn propose_change(&mut self, change: &Change) -> Result<(), ChangeError> {
-        let _guard = self.guard();
         if self.leading.as_ref().is_none_or(|leading| !leading.takes_appends()) {
             return Err(ChangeError::NotLeader);
         }

@@ -191,7 +191,6 @@ impl Group {
             removed_by: None,
             diverged: false,
             failed: None,
-            state_before_call: Arc::default(),
         };
         group.set_timeout();
         Ok(group)

@@ -52,7 +52,6 @@ impl Group {
     /// Takes a frame from `from`. A frame that is not valid for this group is dropped and listed in
     /// `Status::troubles`.
     pub fn receive(&mut self, from: PeerId, frame: &[u8]) -> Result<Sender, GroupError> {
-        let _guard = self.guard();
         let checked = frame::decode(frame).and_then(|(head, body)| {
             self.check_head(from, &head)?;
             Ok((head, body))

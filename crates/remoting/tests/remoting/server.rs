@@ -150,7 +150,7 @@ async fn pops_that_are_read_after_their_client_has_closed_are_refused() {
 async fn one_way_requests_are_served_and_never_answered() {
     let running = start(Limits::default());
     let mut client = running.client().await;
-    let codes = [ECHO, PANIC, PANIC_LATER, PANIC_BLOCKING, 12345];
+    let codes = [ECHO, 12345];
     for code in codes {
         client.send(1, raw(code, "").one_way()).await;
     }
@@ -158,10 +158,7 @@ async fn one_way_requests_are_served_and_never_answered() {
     until("the parked request", || running.service.parked() == 1).await;
     running.service.release(2);
     let metrics = running.metrics();
-    until("the end of all", || {
-        metrics.panics.load(SeqCst) == 3 && metrics.requests_in_flight_now.load(SeqCst) == 0
-    })
-    .await;
+    until("the end of all", || metrics.requests_in_flight_now.load(SeqCst) == 0).await;
     assert_eq!(client.ask(3, raw(ECHO, "first")).await.body, "first");
     assert_eq!(running.service.one_way.load(SeqCst), codes.len() as u64 + 1);
 }
@@ -230,20 +227,6 @@ async fn frames_of_many_megabytes_go_both_ways_among_small_ones() {
     sending.await.expect("no panic").expect("all sent");
     let metrics = running.metrics();
     until("buffers given back", || metrics.buffered_bytes_now.load(SeqCst) == 0).await;
-}
-
-#[tokio::test]
-async fn a_panicking_handler_answers_system_error_and_the_connection_lives_on() {
-    let running = start(Limits::default());
-    let mut client = running.client().await;
-    for (code, text) in [(PANIC, "inline"), (PANIC_LATER, "later"), (PANIC_BLOCKING, "blocking")] {
-        let answer = client.ask(code, raw(code, "")).await;
-        assert_eq!(answer.code, ResponseCode::SystemError as i32);
-        let remark = answer.remark.expect("a remark");
-        assert!(remark.contains(text) && remark.contains(&code.to_string()), "{remark}");
-    }
-    assert_eq!(client.ask(9, raw(ECHO, "alive")).await.body, "alive");
-    assert_eq!(running.metrics().panics.load(SeqCst), 3);
 }
 
 #[tokio::test]

@@ -162,7 +162,6 @@ metrics! {
     ANSWERS = counter "skua_answers", "Answers sent";
     RECEIVED_BYTES = counter "skua_received_bytes", "Bytes received";
     SENT_BYTES = counter "skua_sent_bytes", "Bytes sent";
-    HANDLER_PANICS = counter "skua_handler_panics", "Requests whose handler panicked";
     OVERLOADS = counter "skua_overloads", "Requests refused because too many wait for the disk";
     BAD_INPUT = counter "skua_bad_input", "Connections closed because they sent invalid data";
     TLS_HANDSHAKES = counter "skua_tls_handshakes", "TLS handshakes done with clients";

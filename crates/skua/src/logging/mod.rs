@@ -122,6 +122,18 @@ pub fn set_levels(levels: &str) {
     }
 }
 
+/// Logs why the process ends, whatever the levels are. Standard error gets the text in any case.
+pub fn last_error(text: &str) {
+    let running = RUNNING.get();
+    if let Some(running) = running {
+        let _ = running.filter.reload(EnvFilter::new("error"));
+        tracing::error!("{text}");
+    }
+    if running.is_none_or(|running| running.file.is_some()) {
+        let _ = writeln!(io::stderr(), "skua: {text}");
+    }
+}
+
 /// Opens the log file again, because another program may have moved it.
 pub fn reopen() {
     let Some(file) = RUNNING.get().and_then(|running| running.file.as_ref()) else { return };

@@ -672,7 +672,7 @@ pub fn of_certificate(server: &str, tls: &ServerTls) -> Family {
 
 pub fn of_ports(ports: &Ports) -> Vec<Family> {
     type Get = fn(&Metrics) -> &AtomicU64;
-    let rows: [(Metric, Get); 15] = [
+    let rows: [(Metric, Get); 14] = [
         (metric::CONNECTIONS, |m| &m.connections_now),
         (metric::CONNECTIONS_PAUSED, |m| &m.connections_paused_now),
         (metric::REQUESTS_IN_FLIGHT, |m| &m.requests_in_flight_now),
@@ -683,7 +683,6 @@ pub fn of_ports(ports: &Ports) -> Vec<Family> {
         (metric::ANSWERS, |m| &m.answers),
         (metric::RECEIVED_BYTES, |m| &m.bytes_in),
         (metric::SENT_BYTES, |m| &m.bytes_out),
-        (metric::HANDLER_PANICS, |m| &m.panics),
         (metric::OVERLOADS, |m| &m.overloads),
         (metric::BAD_INPUT, |m| &m.bad_input),
         (metric::TLS_HANDSHAKES, |m| &m.tls_handshakes),

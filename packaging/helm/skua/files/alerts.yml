@@ -46,12 +46,12 @@ groups:
           summary: "{{ $labels.instance }} is not registered at every name server"
           description: "Clients of these name servers cannot find the broker. See docs/help/cannot-connect.md."
       - alert: SkuaRequestsFail
-        expr: "rate(skua_sends_failed_total[5m]) > 0 or rate(skua_overloads_total[5m]) > 0 or rate(skua_handler_panics_total[10m]) > 0"
+        expr: "rate(skua_sends_failed_total[5m]) > 0 or rate(skua_overloads_total[5m]) > 0"
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "Requests to {{ $labels.instance }} fail: {{ or $labels.reason \"overload, or an error inside Skua\" }}"
+          summary: "Requests to {{ $labels.instance }} fail: {{ or $labels.reason \"overload\" }}"
           description: "The log of the server names the cause. See docs/help/sends-fail.md."
       - alert: SkuaSendsSlow
         expr: "histogram_quantile(0.99, sum by (le, instance, cluster, node_id) (rate(rocketmq_rpc_latency_bucket{request_code=~\"send_.*\"}[5m]))) > 200"

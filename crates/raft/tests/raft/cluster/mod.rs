@@ -129,7 +129,6 @@ impl Cluster {
         options.window = 8;
         options.uncommitted_bytes = 6000;
         options.index_file_slots = 16;
-        options.abort_on_panic = false;
         options
     }
 

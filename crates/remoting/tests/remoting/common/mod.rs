@@ -27,9 +27,6 @@ pub const PARK: i32 = 10_002;
 pub const PARK_SEND: i32 = RequestCode::SendBatchMessage as i32;
 /// Answers with as many bytes as the body says.
 pub const BIG: i32 = 10_003;
-pub const PANIC: i32 = 10_004;
-pub const PANIC_LATER: i32 = 10_005;
-pub const PANIC_BLOCKING: i32 = 10_006;
 /// Blocking work that ends when the test releases the opaque, then answers later.
 pub const BLOCK: i32 = 10_007;
 /// Calls the client with `CALL_BACK` and answers with the result. Body: timeout in ms.
@@ -123,9 +120,6 @@ impl Service for TestService {
                 self.hold();
                 Outcome::Reply(Command::success())
             }
-            PANIC => panic!("inline"),
-            PANIC_LATER => Outcome::Later(Box::pin(async { panic!("later") })),
-            PANIC_BLOCKING => Outcome::Blocking(Box::new(|| panic!("blocking"))),
             BLOCK => {
                 let released = self.park(request.opaque);
                 Outcome::Blocking(Box::new(move || {
