@@ -19,7 +19,7 @@ const POP: &str = "maxMsgNums=32 invisibleTime=60000 pollTime=0 bornTime=0 initM
 fn ask(test: &TestBroker, code: Code, pairs: &str, body: &str) -> Command {
     let mut fields = Fields::new();
     for (name, value) in pairs.split(' ').filter_map(|pair| pair.split_once('=')) {
-        fields.push(name.to_owned(), value.to_owned());
+        fields.push(name, value);
     }
     test.raw(code as i32, fields, body.to_owned())
 }
