@@ -88,6 +88,6 @@ pub use runtime::{BrokerRuntime, CallFailed, TimedWork};
 pub use stats::Distribution;
 pub use store_options::{Machine, store_options};
 pub use takeover::TakeoverState;
-pub use tiered_source::{TieredSource, topic_changes};
+pub use tiered_source::{TieredSource, snapshot_position, topic_changes};
 pub use topic_table::note_new_topics;
 pub use users::{ChangeError, UsersError, brokers_administer, configured_users, inner_credentials};

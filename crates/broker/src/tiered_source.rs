@@ -30,6 +30,13 @@ impl Source for TieredSource {
     }
 }
 
+/// The physical offset of the snapshot that a record of the tables names.
+pub fn snapshot_position(record: &Record<'_>) -> Option<u64> {
+    let change = json::from_trusted::<Change>(record.body()).ok()?;
+    let counts = record.queue_id() == QUEUE.0 as i32 && change.at as i64 == record.queue_offset();
+    change.snapshot.filter(|_| counts).map(|snapshot| snapshot.position)
+}
+
 /// The changes of topics in a record of the tables.
 pub fn topic_changes(record: &Record<'_>) -> Vec<(String, TopicChange)> {
     // Most records have only offsets, and are not worth parsing.

@@ -102,16 +102,13 @@ impl Node {
         let OpenedStore { store, name_servers, copies, replica_set, may_be_javas } =
             open_store(runtime, &settings, group.as_ref(), &address).await?;
 
-        let tiered = match tiered::open(runtime, &settings, &store, &address).await {
-            Ok(tiered) => tiered,
-            Err(error) => {
-                // Otherwise the next start would take this one for a crash.
-                if !store.recovered().was_killed {
-                    let _ = store.close();
-                }
-                return Err(error);
+        // Otherwise the next start would take this one for a crash.
+        let close = |_: &anyhow::Error| {
+            if !store.recovered().was_killed {
+                let _ = store.close();
             }
         };
+        let tiered = tiered::open(runtime, &settings, &store, &address).await.inspect_err(close)?;
 
         let rules = ReplicaSetRules::of(&settings);
         let was_killed = store.recovered().was_killed;
@@ -150,6 +147,13 @@ impl Node {
         } else {
             slaves.look(&store, settings.store.store_path_root_dir.as_ref()).await
         };
+        // An empty master may still get its log from a slave. Its promotion is checked after that.
+        let may_be_filled = lacks.is_some() && store.appended() == store.min_physical_offset();
+        if let Some(tiered) = &tiered
+            && !(is_slave || rules.has_elections || may_be_filled)
+        {
+            tiered::check_folder(tiered, &settings).inspect_err(close)?;
+        }
         if lacks.is_some() {
             store.become_copy();
             store.set_timer_delivers(false);
@@ -216,6 +220,7 @@ impl Node {
             &settings,
             replica_set.clone(),
             last_run,
+            tiered.clone(),
         );
         let _ = outbound.role.set(Arc::downgrade(&role));
         if let Some(set) = replica_set.clone().filter(|_| broker.is_master()) {
@@ -396,12 +401,14 @@ impl Node {
     }
 
     /// Hands the role over, forwards until clients have moved, unregisters, awaits `close_ports`, saves
-    /// every table, flushes the store and removes its abort file.
+    /// every table, flushes the store and removes its abort file. Fails after all that if this broker was
+    /// the master, and its object store lacks the end of the log.
     pub async fn stop(self, close_ports: impl Future<Output = ()>) -> anyhow::Result<()> {
         let runtime = &self.outbound.runtime;
         if let Some(switch) = self.outbound.switch.get() {
             switch.stop().await;
         }
+        let was_master = self.broker.is_master();
         self.hand_over().await;
         if !self.broker.is_master() {
             self.role.forward_late_requests().await;
@@ -424,9 +431,12 @@ impl Node {
         }
         // Save again, because some requests came meanwhile.
         self.broker.shutdown(runtime.now());
-        if let Some(copying) = self.copying {
-            copying.stop(runtime, &self.broker, &self.store).await;
-        }
+        // A successor may be stopping, too, so it cannot be trusted to copy the rest of the log.
+        let was_last_master = was_master || self.broker.is_master() || self.role.lacks_successor();
+        let copied = match self.copying.filter(|_| was_last_master) {
+            Some(copying) => copying.finish(runtime, &self.store).await,
+            None => Ok(()),
+        };
         if let Some(raft) = self.raft {
             raft.stop().await;
         }
@@ -435,6 +445,7 @@ impl Node {
             thread.join().await;
         }
         closed.context("the store was not closed cleanly")?;
+        copied?;
         tracing::info!("stopped");
         Ok(())
     }

@@ -13,6 +13,7 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::sync::lock;
 use skua_store::Store;
+use skua_tiered::TieredStore;
 use tokio::sync::watch;
 
 use crate::last_run::LastRun;
@@ -83,6 +84,7 @@ pub struct RoleChanger {
     /// `None` in a Raft group.
     replica_set: Option<Arc<ReplicaSet>>,
     pub last_run: Arc<LastRun>,
+    tiered: Option<Arc<TieredStore>>,
     /// The configuration has the master's replication address.
     has_fixed_ha: bool,
     /// An election decides who is master, so the name servers' answers do not count.
@@ -108,6 +110,7 @@ impl RoleChanger {
         settings: &Settings,
         replica_set: Option<Arc<ReplicaSet>>,
         last_run: Arc<LastRun>,
+        tiered: Option<Arc<TieredStore>>,
     ) -> Arc<Self> {
         broker.set_master(None, |master| master.ha.clone_from(&settings.store.ha_master_address));
         Arc::new(Self {
@@ -118,6 +121,7 @@ impl RoleChanger {
             store,
             replica_set,
             last_run,
+            tiered,
             has_fixed_ha: settings.store.ha_master_address.is_some(),
             is_elected: ReplicaSetRules::of(settings).has_elections,
             handed_over_at: AtomicU64::new(u64::MAX),
@@ -160,6 +164,9 @@ impl RoleChanger {
     ) -> anyhow::Result<BoxFuture<()>> {
         assert!(self.led_epoch().is_none(), "a master is demoted before it leads another epoch");
         self.stop_following().await;
+        if let Some(tiered) = &self.tiered {
+            tiered.check_promotion()?;
+        }
         let own = self.clone();
         let lead = move |runtime: &Runtime| {
             let Self { broker, store, .. } = &*own;
@@ -323,6 +330,11 @@ impl RoleChanger {
             self.runtime.sleep(LOOK).await;
         }
         true
+    }
+
+    /// Whether this broker has been master, and knows no master now.
+    pub fn lacks_successor(&self) -> bool {
+        lock(&self.led_until).is_some() && self.broker.master_address().is_none()
     }
 
     pub fn skip_late_requests(&self) {

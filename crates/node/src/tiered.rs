@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::FutureExt;
-use skua_broker::{Broker, TieredSource, topic_changes};
+use skua_broker::{Broker, TieredSource, snapshot_position, topic_changes};
 use skua_config::Settings;
 use skua_protocol::Millis;
 use skua_protocol::service::BoxFuture;
@@ -78,7 +78,8 @@ pub async fn open_backup(runtime: &Runtime, settings: &Settings) -> anyhow::Resu
     anyhow::ensure!(!url.is_empty(), "the configuration has no tieredStoreUrl");
     let bucket = runtime.network().bucket(url).with_context(|| cannot_use(settings))?;
     let host = Arc::new(OnRuntime(runtime.clone()));
-    Backup::open(bucket, host, &folder(settings)).await.with_context(|| cannot_use(settings))
+    let backup = Backup::open(bucket, host, &folder(settings), snapshot_position).await;
+    backup.with_context(|| cannot_use(settings))
 }
 
 /// The store that a restore makes for the broker in `settings`.
@@ -118,6 +119,7 @@ pub(crate) async fn open(
     }
     let cache = usize::try_from(keys.tiered_store_cache_bytes).unwrap_or(0);
     let options = TieredOptions {
+        url: keys.tiered_store_url.clone(),
         folder: folder(settings),
         writer: address.to_owned(),
         copy_ms: keys.tiered_store_copy_millis.into(),
@@ -132,29 +134,47 @@ pub(crate) async fn open(
     Ok(Some(opened.with_context(|| cannot_use(settings))?))
 }
 
+/// For a broker that starts as master. Fails if the folder in the object store is not this store's.
+pub(crate) fn check_folder(tiered: &TieredStore, settings: &Settings) -> anyhow::Result<()> {
+    let checked = tiered.check_folder();
+    if checked.is_err() {
+        tracing::error!(
+            "this master does not start, so that it cannot harm the backup of another store"
+        );
+    }
+    checked.with_context(|| cannot_use(settings))
+}
+
 /// The running [`Copier`].
 pub(crate) struct Copying {
+    tiered: Arc<TieredStore>,
     task: Task,
-    stop: oneshot::Sender<()>,
+    stop: oneshot::Sender<u64>,
 }
 
 impl Copying {
     pub fn start(runtime: &Runtime, tiered: Arc<TieredStore>, broker: &Arc<Broker>) -> Self {
         let (stop, stopped) = oneshot::channel();
-        let copier = Copier::new(tiered, Arc::new(TieredSource(broker.clone())));
-        Self { task: runtime.spawn(copier.run(stopped.map(drop))), stop }
+        let copier = Copier::new(tiered.clone(), Arc::new(TieredSource(broker.clone())));
+        let task = runtime.spawn(copier.run(stopped.map(|end| end.unwrap_or(0))));
+        Self { tiered, task, stop }
     }
 
-    /// Lets a master copy the rest of its log. Nothing may be appended any more.
-    pub async fn stop(self, runtime: &Runtime, broker: &Broker, store: &Arc<Store>) {
-        if !broker.is_master() {
-            return;
-        }
-        let store = store.clone();
-        let _ = runtime.spawn_blocking(move |_| while store.dispatch() > 0 {}).await;
-        drop(self.stop);
-        if runtime.timeout(LAST_COPY, self.task.join()).await.is_err() {
-            tracing::warn!("the object store lacks the end of the commit log until the next start");
-        }
+    /// Copies the rest of the log. Fails if the object store does not have it in time.
+    pub async fn finish(self, runtime: &Runtime, store: &Arc<Store>) -> anyhow::Result<()> {
+        let own = store.clone();
+        let dispatch = move |_: &Runtime| {
+            // With `SYNC_FLUSH`, only records on the disk are dispatched.
+            let _ = own.flush_now();
+            while own.dispatch() > 0 {}
+        };
+        let _ = runtime.spawn_blocking(dispatch).await;
+        let end = store.dispatched().0;
+        let _ = self.stop.send(end);
+        let _ = runtime.timeout(LAST_COPY, self.task.join()).await;
+        self.tiered.check_copied(end).context(
+            "the broker has stopped, but its backup is not complete. Keep its store, and start it again \
+             or let another master copy the rest",
+        )
     }
 }

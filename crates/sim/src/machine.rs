@@ -400,7 +400,7 @@ impl Machine {
         (backup.generations().len(), faults.iter().map(ToString::to_string).collect())
     }
 
-    /// Does what `skua backup restore` does.
+    /// Does what `skua backup restore` does. Also fails if the restored store lacks messages.
     pub async fn restore_backup(
         &self,
         generation: Option<usize>,
@@ -409,7 +409,8 @@ impl Machine {
         let (runtime, settings) = self.tool();
         let backup = open_backup(&runtime, &settings).await?;
         let plan = backup.plan(generation, time).await?;
-        Ok(backup.restore(&plan, restore_target(&runtime, &settings)?, |_, _| {}).await?)
+        backup.restore(&plan, restore_target(&runtime, &settings)?, |_, _| {}).await?;
+        plan.losses.into_iter().next().map_or(Ok(()), |loss| Err(loss.into()))
     }
 
     /// Opens the store of a broker that does not run, without changing its log.

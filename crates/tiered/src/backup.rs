@@ -8,8 +8,9 @@ use skua_protocol::{Millis, PhysicalOffset};
 
 use crate::bucket::{Bucket, Host};
 use crate::error::{Result, TieredError};
-use crate::name::{Kind, Links, ObjectName, Point};
+use crate::name::{Kind, Links, ObjectName, Point, leading_to};
 use crate::objects::{Listing, Objects};
+use crate::options::SnapshotPosition;
 use crate::segment::point_at;
 
 /// The time limit of a listing of all objects.
@@ -30,6 +31,10 @@ pub struct Generation {
     /// When the last object was stored, by the clock of the object store.
     pub(crate) modified: Millis,
     pub(crate) has_gap: bool,
+    /// The segments of the chain that only an index names.
+    pub(crate) missing: Vec<ObjectName>,
+    /// The start object before the chain, and when it was stored.
+    pub(crate) start: Option<(ObjectName, Millis)>,
 }
 
 impl Generation {
@@ -49,9 +54,18 @@ impl Generation {
         PhysicalOffset(self.last().offset)
     }
 
-    /// The store time of the last record of the first object.
-    pub fn first_stored(&self) -> Millis {
-        self.log[0].time
+    /// Whether the objects that it has shared with another generation have expired there.
+    pub(crate) fn is_orphaned(&self) -> bool {
+        !self.first().is_root() && self.start.is_none() && !self.has_gap
+    }
+
+    /// The physical offsets before which objects are missing.
+    pub(crate) fn gaps(&self) -> Vec<u64> {
+        let first = self.first().offset;
+        let ends: BTreeSet<_> = self.indexes.iter().map(|it| it.to).collect();
+        let lacks_earlier = |it: &&ObjectName| it.from.offset > first && !ends.contains(&it.from);
+        let gaps = self.indexes.iter().filter(lacks_earlier).map(|it| it.from.offset);
+        self.has_gap.then_some(first).into_iter().chain(gaps).collect()
     }
 
     /// The store time of the last record.
@@ -72,21 +86,27 @@ impl Generation {
 /// A listing of all objects of a broker name.
 pub struct Backup {
     pub(crate) objects: Objects,
+    pub(crate) snapshot_position: SnapshotPosition,
     generations: Vec<Generation>,
     /// The objects of the wrong length. They belong to no generation.
-    cut: Vec<ObjectName>,
+    pub(crate) cut: Vec<ObjectName>,
 }
 
 impl Backup {
     /// `folder` is `CLUSTER/BROKER`. This only reads, so a broker may be running.
-    pub async fn open(bucket: Arc<dyn Bucket>, host: Arc<dyn Host>, folder: &str) -> Result<Self> {
+    pub async fn open(
+        bucket: Arc<dyn Bucket>,
+        host: Arc<dyn Host>,
+        folder: &str,
+        snapshot_position: SnapshotPosition,
+    ) -> Result<Self> {
         let objects = Objects::new(bucket, host, folder, LIST_MS);
         // The indexes first, because their segments are older than they are.
         let (mut cut, all) = (Vec::new(), 0..u64::MAX);
         let mut indexes = objects.list_with_cut(Kind::Index, all.clone(), &mut cut).await?;
         let log = objects.list_with_cut(Kind::Segment, all.clone(), &mut cut).await?;
         indexes.append(&mut objects.list(Kind::Start, all).await?);
-        let mut backup = Self { objects, generations: Vec::new(), cut };
+        let mut backup = Self { objects, snapshot_position, generations: Vec::new(), cut };
         let mut all = backup.find_generations(&indexes, &log).await?;
         all.sort_by_key(|it| it.to());
         while let Some(mut next) = all.pop() {
@@ -105,15 +125,11 @@ impl Backup {
         &self.generations
     }
 
-    /// The damage that the listing alone shows. A generation may end early because of it.
-    pub fn listed_damage(&self) -> Vec<TieredError> {
-        self.cut.iter().map(|name| TieredError::Damaged(self.objects.path(*name))).collect()
-    }
-
     /// Makes a generation of each end of a chain.
     async fn find_generations(&self, indexes: &Listing, log: &Listing) -> Result<Vec<Generation>> {
-        let starts = indexes.keys().filter(|it| it.kind == Kind::Start);
-        let mut links = Links::of(log.keys().chain(starts).copied());
+        let starts = indexes.iter().filter(|(it, _)| it.kind == Kind::Start);
+        let starts: Vec<_> = starts.map(|(name, modified)| (*name, *modified)).collect();
+        let mut links = Links::of(log.keys().copied().chain(starts.iter().map(|it| it.0)));
         let mut continued: BTreeSet<Point> = log.keys().map(|it| it.from).collect();
         let indexes: Vec<_> = indexes.keys().copied().filter(|it| it.kind == Kind::Index).collect();
         // An index knows the names of its missing segments, so these do not divide a generation.
@@ -132,21 +148,16 @@ impl Backup {
         for end in links.ends().filter(|end| !continued.contains(end)) {
             let chain = links.chain_to(end);
             let (Some(first), Some(last)) = (chain.first(), chain.last()) else { continue };
-            let (mut points, mut own) =
-                (BTreeSet::from_iter(chain.iter().map(|it| it.to)), Vec::new());
-            for &index in indexes.iter().rev() {
-                if points.contains(&index.to) {
-                    // Two masters may have divided the same records differently, so the chain can lack this point.
-                    points.insert(index.from);
-                    own.push(index);
-                }
-            }
+            // Two masters may have divided the same records differently, so the chain can lack the end of an index.
+            let mut own = leading_to(chain.iter().map(|it| it.to), indexes.clone());
             own.sort_by_key(|index| index.to);
             generations.push(Generation {
                 writer: String::new(),
                 indexes: own,
                 modified: log.get(last).copied().unwrap_or_default(),
                 has_gap: links.is_gap(*first),
+                missing: chain.iter().copied().filter(|it| !log.contains_key(it)).collect(),
+                start: starts.iter().copied().find(|(it, _)| it.to == first.from),
                 log: chain,
             });
         }
@@ -169,20 +180,29 @@ impl Backup {
         Ok(false)
     }
 
-    /// Reads every object of every generation. Returns the missing and damaged ones. `progress` gets the
-    /// bytes that are checked, and the bytes of all objects.
+    /// Reads every object of every generation, and plans restores. Returns the missing and damaged objects,
+    /// and the generations that cannot be restored. `progress` gets the bytes that are checked, and the
+    /// bytes of all objects.
     pub async fn verify(&self, mut progress: impl FnMut(u64, u64)) -> Result<Vec<TieredError>> {
-        let (mut names, mut faults) = (BTreeSet::new(), self.listed_damage());
-        for generation in &self.generations {
-            names.extend(generation.log.iter().chain(&generation.indexes).copied());
-            let first = generation.first().offset;
-            let ends: BTreeSet<_> = generation.indexes.iter().map(|it| it.to).collect();
-            let lacks_earlier =
-                |it: &&ObjectName| it.from.offset > first && !ends.contains(&it.from);
-            let gaps = generation.indexes.iter().filter(lacks_earlier).map(|it| it.from.offset);
-            faults.extend(
-                generation.has_gap.then_some(first).into_iter().chain(gaps).map(TieredError::Gap),
-            );
+        let damaged = |name: &ObjectName| TieredError::Damaged(self.objects.path(*name));
+        let (mut names, mut faults) =
+            (BTreeSet::<ObjectName>::new(), Vec::from_iter(self.cut.iter().map(damaged)));
+        let mut refusals = Vec::new();
+        for (nth, generation) in self.generations.iter().enumerate() {
+            // Now, because a running master soon replaces the tails.
+            let refusal =
+                self.oldest_moment(nth).await?.err().filter(|_| !generation.is_orphaned());
+            refusals.extend(refusal);
+            // Another generation has let the objects before this offset expire.
+            let last_missing = generation.missing.last().filter(|_| generation.is_orphaned());
+            let kept_from = last_missing.map_or(generation.first(), |last| last.to).offset;
+            let all = generation.log.iter().chain(&generation.indexes);
+            names.extend(all.filter(|it| generation.has_gap || it.from.offset >= kept_from));
+            faults.extend(generation.gaps().into_iter().map(TieredError::Gap));
+            // Only a newer generation may have let the beginning of this one expire.
+            if generation.is_orphaned() && nth + 1 == self.generations.len() {
+                faults.push(TieredError::Gap(generation.first().offset));
+            }
         }
         faults.dedup();
         let (mut done, all) = (0, names.iter().map(|name| name.len).sum());
@@ -209,6 +229,7 @@ impl Backup {
                 progress(done.min(all), all);
             }
         }
+        faults.append(&mut refusals);
         Ok(faults)
     }
 }

@@ -14,6 +14,7 @@ use futures_util::future::{Either, join, select};
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
+use crate::backup::intact;
 use crate::bucket::blocking;
 use crate::buffer::Buffer;
 use crate::catalog::Catalog;
@@ -40,6 +41,8 @@ pub struct Copier {
     rejected: BTreeSet<ObjectName>,
     /// When the bucket is listed next, on the monotonic clock.
     next_listing: Millis,
+    /// This master has found only other logs in its folder.
+    is_refused: bool,
 }
 
 /// The local log and its broker.
@@ -78,8 +81,11 @@ struct Uploader {
     tails: Vec<ObjectName>,
     /// The next object. A failed put is repeated unchanged, because it may have worked.
     unsent: Option<Encoded>,
-    /// A result of [`Source::needed_from`] for the first object that reaches its end of the log.
-    needs: Option<Needs>,
+    /// The newest result of [`Source::needed_from`] that the chain has reached. Each later object repeats
+    /// it, because the tail that had it first is deleted.
+    reached: Option<Needs>,
+    /// A newer result, for the first object that reaches its end of the log.
+    asked: Option<Needs>,
     /// When the open end is copied next, on the monotonic clock.
     next_tail: Millis,
     /// The objects that this run has stored or found since the last listing.
@@ -106,29 +112,35 @@ enum Indexed {
 impl Copier {
     pub fn new(tiered: Arc<TieredStore>, source: Arc<dyn Source>) -> Self {
         let log = Log { tiered, source };
-        Self { log, open: None, rejected: BTreeSet::new(), next_listing: Millis(i64::MIN) }
+        Self {
+            log,
+            open: None,
+            rejected: BTreeSet::new(),
+            next_listing: Millis(i64::MIN),
+            is_refused: false,
+        }
     }
 
-    /// Runs until `stop` is ready, and then copies the rest of the log.
-    pub async fn run(mut self, stop: impl Future<Output = ()>) {
+    /// Runs until `stop` gives a physical offset, and then until the log is copied up to there. The broker
+    /// need not be master any more for that.
+    pub async fn run(mut self, stop: impl Future<Output = u64>) {
         let Log { tiered, source } = self.log.clone();
-        let janitor = pin!(Janitor::new(tiered.clone(), source).run());
+        let janitor = pin!(Janitor::new(tiered.clone(), source.clone()).run());
         let pause_ms = ROUND_MS.min(tiered.options.copy_ms / 4);
         let guard = pin!(DeletionGuard::new(tiered.clone()).run(pause_ms));
         let copier = pin!(async move {
-            let mut stop = pin!(stop);
-            loop {
-                let pause_ms = if self.reported_round().await { 0 } else { pause_ms };
-                if let Either::Left(_) =
-                    select(stop.as_mut(), tiered.objects.host.sleep(pause_ms)).await
-                {
-                    break;
+            let (host, mut stop) = (&tiered.objects.host, pin!(stop));
+            let end = loop {
+                let has_more = self.reported_round(source.is_master()).await;
+                let pause = host.sleep(if has_more { 0 } else { pause_ms });
+                if let Either::Left((end, _)) = select(stop.as_mut(), pause).await {
+                    break end;
                 }
-            }
-            loop {
+            };
+            while tiered.check_copied(end).is_err() {
                 self.open.iter_mut().for_each(|open| open.uploader.next_tail = Millis(i64::MIN));
-                if !self.log.source.is_master() || !self.reported_round().await {
-                    break;
+                if !self.reported_round(true).await && tiered.check_copied(end).is_err() {
+                    host.sleep(pause_ms).await;
                 }
             }
         });
@@ -136,8 +148,8 @@ impl Copier {
     }
 
     /// Returns true if the next round should follow at once.
-    async fn reported_round(&mut self) -> bool {
-        let (tiered, is_master) = (self.log.tiered.clone(), self.log.source.is_master());
+    async fn reported_round(&mut self, is_master: bool) -> bool {
+        let tiered = self.log.tiered.clone();
         {
             let mut status = lock(&tiered.status);
             if !std::mem::replace(&mut status.is_master, is_master) {
@@ -169,6 +181,7 @@ impl Copier {
         let is_lost = tiered.catalog().is_none() || is_master && self.open.is_none();
         if is_lost || host.monotonic() >= self.next_listing {
             self.find_catalog(is_master).await?;
+            self.check_ownership(is_master).await?;
             if is_master {
                 self.find_open_end().await?;
             }
@@ -178,6 +191,8 @@ impl Copier {
             return Ok(false);
         };
         let (start, segments) = (open.uploader.start, open.uploader.segments.clone());
+        // In this order, because the copy must have the records that made the deleted files needless.
+        let log_start = tiered.store.min_physical_offset().0;
         let (now, dispatched) = (host.now(), tiered.store.dispatched().0);
         let prepared = open.uploader.prepare(&log, dispatched, &mut open.buffers).await;
         let indexing = open.indexer.step(&log, &catalog, start, &segments, &mut open.buffers.input);
@@ -185,7 +200,8 @@ impl Copier {
         let (uploaded, is_complete) =
             (prepared.and(uploaded), open.uploader.end().offset >= dispatched);
         if is_complete {
-            lock(&tiered.status).copied_at = now;
+            let mut status = lock(&tiered.status);
+            (status.copied_at, status.needed_from) = (now, status.needed_from.max(log_start));
         }
         match indexed? {
             Indexed::Nothing => {
@@ -203,12 +219,28 @@ impl Copier {
             Indexed::Index(name, count) => {
                 let indexes = catalog.indexes.iter().copied().chain([name]).collect();
                 log.adopt(indexes, catalog.has_gap).await?;
+                // An index without records has the name of the one that could not be proven.
+                self.rejected.remove(&name);
                 open.indexer.unsent = None;
                 open.uploader.segments.drain(..count);
                 open.uploader.start = name.to;
             }
         }
         uploaded.map(|_| true)
+    }
+
+    /// Fails at a master whose folder has only other logs. A replica is not judged, because it may not have
+    /// copied enough yet.
+    async fn check_ownership(&mut self, is_master: bool) -> Result<()> {
+        let tiered = &self.log.tiered;
+        // A master's proof is not repeated, because it downloads objects.
+        self.is_refused &= is_master;
+        if !self.is_refused && (is_master || tiered.ownership.is_log_empty()) {
+            let is_foreign = !tiered.ownership.prove().await?;
+            lock(&tiered.status).is_foreign = is_foreign;
+            self.is_refused = is_foreign && is_master;
+        }
+        if self.is_refused { Err(tiered.ownership.refusal()) } else { Ok(()) }
     }
 
     /// Finds the newest index whose content is in the local log. The indexes before it belong to this
@@ -269,12 +301,6 @@ impl Copier {
                 tiered.mark.path.display()
             )));
         }
-        if is_master && self.open.is_none() && !listed.is_empty() {
-            tracing::warn!(
-                "the object store has another log with this broker's names, so this log becomes a new \
-                 generation. If this store has lost its data, stop the broker and run `skua backup restore`"
-            );
-        }
         tiered.set_catalog(Some(Catalog::empty(start)));
         Ok(())
     }
@@ -305,7 +331,11 @@ impl Copier {
         };
         let open = match &mut self.open {
             Some(open) => open,
-            none => none.insert(OpenEnd::find(&log, start, &listed).await?),
+            none => {
+                // Before the first object, so that the next run cannot shorten its time at once.
+                tiered.agree_on_retention(&log.source).await?;
+                none.insert(OpenEnd::find(&log, start, &listed).await?)
+            }
         };
         open.judge(&log, &listed, skipped).await?;
         open.list_from = before_last;
@@ -386,19 +416,20 @@ impl Log {
         Head { writer, file_size, needs, ..Head::default() }
     }
 
-    /// Makes an object of the log from `from` up to `limit`. It has `needs` if it reaches their end.
+    /// Makes an object of the log from `from` up to `limit`. It has the first of `needs` whose end it
+    /// reaches.
     async fn encode(
         &self,
         kind: Kind,
         from: Point,
         limit: u64,
-        needs: Option<Needs>,
+        needs: [Option<Needs>; 2],
         (input, output): (BytesMut, BytesMut),
     ) -> Result<Encoded> {
         let log = self.clone();
         let encode = move || {
             let (store, sizes) = (&log.tiered.store, log.tiered.options.sizes);
-            let head = |end| log.head(needs.filter(|needs| needs.as_of <= end));
+            let head = |end| log.head(needs.into_iter().flatten().find(|it| it.as_of <= end));
             Piece::read(store, from, limit, input)?.encode(store, kind, sizes, output, head)
         };
         blocking(&*self.tiered.objects.host, encode).await
@@ -408,7 +439,7 @@ impl Log {
         let log = self.clone();
         let ask = move || {
             // In this order, because the log must have the records that made older ones needless.
-            let from = log.source.needed_from();
+            let from = log.source.needed_from().max(log.tiered.store.min_physical_offset().0);
             Ok(Needs { from, as_of: log.tiered.store.appended().0 })
         };
         blocking(&*self.tiered.objects.host, ask).await
@@ -419,6 +450,7 @@ impl OpenEnd {
     /// Finds the longest chain from `start` on whose content is in the log.
     async fn find(log: &Log, start: Point, listed: &Listing) -> Result<Self> {
         let is_later = |it: &ObjectName| it.from.offset >= start.offset;
+        let last_indexed = listed.keys().copied().find(|it| it.to == start);
         let all: Vec<_> = listed.keys().copied().filter(is_later).collect();
         let links = Links::of(all.iter().copied().filter(|it| it.kind == Kind::Segment));
         let (end, mut segments) = (log.tiered.store.dispatched().0, Vec::new());
@@ -437,7 +469,8 @@ impl OpenEnd {
             segments,
             tails: Vec::new(),
             unsent: None,
-            needs: None,
+            reached: None,
+            asked: None,
             next_tail,
             own,
         };
@@ -451,11 +484,16 @@ impl OpenEnd {
                 }
             }
         }
+        let last = uploader.tails.last().or(uploader.segments.last());
+        if let Some(&last) = last.or(last_indexed.as_ref()) {
+            uploader.reached = intact(log.tiered.objects.head(last).await)?.and_then(|it| it.needs);
+        }
         let copied = uploader.end().offset;
         let mut chain = uploader.segments.iter().chain(&uploader.tails);
         let last = chain.rfind(|it| it.has_records()).map(|last| last.time);
         let mut status = lock(&log.tiered.status);
         (status.copied, status.copied_at) = (Some(copied), last.unwrap_or(status.copied_at));
+        status.needed_from = uploader.reached.map_or(0, |needs| needs.from);
         tracing::info!(from = copied, "this master copies the commit log to the object store");
         let (indexer, buffers) = Default::default();
         Ok(Self { uploader, indexer, buffers, list_from: start.offset, listed: checked })
@@ -541,14 +579,14 @@ impl Uploader {
         if dispatched < limit {
             self.next_tail = now.plus(options.copy_ms / 2);
         }
-        if self.needs.is_none() {
-            self.needs = Some(log.needs().await?);
+        if self.asked.is_none() {
+            self.asked = Some(log.needs().await?);
         }
         // An object is longer than its part of the log. Room that is not used costs no memory.
         let len = 2 * dispatched.min(limit).saturating_sub(from.offset);
         let room = (buffers.input.take(len), buffers.output.take(len));
-        let object = log.encode(kind, from, limit, self.needs, room).await?;
-        self.needs.take_if(|needs| needs.as_of <= object.name.to.offset);
+        let object = log.encode(kind, from, limit, [self.asked, self.reached], room).await?;
+        self.reached = self.asked.take_if(|it| it.as_of <= object.name.to.offset).or(self.reached);
         self.unsent = Some(object);
         Ok(())
     }
@@ -568,6 +606,9 @@ impl Uploader {
         }
         let mut status = lock(&log.tiered.status);
         status.copied = Some(name.to.offset);
+        if let Some(needs) = self.reached.filter(|it| it.as_of <= name.to.offset) {
+            status.needed_from = needs.from;
+        }
         if name.has_records() {
             status.copied_at = name.time;
         }
@@ -577,9 +618,8 @@ impl Uploader {
     /// Replaces an object that is missing or damaged, and that no index has yet.
     async fn store_again(&mut self, log: &Log, old: ObjectName) -> Result<()> {
         let objects = &log.tiered.objects;
-        let needs = log.needs().await?;
-        let object =
-            log.encode(old.kind, old.from, old.to.offset, Some(needs), <_>::default()).await?;
+        let needs = [self.asked, self.reached];
+        let object = log.encode(old.kind, old.from, old.to.offset, needs, <_>::default()).await?;
         let new = object.name;
         if new.to != old.to {
             let path = objects.path(old);

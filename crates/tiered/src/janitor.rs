@@ -9,12 +9,12 @@ use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
 use crate::backup::intact;
-use crate::bucket::blocking;
 use crate::catalog::Catalog;
 use crate::error::Result;
-use crate::name::{Kind, Links, ObjectName, Point};
+use crate::name::{Kind, Links, ObjectName, Point, leading_to};
 use crate::object::Encoded;
 use crate::options::Source;
+use crate::retention::FOR_EVER;
 use crate::tiered_store::TieredStore;
 
 /// The most deletions at a time.
@@ -66,9 +66,13 @@ impl Janitor {
             self.other_generations = None;
             return Ok(());
         }
-        // The other master may need these objects, and may have a longer time to keep them.
-        if lock(&self.tiered.status).other_writer.is_none() {
-            self.expire(catalog).await?;
+        if !self.tiered.ownership.is_proven() {
+            return Ok(());
+        }
+        let keep_ms = self.tiered.agree_on_retention(&self.source).await?;
+        // The other master may need these objects.
+        if keep_ms != FOR_EVER && lock(&self.tiered.status).other_writer.is_none() {
+            self.expire(catalog, keep_ms).await?;
         }
         self.check_next_index(catalog).await
     }
@@ -110,22 +114,23 @@ impl Janitor {
 
     /// First an object says where the chain starts now. A later round deletes the objects before it,
     /// when this broker and its replicas have seen that start.
-    async fn expire(&mut self, catalog: &Catalog) -> Result<()> {
-        let (tiered, source) = (self.tiered.clone(), self.source.clone());
-        let (Some(keep_ms), Some(start)) = (tiered.keep_ms(), catalog.start()) else {
-            return Ok(());
-        };
+    async fn expire(&mut self, catalog: &Catalog, keep_ms: i64) -> Result<()> {
+        let tiered = self.tiered.clone();
+        let Some(start) = catalog.start() else { return Ok(()) };
         let (objects, log_start) = (&tiered.objects, tiered.store.min_physical_offset().0);
+        let needed_from = lock(&tiered.status).needed_from;
+        let until = log_start.min(needed_from - needed_from % tiered.store.commit_log_file_size());
         let last_expired = |now: Millis, keep_ms: i64| {
             let has_expired =
-                |it: &&ObjectName| it.to.offset <= log_start && now.since(it.time) > keep_ms;
-            catalog.indexes.iter().take_while(has_expired).last().copied()
+                |it: &&ObjectName| it.to.offset <= until && now.since(it.time) > keep_ms;
+            let expired = catalog.indexes.iter().take_while(has_expired);
+            // A start needs a time, because tools compare it with the objects of other generations.
+            expired.filter(|it| it.has_records()).last().copied()
         };
         let must_sweep = !start.is_root() && self.swept_until < start.offset;
         if !must_sweep && last_expired(objects.host.now(), keep_ms).is_none() {
             return Ok(());
         }
-        let longest = blocking(&*objects.host, move || Ok(source.longest_reserve_ms())).await?;
         let others = match &self.other_generations {
             Some(others) => others,
             None => self.other_generations.insert(self.find_other_generations(catalog).await?),
@@ -133,7 +138,7 @@ impl Janitor {
         // This log may lack the topics of another generation, and a restore of that one needs them.
         let keep_at = |now: Millis| {
             let unexpired = others.iter().filter(|(last, ms)| now.since(*last) <= *ms);
-            unexpired.map(|(_, ms)| *ms).fold(keep_ms.max(longest), i64::max)
+            unexpired.map(|(_, ms)| *ms).fold(keep_ms, i64::max)
         };
         let now = objects.host.now();
         if !must_sweep && last_expired(now, keep_at(now)).is_none() {
@@ -166,25 +171,28 @@ impl Janitor {
         Ok(others)
     }
 
-    /// Deletes the objects of all generations that end before `start` and before `time`.
+    /// Deletes the objects of this log that end before `start` and before `time`. The checksums in the
+    /// names lead from `start` only to them, so other generations and other logs stay.
     async fn sweep(&self, start: Point, time: Millis) -> Result<()> {
         let objects = &self.tiered.objects;
         let listed = objects.list_indexes(0..start.offset).await?;
         if !Links::of(listed.keys().copied()).has_expired_before(start) {
             return Ok(());
         }
-        let is_old =
-            |it: &ObjectName| it.to.offset <= start.offset && it.from != start && it.time < time;
-        let old: Vec<_> = listed.into_keys().filter(is_old).collect();
-        for name in old {
+        let (starts, indexes): (Vec<_>, Vec<_>) =
+            listed.into_keys().partition(|it| it.kind == Kind::Start);
+        for index in leading_to([start], indexes).into_iter().take_while(|it| it.time < time) {
             // One index at a time, because a listing of all segments could take minutes.
-            let segments = objects.list(Kind::Segment, 0..name.to.offset).await?;
-            let segments: Vec<_> = segments.into_keys().filter(is_old).collect();
-            for some in segments.chunks(DELETIONS_MAX) {
+            let listed = objects.list(Kind::Segment, index.from.offset..index.to.offset).await?;
+            let named = intact(objects.head(index).await)?.unwrap_or_default().segments;
+            let ends = named.iter().map(|it| it.to).chain([index.to]);
+            let mut old = leading_to(ends, listed.into_keys().collect());
+            old.extend(starts.iter().filter(|it| it.to == index.from));
+            for some in old.chunks(DELETIONS_MAX) {
                 let deletions: Vec<_> = some.iter().map(|it| objects.delete(*it)).collect();
                 join_all(deletions).await.into_iter().collect::<Result<()>>()?;
             }
-            objects.delete(name).await?;
+            objects.delete(index).await?;
         }
         Ok(())
     }

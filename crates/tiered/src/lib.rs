@@ -22,7 +22,9 @@ mod name;
 mod object;
 mod objects;
 mod options;
+mod ownership;
 mod restore;
+mod retention;
 mod segment;
 mod tiered_store;
 
@@ -32,6 +34,6 @@ pub use catalog::KeptQueue;
 pub use copier::Copier;
 pub use error::TieredError;
 pub use lookup::{Message, Pins};
-pub use options::{Sizes, Source, TieredOptions, TopicChange, TopicChanges};
+pub use options::{Sizes, SnapshotPosition, Source, TieredOptions, TopicChange, TopicChanges};
 pub use restore::{RestorePlan, RestoreTarget};
 pub use tiered_store::{Pending, TieredStore, check_switched_off};

@@ -1,6 +1,6 @@
 //! The names of objects. A listing alone shows how the objects form chains.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use skua_protocol::Millis;
@@ -127,6 +127,22 @@ impl fmt::Display for ObjectName {
     }
 }
 
+/// The objects on all chains that lead to one of `ends`, oldest first. `names` must be sorted.
+pub(crate) fn leading_to(
+    ends: impl IntoIterator<Item = Point>,
+    mut names: Vec<ObjectName>,
+) -> Vec<ObjectName> {
+    let mut points = BTreeSet::from_iter(ends);
+    names.reverse();
+    names.retain(|name| {
+        let leads = points.contains(&name.to);
+        points.extend(leads.then_some(name.from));
+        leads
+    });
+    names.reverse();
+    names
+}
+
 /// Objects by the point at which they end.
 #[derive(Default)]
 pub(crate) struct Links {
@@ -183,7 +199,7 @@ impl Links {
     /// expire. Its start is then later in the log, and later in time.
     pub fn is_gap(&self, first: ObjectName) -> bool {
         let is_later = |start: &ObjectName| {
-            start.to.offset >= first.from.offset && first.has_records() && start.time >= first.time
+            start.to.offset > first.from.offset && first.has_records() && start.time >= first.time
         };
         !(first.from.is_root()
             || self.has_expired_before(first.from)

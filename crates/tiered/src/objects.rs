@@ -130,6 +130,19 @@ impl Objects {
         }
     }
 
+    /// Lists a folder that has only a few objects.
+    pub async fn list_folder(&self, folder: &str) -> Result<Vec<Listed>> {
+        self.list_at(folder, "!".to_owned().."~".to_owned()).await
+    }
+
+    pub async fn put_empty(&self, folder: &str, name: &str) -> Result<()> {
+        self.put_at(&format!("{}/{folder}/{name}", self.folder), Vec::new()).await
+    }
+
+    pub async fn delete_in(&self, folder: &str, name: &str) -> Result<()> {
+        self.delete_at(&format!("{}/{folder}/{name}", self.folder)).await
+    }
+
     pub async fn put(&self, object: Encoded) -> Result<()> {
         self.put_at(&self.path(object.name), object.content).await?;
         self.forget_damage(object.name);
@@ -232,7 +245,7 @@ impl Objects {
         let path = format!("{}/probe/{name}", self.folder);
         self.put_at(&path, vec![Bytes::from_static(CONTENT)]).await?;
         let part = self.get_at(&path, 5..10, BytesMut::new()).await?;
-        let listed = self.list_at("probe", "!".to_owned().."~".to_owned()).await?;
+        let listed = self.list_folder("probe").await?;
         self.delete_at(&path).await?;
         let own = listed.into_iter().find(|it| it.name == name).filter(|_| part == CONTENT[5..10]);
         let wrong = || TieredError::Refused(format!("show {path} as it was stored"));

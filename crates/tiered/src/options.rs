@@ -5,6 +5,9 @@ use skua_protocol::record::Record;
 /// Returns the topics in a record of table changes.
 pub type TopicChanges = fn(&Record<'_>) -> Vec<(String, TopicChange)>;
 
+/// Returns the physical offset of the snapshot of the tables that a record of table changes names.
+pub type SnapshotPosition = fn(&Record<'_>) -> Option<u64>;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicChange {
     Deleted,
@@ -13,6 +16,8 @@ pub enum TopicChange {
 
 #[derive(Clone, Debug)]
 pub struct TieredOptions {
+    /// The value of `tieredStoreUrl`.
+    pub url: String,
     /// The folder of this broker name below the URL: `CLUSTER/BROKER`.
     pub folder: String,
     /// This broker's address. Its objects name it, so that an operator can find a second master.

@@ -17,13 +17,16 @@ use crate::bucket::blocking;
 use crate::error::{Result, TieredError};
 use crate::index::rows;
 use crate::name::{Kind, ObjectName};
-use crate::object::Object;
+use crate::object::{Object, PageKind};
 use crate::options::{TopicChange, TopicChanges};
-use crate::segment::in_log_order;
+use crate::segment::{entries, in_log_order};
 use crate::tiered_store::Mark;
 
 /// Bytes that are given to the store at a time.
 const PIECE_LEN: usize = 1 << 20;
+/// The most heads that a plan reads to learn what the broker needed. Without an answer, the restore
+/// fetches the whole generation.
+const HEADS_MAX: usize = 128;
 
 /// The part of a generation that a restore fetches.
 #[derive(Clone, Debug)]
@@ -35,6 +38,12 @@ pub struct RestorePlan {
     pub to: PhysicalOffset,
     /// The store time of its last record.
     pub last_stored: Millis,
+    /// No object shows that the restored log has all records up to the wanted moment.
+    pub may_lack_end: bool,
+    /// The messages up to this store time have expired.
+    pub expired_until: Option<Millis>,
+    /// Why the restored broker surely lacks messages of its moment.
+    pub losses: Vec<TieredError>,
     file_size: u64,
     segments: Vec<ObjectName>,
     /// The pages with the rows of the last intact index before `to`, if there is one.
@@ -94,8 +103,8 @@ impl Backup {
                     Some(other_cut.last_stored) <= began
                         && (time.is_some() || other.modified <= chosen.modified)
                 }
-                // For example, a broker has started with an empty disk.
-                None => false,
+                // Otherwise these are two logs, for example of two clusters.
+                None => other.is_orphaned() && other_cut.last_stored <= chosen.log[0].time,
             };
             if !is_replaced {
                 return refuse(format!(
@@ -106,7 +115,91 @@ impl Backup {
                 ));
             }
         }
-        self.plan_cut(nth, cut).await
+        let mut plan = self.plan_cut(nth, cut).await?;
+        plan.may_lack_end = cut.offset == chosen.to().0;
+        plan.expired_until = chosen.start.map(|(start, _)| start.time);
+        plan.losses = self.losses(chosen, cut, time).await?;
+        Ok(plan)
+    }
+
+    /// The oldest moment of a generation that can be restored. The inner error says why not even its
+    /// newest moment can.
+    pub async fn oldest_moment(&self, nth: usize) -> Result<Result<Millis>> {
+        let generation = &self.generations()[nth];
+        let newest = Cut { offset: generation.to().0, last_stored: generation.last_stored() };
+        if let Some(error) = self.refusal(nth, newest).await? {
+            return Ok(refuse(format!("generation {} cannot be restored: {error}", nth + 1)));
+        }
+        let log: Vec<_> = generation.log.iter().copied().filter(|it| it.has_records()).collect();
+        let end_of = |name: &ObjectName| Cut { offset: name.to.offset, last_stored: name.time };
+        let first = self.first_restorable(nth, &Vec::from_iter(log.iter().map(end_of))).await?;
+        let Some(&name) = log.get(first) else { return Ok(Ok(newest.last_stored)) };
+        let mut cuts = Vec::new();
+        if let Some(segment) = intact(self.objects.whole(name).await)? {
+            cuts.extend(in_log_order(&segment).into_iter().filter(|it| it.time.0 > 0).map(|it| {
+                Cut { offset: it.position + it.bytes.len() as u64, last_stored: it.time }
+            }));
+        }
+        let first = self.first_restorable(nth, &cuts).await?;
+        Ok(Ok(cuts.get(first).map_or(name.time, |cut| cut.last_stored)))
+    }
+
+    /// Bisects ascending cuts. Returns their number if none can be restored.
+    async fn first_restorable(&self, nth: usize, cuts: &[Cut]) -> Result<usize> {
+        let (mut low, mut high) = (0, cuts.len());
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match self.refusal(nth, cuts[middle]).await? {
+                Some(_) => low = middle + 1,
+                None => high = middle,
+            }
+        }
+        Ok(low)
+    }
+
+    /// Why a cut cannot be restored. A failure of the object store is an error instead.
+    async fn refusal(&self, nth: usize, cut: Cut) -> Result<Option<TieredError>> {
+        match self.plan_cut(nth, cut).await {
+            Err(error @ (TieredError::Failed(_) | TieredError::Refused(_))) => Err(error),
+            plan => Ok(plan.err()),
+        }
+    }
+
+    /// The messages that a broker had at `cut`, and that a restored one cannot read.
+    async fn losses(
+        &self,
+        generation: &Generation,
+        cut: Cut,
+        time: Option<Millis>,
+    ) -> Result<Vec<TieredError>> {
+        let path = |name: &ObjectName| self.objects.path(*name);
+        let (gaps, missing) = (generation.gaps().into_iter(), generation.missing.iter());
+        let mut losses: Vec<_> = gaps.filter(|it| *it < cut.offset).map(TieredError::Gap).collect();
+        losses.extend(generation.is_orphaned().then(|| TieredError::Gap(generation.from().0)));
+        let missing = missing.filter(|it| it.from.offset < cut.offset);
+        losses.extend(missing.map(|it| TieredError::Missing(path(it))));
+        // An object of the wrong length ends the chain.
+        let is_next = |it: &&ObjectName| {
+            cut.offset == generation.to().0
+                && (it.from.offset..it.to.offset).contains(&cut.offset)
+                && time.is_none_or(|time| time > cut.last_stored)
+        };
+        losses.extend(self.cut.iter().filter(is_next).map(|it| TieredError::Damaged(path(it))));
+        // Objects have expired since that moment, although its topics would still keep them.
+        if let Some((start, expired_at)) = generation.start
+            && time.is_some_and(|time| time < expired_at)
+            && let Some(&index) = generation.indexes.iter().rfind(|it| it.to.offset <= cut.offset)
+            && let Some(head) = intact(self.objects.head(index).await)?
+            && expired_at.since(start.time) < head.reserve_ms
+        {
+            losses.push(TieredError::Other(format!(
+                "a topic had a reserve.time of {} hours at that moment, but the messages before \
+                 physical offset {} have expired since",
+                head.reserve_ms / 3_600_000,
+                start.to.offset
+            )));
+        }
+        Ok(losses)
     }
 
     /// The physical offset and the store time of the first record of `one` that `other` lacks. `None` if
@@ -164,14 +257,33 @@ impl Backup {
         let generation = &self.generations()[nth];
         let (first, log) = (generation.first(), &generation.log);
         let log = &log[..log.partition_point(|it| it.from.offset < cut.offset)];
-        let (mut needed, mut file_size) = ((first.offset == 0).then_some(0), 1);
-        for &name in log.iter().rev() {
-            let head = self.objects.head(name).await?;
-            file_size = head.file_size;
+        let (mut needed, mut file_size) = (None, None);
+        for &name in log.iter().rev().take(HEADS_MAX) {
+            let head = match self.objects.head(name).await {
+                // A running master has replaced it since the listing.
+                Err(TieredError::Missing(_)) if name.kind == Kind::Tail => continue,
+                head => head?,
+            };
+            file_size = Some(head.file_size);
             if let Some(needs) = head.needs.filter(|needs| needs.as_of <= cut.offset) {
-                needed = Some(needs.from);
+                // The first master of the chain had deleted the files before its root.
+                needed = Some(needs.from.max(if first.is_root() { first.offset } else { 0 }));
                 break;
             }
+        }
+        let Some(file_size) = file_size else {
+            return refuse("a running master has replaced the objects. Try again".into());
+        };
+        let oldest_file = first.offset.next_multiple_of(file_size);
+        // A master lets nothing expire that its newest moment needs, so an idle one knew better than its last head.
+        if generation.start.is_some() && cut.offset == generation.to().0 {
+            needed.take_if(|needed| *needed < oldest_file);
+        }
+        // No head says which messages still waited, so the restore takes all. The tables must be there.
+        if needed.is_none()
+            && (oldest_file == 0 || self.find_snapshot(log, cut.offset).await? >= Some(oldest_file))
+        {
+            needed = Some(oldest_file);
         }
         let (mut latest, mut rows) = (first.is_root().then_some(first.offset), None);
         for index in generation.indexes.iter().rev().filter(|it| it.to.offset <= cut.offset) {
@@ -190,19 +302,45 @@ impl Backup {
             }
             return refuse(format!(
                 "at that moment, the broker needed records from before physical offset {}, which the \
-                 object store does not have. Choose a later time",
+                 object store does not have. `skua backup list` shows the moments that can be restored",
                 first.offset
             ));
         };
+        let is_needed = |it: &&ObjectName| (from..cut.offset).contains(&it.from.offset);
+        if let Some(missing) = generation.missing.iter().find(is_needed) {
+            return Err(TieredError::Missing(self.objects.path(*missing)));
+        }
         Ok(RestorePlan {
             generation: nth,
             from: PhysicalOffset(from),
             to: PhysicalOffset(cut.offset),
             last_stored: cut.last_stored,
+            may_lack_end: false,
+            expired_until: None,
+            losses: Vec::new(),
             file_size,
             segments: log.iter().copied().filter(|it| it.from.offset >= from).collect(),
             rows,
         })
+    }
+
+    /// The physical offset of the newest snapshot of the tables before `end`.
+    async fn find_snapshot(&self, log: &[ObjectName], end: u64) -> Result<Option<u64>> {
+        for &name in log.iter().rev() {
+            let head = self.objects.head(name).await?;
+            let from = head.pages_from(PageKind::Records, |it| it.topic.as_str() < TABLES_TOPIC);
+            let pages = &head.pages[from];
+            let count = pages.iter().take_while(|it| it.last.topic == TABLES_TOPIC).count() + 1;
+            let pages = self.objects.pages(name, &pages[..count.min(pages.len())]).await?;
+            let all = pages.iter().flat_map(|page| entries(name, page));
+            let own: Vec<_> =
+                all.filter(|it| it.topic == TABLES_TOPIC && it.position < end).collect();
+            let mut records = own.iter().rev().filter_map(|it| Record::parse(it.bytes).ok());
+            if let Some(position) = records.find_map(|record| (self.snapshot_position)(&record)) {
+                return Ok(Some(position));
+            }
+        }
+        Ok(None)
     }
 
     /// Writes a store into an empty folder. `progress` gets the bytes of the log that are written, and

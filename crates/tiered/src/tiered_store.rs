@@ -15,13 +15,15 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{Disk, KeyQuery, Store};
 use smol_str::SmolStr;
 
-use crate::bucket::{Bucket, Host, within};
+use crate::bucket::{Bucket, Host, blocking, within};
 use crate::cache::{Cache, yield_once};
 use crate::catalog::{Catalog, KeptQueue};
 use crate::error::{Result, TieredError};
 use crate::lookup::{Lookup, Message, Pins, Target, indexes_for};
 use crate::objects::{LIST_MS, Objects};
-use crate::options::TieredOptions;
+use crate::options::{Source, TieredOptions};
+use crate::ownership::Ownership;
+use crate::retention;
 
 /// This file in a store's root says that the object store has worked. It has the text [`COPIED`] if
 /// the object store must have the log before the first local file.
@@ -89,10 +91,16 @@ pub(crate) struct Status {
     pub copied: Option<u64>,
     /// The copy has all records from before this time of the wall clock.
     pub copied_at: Millis,
+    /// A restore of the newest moment needs the objects from this physical offset on.
+    pub needed_from: u64,
     /// No file after this physical offset may be deleted, because its objects may be lost.
     pub present_until: u64,
     /// The error of the last round, and the time of the first round that failed.
     pub failure: Option<(TieredError, Millis)>,
+    /// The last proof has found only other logs in the folder.
+    pub is_foreign: bool,
+    /// When this broker was first kept from becoming master, because its log is empty.
+    pub refused_since: Option<Millis>,
     /// Another master that has written since this broker became master. It is never forgotten, because a
     /// quiet master looks like one that has stopped.
     pub other_writer: Option<String>,
@@ -134,6 +142,7 @@ pub struct TieredStore {
     pub(crate) objects: Arc<Objects>,
     pub(crate) store: Arc<Store>,
     pub(crate) mark: Mark,
+    pub(crate) ownership: Ownership,
     cache: Arc<Cache>,
     /// `None` until the copier has found this log's objects.
     catalog: Mutex<Option<Arc<Catalog>>>,
@@ -155,30 +164,68 @@ impl TieredStore {
         store.keep_uncopied(PhysicalOffset(0));
         let objects = Arc::new(Objects::new(bucket, host.clone(), &options.folder, LIST_MS));
         let (mark, probe) = (Mark::new(disk, root), objects.probe(&options.writer));
-        if !disk.exists(&mark.path) {
+        let ownership = Ownership::open(&options, objects.clone(), store.clone(), (disk, root))?;
+        let is_own = async {
             probe.await?;
+            ownership.prove().await
+        };
+        let is_foreign = if disk.exists(&mark.path) {
+            match within(&*host, RESTART_MS, is_own).await {
+                Some(Err(error @ TieredError::Refused(_))) => return Err(error),
+                is_own => is_own == Some(Ok(false)),
+            }
+        } else {
+            let is_own = is_own.await?;
             disk.replace(&mark.path, b"")?;
-        } else if let Some(Err(error @ TieredError::Refused(_))) =
-            within(&*host, RESTART_MS, probe).await
-        {
-            return Err(error);
+            !is_own
+        };
+        if is_foreign && ownership.is_log_empty() {
+            tracing::warn!(
+                "this store is empty, but the object store has a backup. If no other broker of this name \
+                 has the log, run `skua backup restore`"
+            );
         }
         // The log of a new replica will begin later, and it must not take the rest for expired.
         if store.min_physical_offset().0 == 0 {
             mark.note_copied()?;
         }
-        let status = Mutex::new(Status { copied_at: host.now(), ..Status::default() });
+        let status = Mutex::new(Status { copied_at: host.now(), is_foreign, ..Status::default() });
         let cache = Arc::new(Cache::new(objects.clone(), options.sizes.cache));
         Ok(Arc::new(Self {
             options,
             objects,
             store,
             mark,
+            ownership,
             cache,
             catalog: Mutex::default(),
             firsts: Mutex::default(),
             status,
         }))
+    }
+
+    /// For a broker that starts as master. Fails if its folder has only other logs.
+    pub fn check_folder(&self) -> Result<()> {
+        if lock(&self.status).is_foreign {
+            return Err(self.ownership.refusal());
+        }
+        self.check_promotion()
+    }
+
+    /// Fails if the log is empty and the folder may have a backup. As master, this broker would give the
+    /// offsets of the messages there to new ones. Does not call the object store.
+    pub fn check_promotion(&self) -> Result<()> {
+        let mut status = lock(&self.status);
+        let Some(refusal) = self.refusal_of_promotion(&status) else { return Ok(()) };
+        status.refused_since.get_or_insert(self.objects.host.monotonic());
+        Err(refusal)
+    }
+
+    fn refusal_of_promotion(&self, status: &Status) -> Option<TieredError> {
+        let unknown =
+            || TieredError::Failed("say whether it has a backup of this empty store".into());
+        (!self.ownership.is_proven() && self.ownership.is_log_empty())
+            .then(|| if status.is_foreign { self.ownership.refusal() } else { unknown() })
     }
 
     /// The catalog, if it has all messages that the local log lacks.
@@ -211,6 +258,35 @@ impl TieredStore {
         self.options.keep_ms
     }
 
+    /// Fails unless this broker knows that the object store has its log up to the physical offset `end`.
+    pub fn check_copied(&self, end: u64) -> Result<()> {
+        let status = lock(&self.status);
+        let lacks = match status.copied {
+            _ if end == 0 => return Ok(()),
+            Some(copied) if copied >= end => return Ok(()),
+            Some(copied) => format!("lacks the last {} bytes", end - copied),
+            None => "may lack the end".to_owned(),
+        };
+        let cause = status.failure.as_ref().map(|(error, _)| error.to_string());
+        let cause =
+            cause.unwrap_or_else(|| "the object store has not taken them in time".to_owned());
+        Err(TieredError::Other(format!("the backup {lacks} of the commit log: {cause}")))
+    }
+
+    /// Records how long this master wants objects to stay. Returns the time that counts now.
+    pub(crate) async fn agree_on_retention(&self, source: &Arc<dyn Source>) -> Result<i64> {
+        let (source, TieredOptions { keep_ms, writer, .. }) = (source.clone(), &self.options);
+        let wanted_ms = match *keep_ms {
+            Some(keep_ms) => {
+                let longest = move || Ok(source.longest_reserve_ms().max(keep_ms));
+                blocking(&*self.objects.host, longest).await?
+            }
+            None => retention::FOR_EVER,
+        };
+        let has_indexes = self.catalog().is_none_or(|it| !it.indexes.is_empty());
+        retention::agree(&self.objects, writer, wanted_ms, has_indexes).await
+    }
+
     pub fn state(&self) -> TieredState {
         let (host, catalog) = (&self.objects.host, self.catalog());
         let stored = catalog.as_ref().and_then(|it| Some(it.end()?.offset - it.start()?.offset));
@@ -221,13 +297,16 @@ impl TieredStore {
         let (requests, status) = (self.objects.requests(), lock(&self.status));
         let behind = end.saturating_sub(status.copied.unwrap_or(start));
         let age = if behind == 0 { 0 } else { host.now().since(status.copied_at).max(0) };
-        let failing = status.failure.as_ref().map(|(_, since)| host.monotonic().since(*since));
+        let refused =
+            status.refused_since.and_then(|at| Some((self.refusal_of_promotion(&status)?, at)));
+        let failure = refused.as_ref().or(status.failure.as_ref());
+        let failing = failure.map(|(_, since)| host.monotonic().since(*since));
         TieredState {
             behind_millis: status.is_master.then_some(age as u64),
             behind_bytes: status.is_master.then_some(behind),
             copy_millis: self.options.copy_ms as u64,
             damaged: damaged.map(|error| error.to_string()).collect(),
-            error: status.failure.as_ref().map(|(error, _)| error.to_string()),
+            error: failure.map(|(error, _)| error.to_string()),
             failing_millis: failing.unwrap_or(0) as u64,
             other_writer: status.other_writer.clone(),
             stored_bytes: stored.unwrap_or(0),

@@ -12,7 +12,7 @@ use skua_config::Settings;
 use skua_node::{Runtime, missing_in_backup, open_backup, restore_target, with_causes};
 use skua_protocol::Millis;
 use skua_remoting::ClientOptions;
-use skua_tiered::{Backup, Generation};
+use skua_tiered::{Backup, Generation, TieredError};
 
 use crate::{clock, runtime};
 
@@ -26,9 +26,11 @@ pub enum What {
         #[arg(long)]
         json: bool,
     },
-    /// Read every object. Exits with 0 if all are intact, and with 1 if some are missing or damaged
+    /// Read every object, and plan restores. Exits with 1 if an object is missing or damaged, or if a
+    /// restore would be refused
     Verify(BrokerFile),
-    /// Make the store of a broker from the backup. Its folder must be empty
+    /// Make the store of a broker from the backup. Its folder must be empty. Exits with 1 if the store
+    /// is made, but lacks messages of its moment
     Restore(Restore),
 }
 
@@ -67,7 +69,7 @@ impl What {
     }
 }
 
-/// The exit code is 0 for success, 1 if damage was found, and 2 for any other failure.
+/// The exit code is 0 for success, 1 if damage or a loss was found, and 2 for any other failure.
 pub fn run(what: &What, settings: anyhow::Result<Settings>) -> ExitCode {
     let work = async {
         let (settings, runtime) = (settings?, runtime::of_tool(ClientOptions::default()));
@@ -81,42 +83,70 @@ pub fn run(what: &What, settings: anyhow::Result<Settings>) -> ExitCode {
             names.broker_cluster_name
         );
         match what {
-            What::List { json, .. } => skua_admin::say(&list(backup.generations(), *json)),
-            What::Verify(_) => return verify(&backup).await,
-            What::Restore(args) => restore(&backup, args, &runtime, &settings).await?,
+            What::List { json, .. } => list(&backup, *json).await,
+            What::Verify(_) => verify(&backup).await,
+            What::Restore(args) => restore(&backup, args, &runtime, &settings).await,
         }
-        Ok(ExitCode::SUCCESS)
     };
     skua_admin::block_on::<_, anyhow::Error>(work)
         .unwrap_or_else(|error| skua_admin::fail("backup", &with_causes(&error), 2))
 }
 
-fn list(generations: &[Generation], as_json: bool) -> String {
-    let numbered = (1u32..).zip(generations);
-    if as_json {
-        let entry = |(number, it): (u32, &Generation)| {
-            json!({
-                "generation": number, "from": it.from().0, "to": it.to().0, "writer": it.writer,
-                "firstStored": it.first_stored().0, "lastStored": it.last_stored().0,
-                "objects": it.objects(), "bytes": it.bytes(),
-            })
-        };
-        return format!("{}\n", json!({ "generations": numbered.map(entry).collect::<Vec<_>>() }));
+async fn list(backup: &Backup, as_json: bool) -> anyhow::Result<ExitCode> {
+    let mut rows = Vec::new();
+    for (nth, generation) in backup.generations().iter().enumerate() {
+        rows.push(ListRow {
+            number: nth + 1,
+            generation,
+            oldest: backup.oldest_moment(nth).await?,
+        });
     }
-    let row = |(number, it): (u32, &Generation)| {
+    if as_json {
+        tell!("{}", json!({ "generations": Vec::from_iter(rows.iter().map(ListRow::json)) }));
+        return Ok(ExitCode::SUCCESS);
+    }
+    let head =
+        ["GENERATION", "OLDEST MOMENT", "NEWEST MOMENT", "OFFSETS", "OBJECTS", "SIZE", "WRITER"];
+    skua_admin::say(&table(head, rows.iter().map(ListRow::cells)));
+    rows.iter().filter_map(|row| row.oldest.as_ref().err()).for_each(|error| tell!("{error}"));
+    Ok(ExitCode::SUCCESS)
+}
+
+struct ListRow<'a> {
+    number: usize,
+    generation: &'a Generation,
+    /// The oldest moment that can be restored, or why none can.
+    oldest: Result<Millis, TieredError>,
+}
+
+impl ListRow<'_> {
+    fn moments(&self) -> [Option<Millis>; 2] {
+        let oldest = self.oldest.as_ref().ok().copied();
+        [oldest, oldest.map(|_| self.generation.last_stored())]
+    }
+
+    fn json(&self) -> serde_json::Value {
+        let (it, [first, last]) = (self.generation, self.moments().map(|time| Some(time?.0)));
+        json!({
+            "generation": self.number, "from": it.from().0, "to": it.to().0, "writer": it.writer,
+            "firstStored": first, "lastStored": last, "objects": it.objects(), "bytes": it.bytes(),
+            "error": self.oldest.as_ref().err().map(ToString::to_string),
+        })
+    }
+
+    fn cells(&self) -> [String; 7] {
+        let it = self.generation;
+        let [first, last] = self.moments().map(|time| time.map_or_else(|| "-".into(), with_millis));
         [
-            number.to_string(),
-            with_millis(it.first_stored()),
-            with_millis(it.last_stored()),
+            self.number.to_string(),
+            first,
+            last,
             format!("{}..{}", it.from().0, it.to().0),
             it.objects().to_string(),
             bytes(it.bytes() as f64),
             it.writer.clone(),
         ]
-    };
-    let head =
-        ["GENERATION", "OLDEST OBJECT", "NEWEST RECORD", "OFFSETS", "OBJECTS", "SIZE", "WRITER"];
-    table(head, numbered.map(row))
+    }
 }
 
 async fn verify(backup: &Backup) -> anyhow::Result<ExitCode> {
@@ -134,14 +164,10 @@ async fn restore(
     args: &Restore,
     runtime: &Runtime,
     settings: &Settings,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<ExitCode> {
     let (generation, count) =
         (args.generation.map(|it| it as usize - 1), backup.generations().len());
     anyhow::ensure!(generation < Some(count), "the backup has only the generations 1 to {count}");
-    backup
-        .listed_damage()
-        .iter()
-        .for_each(|damage| tell!("{damage}, so later records may be missing"));
     let plan = backup.plan(generation, args.time).await?;
     tell!(
         "restores generation {} of {count} up to {}: {} of the commit log, from physical offset {} to {}",
@@ -156,8 +182,23 @@ async fn restore(
         backup.restore(&plan, restore_target(runtime, settings)?, progress_bar("restored"));
     restored.await.with_context(|| format!("{root} is not restored"))?;
     missing_in_backup(settings).into_iter().for_each(|warning| tell!("{warning}"));
+    if let Some(time) = plan.expired_until {
+        tell!("the messages up to {} have expired, and are not restored", with_millis(time));
+    }
+    if plan.may_lack_end {
+        tell!(
+            "the backup ends at {}. Later messages may be missing, if the broker was killed or could \
+             not reach the object store",
+            with_millis(plan.last_stored)
+        );
+    }
+    if !plan.losses.is_empty() {
+        plan.losses.iter().for_each(|loss| tell!("{loss}"));
+        tell!("{root} is restored, but lacks these messages. The broker can start without them");
+        return Ok(ExitCode::from(1));
+    }
     tell!("{root} is restored. Start the broker now; it reads older messages in the object store");
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Draws a bar on a terminal. Elsewhere it prints a line for each tenth.

@@ -255,8 +255,13 @@ fn a_restore_to_a_moment_brings_a_deleted_topic_back_and_overwrites_nothing() {
 #[test]
 fn verify_names_a_missing_and_a_damaged_object() {
     let mut site = Site::start(&[]);
+    let first_stored = site.client.read("orders", 0, 1)[0].store_timestamp.0;
     site.broker.stop();
     tiered::backup_ok(&site.broker, &["verify"]);
+    let list = tiered::backup_ok(&site.broker, &["list", "--json"]);
+    let list: Value = serde_json::from_str(&list).expect("JSON");
+    let oldest = list["generations"][0]["firstStored"].as_i64();
+    assert!(oldest.is_some_and(|oldest| oldest <= first_stored), "{list}");
 
     let log = site.bucket.join("DefaultCluster/broker-a/log");
     let files = fs::read_dir(&log).expect("a folder").flatten();
@@ -275,6 +280,31 @@ fn verify_names_a_missing_and_a_damaged_object() {
     // The neighbours of a missing object tell only its physical offset, with which its name begins.
     assert!(out.contains(&missing[..20]), "no {missing} in {out}");
     assert!(out.contains(damaged.as_str()), "no {damaged} in {out}");
+}
+
+#[test]
+fn a_stop_without_the_object_store_fails_and_the_restore_says_what_may_be_missing() {
+    let mut site = Site::start(&[]);
+    tiered::wait_copied(&site.client);
+    let away = site.bucket.with_extension("away");
+    fs::rename(&site.bucket, &away).expect("a folder");
+    site.send_orders(1);
+    site.broker.process.terminate();
+    let (status, log) = (site.broker.process.wait(LIMIT), site.broker.process.output());
+    assert!(!status.success() && log.contains("its backup is not complete"), "{status}: {log}");
+    assert!(!site.broker.store().join("abort").exists(), "the store is not closed");
+
+    fs::rename(&away, &site.bucket).expect("a folder");
+    let kept = site.broker.store().with_extension("kept");
+    fs::rename(site.broker.store(), &kept).expect("a folder");
+    assert!(tiered::backup_ok(&site.broker, &["restore"]).contains("may be missing"));
+
+    // The advice of the error.
+    fs::remove_dir_all(site.broker.store()).expect("a folder");
+    fs::rename(&kept, site.broker.store()).expect("a folder");
+    site.broker.start_again(Kind::Skua);
+    site.lose_and_restore(&[]);
+    site.client.assert_has("orders", &site.orders);
 }
 
 #[test]

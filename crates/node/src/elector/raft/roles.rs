@@ -31,6 +31,7 @@ pub fn follow_group(
         runtime: runtime.clone(),
         net: net.clone(),
         member: member.clone(),
+        last_error: None,
     };
     vec![
         runtime.spawn(applier.run(changes)),
@@ -44,11 +45,13 @@ struct Applier {
     runtime: Runtime,
     net: Arc<PeerNetwork>,
     member: Handle,
+    /// Why the last promotion has failed, so that the log has each cause once.
+    last_error: Option<String>,
 }
 
 impl Applier {
-    async fn run(self, mut changes: watch::Receiver<Role>) {
-        let runtime = &self.runtime;
+    async fn run(mut self, mut changes: watch::Receiver<Role>) {
+        let runtime = self.runtime.clone();
         loop {
             let role = *changes.borrow_and_update();
             let done = self.apply(role).await;
@@ -62,7 +65,7 @@ impl Applier {
     }
 
     /// Returns false if the change must be tried again.
-    async fn apply(&self, elected: Role) -> bool {
+    async fn apply(&mut self, elected: Role) -> bool {
         let (role, id) = (&self.role, self.id.0 as i64);
         let (epoch, leader) = match elected {
             Role::Leader { term } => (Some(i64::try_from(term).unwrap_or(i64::MAX)), None),
@@ -89,9 +92,12 @@ impl Applier {
             };
             let promotion = Promotion { epoch, succession, slaves_come_ms: None };
             if let Err(error) = role.promote(promotion, || Ok(())).await {
-                tracing::warn!(%error, "this broker cannot become master yet");
+                if self.last_error.replace(error.to_string()) != self.last_error {
+                    tracing::warn!(%error, "this broker cannot become master yet");
+                }
                 return false;
             }
+            self.last_error = None;
             self.member.end_doubt();
         }
         is_known

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use skua_broker::Conditions;
 use skua_protocol::body::TieredState;
 use skua_protocol::record::{FLAG_INNER_BATCH, Message};
-use skua_protocol::{Command, RequestCode as Code, ResponseCode};
+use skua_protocol::{Command, Millis, RequestCode as Code, ResponseCode};
 use skua_sim::bucket::Health;
 use skua_sim::scenario::{LOG_FILE, SLAVE, Scenario, Server, message, pull, request, scenario};
 use skua_sim::tiered::DELETES_AT_ONCE;
@@ -17,6 +17,7 @@ const URL: &str = "s3://bucket";
 const COPIES: &str =
     "tieredStoreUrl=s3://bucket tieredStoreCopyMillis=2000 pauseAfterLossMillis=3000";
 const HOUR: i64 = 3_600_000;
+const DAY: i64 = 24 * HOUR;
 
 fn keys(more: &str) -> String {
     format!("{COPIES} {DELETES_AT_ONCE} {more}")
@@ -40,9 +41,28 @@ fn wait_copied(sim: &Scenario, master: &Server) {
 /// Fills files with another topic, until the brokers have deleted all that is in the log now.
 #[track_caller]
 fn move_out(sim: &Scenario, master: &Server, others: &[&Server]) {
-    let end = master.inside().store.appended().0;
+    let end = master.inside().store.appended().0.max(1);
     master.send_many("filler", 14, LOG_FILE as usize / 4);
     sim.until("deleted files", || [master].iter().chain(others).all(|it| log_start(it) >= end));
+}
+
+/// Sets the clocks of the bucket and of these brokers ahead, and lets the janitor do some rounds.
+fn set_clocks(sim: &Scenario, brokers: &[&Server], ahead_ms: i64) {
+    brokers.iter().for_each(|broker| broker.set_clock_error(ahead_ms));
+    sim.object_stores().at(URL).clock_error_ms.set(ahead_ms);
+    sim.sleep(12_000);
+}
+
+fn has_objects(sim: &Scenario, paths: &[String]) -> bool {
+    paths.iter().all(|path| sim.object_stores().at(URL).objects.borrow().contains_key(path))
+}
+
+/// A moment after all records so far, and before all later ones.
+fn moment(sim: &Scenario) -> Millis {
+    sim.sleep(200);
+    let moment = sim.now();
+    sim.sleep(10);
+    moment
 }
 
 fn set_reserve_time(broker: &Server, topic: &str, hours: i64) -> Command {
@@ -512,26 +532,306 @@ fn a_running_slave_keeps_a_file_whose_index_is_lost() {
 }
 
 #[test]
-fn a_master_with_an_empty_disk_obeys_the_reserve_time_of_the_old_generation() {
+fn another_generation_keeps_its_own_objects_and_the_shared_ones_for_its_reserve_time() {
     scenario(|sim| {
         let broker = sim.broker(&keys("tieredStoreFileReservedTime=1"));
         let bucket = sim.object_stores().at(URL);
-        assert_eq!(set_reserve_time(&broker, "long", 10).code, 0);
-        broker.send_many("long", 5, 10);
         move_out(sim, &broker, &[]);
-        let first = bucket.paths(".segment").remove(0);
-        broker.lose_store();
+        let (shared, moment) = ([bucket.paths(".segment").remove(0)], moment(sim));
+        let fork = broker.inside().store.appended().0;
+        assert_eq!(set_reserve_time(&broker, "long", 10 * 24).code, 0);
+        move_out(sim, &broker, &[]);
+        broker.stop();
+        let mut own = bucket.paths(".segment");
+        own.retain(|path| *path > format!("DefaultCluster/broker-a/log/{fork:020}"));
+        broker.restore_backup(Some(moment)).expect("restored");
         broker.start();
         (0..3).for_each(|_| move_out(sim, &broker, &[]));
-        let is_kept_after = |hours: i64| {
-            broker.set_clock_error(hours * HOUR);
-            bucket.clock_error_ms.set(hours * HOUR);
-            sim.sleep(20_000);
-            bucket.objects.borrow().contains_key(&first)
-        };
-        assert!(is_kept_after(3));
-        assert!(!is_kept_after(11));
+        set_clocks(sim, &[&broker], 5 * DAY);
+        assert!(has_objects(sim, &shared));
+        set_clocks(sim, &[&broker], 11 * DAY);
+        assert!(!has_objects(sim, &shared) && has_objects(sim, &own));
+        // The rest of the old generation neither counts as damage nor competes with the new one.
+        broker.send_many(TOPIC, 3, 10);
+        broker.stop();
+        assert_eq!(broker.verify_backup().1, [""; 0]);
+        broker.restore_backup(None).expect("restored");
+        broker.start();
+        assert_eq!(broker.bodies(TOPIC).len(), 3);
     });
+}
+
+#[test]
+fn a_shorter_time_deletes_objects_only_after_days() {
+    let year = format!("tieredStoreFileReservedTime={}", 365 * 24);
+    for change in
+        ["deleted topic", "shorter reserve.time", "shorter key", "new key", "upgrade with a key"]
+    {
+        scenario(|sim| {
+            let broker = sim.broker(&keys(match change {
+                "shorter key" => &year,
+                "new key" | "upgrade with a key" => "",
+                _ => "tieredStoreFileReservedTime=1",
+            }));
+            let hours = if change.ends_with("key") { -1 } else { 365 * 24 };
+            assert_eq!(set_reserve_time(&broker, TOPIC, hours).code, 0);
+            broker.send_many(TOPIC, 5, 10);
+            move_out(sim, &broker, &[]);
+            let first = [sim.object_stores().at(URL).paths(".segment").remove(0)];
+            sim.sleep(5000);
+            // The days without a broker do not count.
+            broker.stop();
+            if change.starts_with("upgrade") {
+                let bucket = sim.object_stores().at(URL);
+                bucket.objects.borrow_mut().retain(|path, _| !path.ends_with(".keep"));
+            }
+            set_clocks(sim, &[&broker], 100 * DAY);
+            broker.set("tieredStoreFileReservedTime=1");
+            broker.start();
+            match change {
+                "deleted topic" => {
+                    broker.must(request(Code::DeleteTopicInBroker, &format!("topic={TOPIC}")));
+                }
+                "shorter reserve.time" => assert_eq!(set_reserve_time(&broker, TOPIC, 2).code, 0),
+                _ => {}
+            }
+            broker.wait_logged("has become shorter");
+            broker.crash();
+            set_clocks(sim, &[&broker], 103 * DAY);
+            broker.set_clock_error(200 * DAY);
+            sim.sleep(12_000);
+            assert!(has_objects(sim, &first), "{change}");
+            set_clocks(sim, &[&broker], 105 * DAY);
+            assert!(!has_objects(sim, &first), "{change}");
+            assert_eq!(broker.verify_backup(), (1, vec![]));
+        });
+    }
+}
+
+#[test]
+fn a_restore_brings_the_old_messages_of_a_deleted_topic_back_or_names_their_loss() {
+    for days_later in [3, 5] {
+        scenario(|sim| {
+            let broker = sim.broker(&keys("tieredStoreFileReservedTime=1"));
+            assert_eq!(set_reserve_time(&broker, TOPIC, 365 * 24).code, 0);
+            broker.send_many(TOPIC, 5, 10);
+            (0..2).for_each(|_| move_out(sim, &broker, &[]));
+            // The files that a restore to this moment fetches stay on the disk, and so in the bucket.
+            broker.must(request(Code::UpdateBrokerConfig, "").with_body("fileReservedTime=9999"));
+            set_clocks(sim, &[&broker], 100 * DAY);
+            broker.send_many("filler", 14, 30_000);
+            sim.sleep(5000);
+            let before = moment(sim).plus(100 * DAY);
+            broker.must(request(Code::DeleteTopicInBroker, &format!("topic={TOPIC}")));
+            sim.sleep(5000);
+            set_clocks(sim, &[&broker], (100 + days_later) * DAY);
+            broker.stop();
+            let restored = broker.restore_backup(Some(before));
+            if days_later == 5 {
+                return assert!(restored.expect_err("too late").contains("have expired since"));
+            }
+            restored.expect("restored");
+            broker.start();
+            // The restored topic ends the wait for the shorter time.
+            set_clocks(sim, &[&broker], 110 * DAY);
+            assert_eq!(broker.bodies(TOPIC).len(), 5);
+        });
+    }
+}
+
+#[test]
+fn a_copy_of_the_store_with_a_shorter_time_deletes_nothing() {
+    scenario(|sim| {
+        let production = sim.broker(&keys(""));
+        production.send_many(TOPIC, 5, 10);
+        move_out(sim, &production, &[]);
+        production.stop();
+        let own = sim.object_stores().at(URL).paths(".segment");
+        let staging = sim.launch_broker(&keys("tieredStoreFileReservedTime=1"));
+        staging.restore_backup(None).expect("restored");
+        staging.start();
+        (0..2).for_each(|_| move_out(sim, &staging, &[]));
+        production.launch();
+        for days in [1, 6, 12] {
+            set_clocks(sim, &[&production, &staging], days * DAY);
+        }
+        assert!(has_objects(sim, &own));
+    });
+}
+
+#[test]
+fn a_master_does_not_start_in_the_folder_of_another_log() {
+    for earlier_url in ["", "s3://staging"] {
+        scenario(|sim| {
+            let production = sim.broker(&keys(""));
+            production.send_many(TOPIC, 5, 10);
+            production.stop();
+            let before = sim.object_stores().at(URL).paths("");
+            let staging = sim.broker(&keys(&format!("tieredStoreUrl={earlier_url}")));
+            staging.send_many(TOPIC, 9, 10);
+            staging.stop();
+            staging.set(&format!("tieredStoreUrl={URL}"));
+            for _ in 0..2 {
+                staging.launch();
+                assert!(staging.refusal().contains("the backup of another commit log"));
+            }
+            assert_eq!(sim.object_stores().at(URL).paths(""), before);
+        });
+    }
+}
+
+#[test]
+fn a_raft_group_writes_nothing_to_the_folder_of_another_log() {
+    scenario(|sim| {
+        let production = sim.broker(&keys(""));
+        move_out(sim, &production, &[]);
+        production.stop();
+        let before = sim.object_stores().at(URL).paths("");
+        let staging = sim.raft_group(3, "");
+        staging.leader().send_many(TOPIC, 9, 10);
+        for member in &staging.members {
+            member.stop();
+            member.set(&keys("tieredStoreFileReservedTime=1"));
+        }
+        staging.members.iter().for_each(Server::launch);
+        let leader = staging.leader();
+        leader.wait_send(TOPIC);
+        sim.sleep(5000);
+        assert!(state(&leader).error.is_some_and(|it| it.contains("another commit log")));
+        assert_eq!(sim.object_stores().at(URL).paths(""), before);
+    });
+}
+
+#[test]
+fn two_logs_that_have_begun_in_an_unused_folder_delete_only_their_own_objects() {
+    scenario(|sim| {
+        let keys = keys("tieredStoreFileReservedTime=1");
+        let (bucket, [quiet, busy]) =
+            (sim.object_stores().at(URL), [(); 2].map(|()| sim.broker(&keys)));
+        move_out(sim, &quiet, &[]);
+        quiet.stop();
+        // A running master would notice the other one, and let nothing expire.
+        busy.crash();
+        let own = [bucket.paths(".segment"), bucket.paths(".index")].concat();
+        (0..3).for_each(|_| move_out(sim, &busy, &[]));
+        set_clocks(sim, &[&busy], DAY);
+        assert!(!bucket.paths(".start").is_empty() && has_objects(sim, &own));
+    });
+}
+
+/// Starts a broker whose first files have expired before it got an object store. Returns it with a moment
+/// of that time.
+fn with_late_object_store(sim: &Scenario) -> (Server, Millis) {
+    sim.object_stores().sizes.set(Some(Sizes::default()));
+    let broker = sim.broker(DELETES_AT_ONCE);
+    move_out(sim, &broker, &[]);
+    broker.must(request(Code::UpdateBrokerConfig, "").with_body("fileReservedTime=72"));
+    sim.sleep(1000);
+    broker.send_many("filler", 6, 30_000);
+    broker.send_many("early", 5, 10);
+    let moment = moment(sim);
+    broker.send_many("filler", 6, 30_000);
+    broker.stop();
+    broker.set(&keys(""));
+    broker.start();
+    (broker, moment)
+}
+
+#[test]
+fn under_steady_traffic_each_moment_is_restored_from_the_last_files() {
+    scenario(|sim| {
+        let ((broker, _), bucket) = (with_late_object_store(sim), sim.object_stores().at(URL));
+        let newest_is_segment = || {
+            let segments = bucket.paths(".segment");
+            let end = |path: &String| path.split('-').nth(2).and_then(|it| it.parse::<u64>().ok());
+            segments.iter().map(end).max() >= bucket.paths(".tail").iter().map(end).max()
+        };
+        let mut moments = Vec::new();
+        while moments.len() < 100 || !newest_is_segment() {
+            broker.send_many(TOPIC, 1, 5000);
+            moments.push(moment(sim));
+        }
+        broker.kill();
+        assert_eq!(broker.verify_backup(), (1, vec![]));
+        // Each restored broker would begin a generation.
+        let objects = bucket.objects.borrow().clone();
+        for count in [40, 63, 86, 0] {
+            bucket.objects.replace(objects.clone());
+            broker.restore_backup((count > 0).then(|| moments[count - 1])).expect("restored");
+            broker.set("fileReservedTime=72");
+            broker.start();
+            let fetched = broker.inside().store.appended().0 - log_start(&broker);
+            assert!(fetched < 3 * LOG_FILE, "{fetched} bytes");
+            assert!(count == 0 || broker.bodies(TOPIC).len() == count);
+            broker.kill();
+        }
+    });
+}
+
+#[test]
+fn a_moment_of_which_no_object_knows_the_needs_is_restored() {
+    scenario(|sim| {
+        let (broker, moment) = with_late_object_store(sim);
+        wait_copied(sim, &broker);
+        broker.restore_backup(Some(moment)).expect("restored");
+        broker.start();
+        assert_eq!(broker.bodies("early").len(), 5);
+    });
+}
+
+#[test]
+fn verify_names_a_backup_that_cannot_be_restored() {
+    scenario(|sim| {
+        sim.object_stores().sizes.set(Some(Sizes { segment: 500, ..Sizes::default() }));
+        let (broker, bucket) = (sim.broker(DELETES_AT_ONCE), sim.object_stores().at(URL));
+        move_out(sim, &broker, &[]);
+        sim.sleep(5000);
+        broker.stop();
+        broker.set(COPIES);
+        broker.start();
+        broker.stop();
+        // The first copy has ended before the tables.
+        let first = bucket.paths(".segment").remove(0);
+        bucket.objects.borrow_mut().retain(|path, _| *path == first);
+        assert!(broker.verify_backup().1.concat().contains("cannot be restored"));
+        broker.restore_backup(None).expect_err("it lacks the tables");
+    });
+}
+
+#[test]
+fn a_restore_names_the_old_objects_that_are_missing() {
+    scenario(|sim| {
+        let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+        (0..2).for_each(|_| move_out(sim, &broker, &[]));
+        broker.stop();
+        let lost = bucket.paths(".segment").remove(1);
+        bucket.objects.borrow_mut().remove(&lost);
+        assert!(broker.restore_backup(None).expect_err("it lacks messages").contains(&lost));
+    });
+}
+
+#[test]
+fn the_last_master_of_a_group_that_stops_copies_the_rest() {
+    for order in ["leader first", "leader last", "at once"] {
+        scenario(|sim| {
+            let group = sim.raft_group(3, &keys("tieredStoreCopyMillis=600000"));
+            let (leader, mut members) = (group.leader(), group.members.clone());
+            sim.sleep(2000);
+            leader.send_many(TOPIC, 5, 10);
+            members.sort_by_key(|it| (it.addr() == leader.addr()) == (order == "leader last"));
+            if order == "at once" {
+                members.iter().for_each(Server::begin_stop);
+            }
+            for member in &members {
+                member.stop();
+                sim.sleep(3000);
+            }
+            members.iter().for_each(Server::lose_store);
+            members[0].restore_backup(None).expect("restored");
+            members.iter().for_each(Server::launch);
+            assert_eq!(group.leader().bodies(TOPIC).len(), 5, "{order}");
+        });
+    }
 }
 
 #[test]
@@ -865,14 +1165,16 @@ fn the_expiry_of_another_log_does_not_hide_a_lost_index() {
     scenario(|sim| {
         sim.object_stores().sizes.set(Some(Sizes::default()));
         let broker = sim.broker(&keys("tieredStoreFileReservedTime=1"));
+        let second = sim.broker(&keys("tieredStoreFileReservedTime=1"));
         let bucket = sim.object_stores().at(URL);
         (0..3).for_each(|_| move_out(sim, &broker, &[]));
+        second.set_clock_error(2 * HOUR);
         broker.set_clock_error(2 * HOUR);
         bucket.clock_error_ms.set(2 * HOUR);
         sim.sleep(20_000);
         assert_eq!(bucket.paths(".start").len(), 1);
-        broker.lose_store();
-        broker.start();
+        broker.stop();
+        let broker = second;
         broker.send_many(TOPIC, 5, 10);
         move_out(sim, &broker, &[]);
         broker.stop();
@@ -950,21 +1252,71 @@ fn the_newest_index_is_made_again() {
 }
 
 #[test]
-fn a_start_with_an_empty_disk_does_not_hide_the_backup() {
+fn an_empty_master_does_not_start_beside_its_backup() {
     scenario(|sim| {
-        let broker = sim.broker(&keys(""));
+        let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
         broker.send_many(TOPIC, 5, 10);
-        move_out(sim, &broker, &[]);
+        wait_copied(sim, &broker);
         broker.lose_store();
-        broker.start();
-        broker.wait_logged("run `skua backup restore`");
-        broker.send_many(TOPIC, 1, 20);
-        broker.stop();
-        assert!(broker.restore_backup(None).expect_err("two logs").contains("--generation"));
-        broker.restore_generation(Some(0), None).expect("restored");
+        broker.launch();
+        assert!(broker.refusal().contains("run `skua backup restore`"));
+        bucket.health.set(Health::Down);
+        broker.launch();
+        sim.sleep(5000);
+        assert!(!broker.is_ready());
+        bucket.health.set(Health::Good);
+        assert!(broker.refusal().contains("run `skua backup restore`"));
+        broker.restore_backup(None).expect("restored");
         broker.start();
         assert_eq!(broker.bodies(TOPIC).len(), 5);
     });
+}
+
+#[test]
+fn a_master_whose_log_was_removed_does_not_start_beside_its_backup() {
+    scenario(|sim| {
+        let broker = sim.broker(&keys(""));
+        broker.send_many(TOPIC, 5, 10);
+        broker.stop();
+        let paths =
+            ["/store/commitlog", "/store/consumequeue", "/store/index", "/store/checkpoint"];
+        paths.iter().filter(|it| broker.exists(it)).for_each(|it| broker.remove(it));
+        broker.launch();
+        assert!(broker.refusal().contains("run `skua backup restore`"));
+    });
+}
+
+#[test]
+fn no_empty_replica_becomes_master_beside_its_backup() {
+    for mode in ["pair", "raft", "controller"] {
+        scenario(|sim| {
+            let (brokers, master) = match mode {
+                "pair" => {
+                    let pair = sim.pair("ASYNC_MASTER", &keys(""));
+                    (pair.to_vec(), pair[0].clone())
+                }
+                "raft" => {
+                    let group = sim.raft_group(3, &keys(""));
+                    (group.members.clone(), group.leader())
+                }
+                _ => {
+                    let cluster = sim.controlled(2, &keys(""));
+                    (cluster.brokers.clone(), cluster.wait_in_sync(2))
+                }
+            };
+            master.send_many(TOPIC, 5, 10);
+            wait_copied(sim, &master);
+            brokers.iter().for_each(Server::lose_store);
+            brokers.iter().for_each(Server::launch);
+            sim.sleep(40_000);
+            for broker in &brokers {
+                assert!(broker.try_call(message(TOPIC, 0, "new", "")).is_none(), "{mode}");
+            }
+            let is_told = brokers.iter().any(|it| it.logged("backup") > 0);
+            assert!(is_told, "{mode}");
+            assert_eq!(master.verify_backup(), (1, vec![]));
+        });
+    }
 }
 
 #[test]

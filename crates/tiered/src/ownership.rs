@@ -1,0 +1,147 @@
+//! Whether a store may write to its folder in the bucket. It may if it has found the folder unused, or
+//! if the folder has a record of its log. Otherwise the folder is the backup of another cluster, or of
+//! a store that was lost.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use skua_protocol::PhysicalOffset;
+use skua_store::{Disk, Store};
+
+use crate::backup::intact;
+use crate::bucket::blocking;
+use crate::error::{Result, TieredError};
+use crate::name::Kind;
+use crate::objects::Objects;
+use crate::options::TieredOptions;
+use crate::segment::{Piece, in_log_order};
+
+/// This file in a store's root names the folder for which the proof has succeeded. A log that loses all
+/// its records in a power cut could not repeat the proof.
+const FILE: &str = "tieredStoreFolder";
+/// The most objects that are compared with the log.
+const COMPARED_MAX: usize = 8;
+
+pub(crate) struct Ownership {
+    objects: Arc<Objects>,
+    store: Arc<Store>,
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    folder: String,
+    /// The content of [`FILE`] for this folder.
+    location: String,
+    is_proven: AtomicBool,
+}
+
+fn is_empty(store: &Store) -> bool {
+    store.appended() == store.min_physical_offset()
+}
+
+impl Ownership {
+    pub fn open(
+        options: &TieredOptions,
+        objects: Arc<Objects>,
+        store: Arc<Store>,
+        (disk, root): (&Arc<dyn Disk>, &Path),
+    ) -> Result<Self> {
+        let (path, folder) = (root.join(FILE), options.folder.clone());
+        let location = format!("{}\n{folder}\n", options.url);
+        // Only a crash can empty a log. Otherwise somebody has removed it, and has left this file.
+        if is_empty(&store) && !store.recovered().was_killed && disk.exists(&path) {
+            disk.remove(&path)?;
+            disk.sync_dir(root)?;
+        }
+        let is_proven = disk.read_whole(&path)?.is_some_and(|it| it == location.as_bytes()).into();
+        Ok(Self { objects, store, disk: disk.clone(), path, folder, location, is_proven })
+    }
+
+    pub fn is_proven(&self) -> bool {
+        self.is_proven.load(Ordering::SeqCst)
+    }
+
+    pub fn is_log_empty(&self) -> bool {
+        is_empty(&self.store)
+    }
+
+    /// Returns false if the folder has only other logs.
+    pub async fn prove(&self) -> Result<bool> {
+        if self.is_proven() {
+            return Ok(true);
+        }
+        // In this order, because the master of this replica may store its first object in between.
+        if self.is_used().await? && !self.has_own_record().await? {
+            return Ok(false);
+        }
+        let (disk, path, location) = (self.disk.clone(), self.path.clone(), self.location.clone());
+        let save = move || Ok(disk.replace(&path, location.as_bytes())?);
+        // A full disk needs the copy.
+        if let Err(error) = blocking(&*self.objects.host, save).await {
+            tracing::warn!(%error, "the next start compares the object store with the log again");
+        }
+        self.is_proven.store(true, Ordering::SeqCst);
+        Ok(true)
+    }
+
+    /// The error for a failed [proof](Self::prove).
+    pub fn refusal(&self) -> TieredError {
+        let folder = &self.folder;
+        TieredError::Other(if self.is_log_empty() {
+            format!(
+                "this store is empty, but the object store has a backup in {folder}. To get its \
+                 messages back, stop all brokers of this name, empty their stores, and run `skua backup \
+                 restore`. To begin without them, move that folder away, or give tieredStoreUrl another \
+                 prefix"
+            )
+        } else {
+            format!(
+                "the object store has the backup of another commit log in {folder}. Give each cluster \
+                 its own prefix in tieredStoreUrl, and restart. If this store has replaced a lost one, \
+                 move it away and run `skua backup restore`"
+            )
+        })
+    }
+
+    async fn is_used(&self) -> Result<bool> {
+        // The segments last, because only a folder without an index has few.
+        for kind in [Kind::Start, Kind::Index, Kind::Segment] {
+            if !self.objects.list(kind, 0..u64::MAX).await?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn has_own_record(&self) -> Result<bool> {
+        let (objects, host) = (&self.objects, &*self.objects.host);
+        let (start, end) = (self.store.min_physical_offset().0, self.store.appended().0);
+        if start == end {
+            return Ok(false);
+        }
+        let mut listed = objects.list(Kind::Segment, start..start + 1).await?;
+        // The first master may have had fewer files than this broker.
+        if listed.is_empty() {
+            listed = objects.list(Kind::Segment, start..end).await?;
+        }
+        for name in listed.into_keys().filter(|it| it.has_records()).take(COMPARED_MAX) {
+            let store = self.store.clone();
+            if blocking(host, move || Piece::is_in_log(&store, name)).await? {
+                return Ok(true);
+            }
+            // After a restore or a loss, the log has only a part of the object.
+            let Some(segment) = intact(objects.whole(name).await)? else { continue };
+            let store = self.store.clone();
+            let has_first = move || {
+                let entries = in_log_order(&segment);
+                let Some(first) = entries.first() else { return Ok(false) };
+                let (at, len) = (first.position, first.bytes.len());
+                Ok(at + len as u64 <= end
+                    && store.log_bytes(PhysicalOffset(at), len)? == first.bytes)
+            };
+            if blocking(host, has_first).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

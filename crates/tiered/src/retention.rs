@@ -1,0 +1,100 @@
+//! The retention times of a folder: how long its masters want the objects to stay.
+//!
+//! They are in the bucket, so that no single process can shorten them at once. A topic can be deleted by
+//! mistake, a key can be wrong, and a copy of a store can run with other settings.
+//!
+//! ```text
+//! retention/MILLIS.keep          a master wants or has wanted this time
+//! retention/MILLIS-TIME.ending   at TIME, a master has wanted a shorter one
+//! ```
+
+use skua_protocol::Millis;
+
+use crate::bucket::Listed;
+use crate::error::Result;
+use crate::objects::Objects;
+
+const FOLDER: &str = "retention";
+/// The retention time of a broker without `tieredStoreFileReservedTime`.
+pub(crate) const FOR_EVER: i64 = i64::MAX;
+/// A retention time ends so long after a master has first wanted a shorter one. Then a mistake on Friday
+/// can still be undone on Monday.
+const GRACE_MS: i64 = 4 * 24 * 3_600_000;
+
+struct Entry {
+    name: String,
+    keep_ms: i64,
+    /// When the grace period began, by the later one of two clocks. `None` for a `.keep` object.
+    ending_since: Option<Millis>,
+}
+
+impl Entry {
+    fn parse(Listed { name, modified, .. }: Listed) -> Option<Self> {
+        let (keep_ms, ending_since) = match name.strip_suffix(".keep") {
+            Some(keep_ms) => (keep_ms, None),
+            None => {
+                let (keep_ms, since) = name.strip_suffix(".ending")?.split_once('-')?;
+                (keep_ms, Some(Millis(since.parse().ok()?).max(modified)))
+            }
+        };
+        Some(Self { keep_ms: keep_ms.parse().ok()?, ending_since, name })
+    }
+}
+
+/// Records that this master wants objects to stay for `wanted_ms`. Returns the time that counts now, which
+/// is the longest one in the folder. `has_indexes`: the folder has objects that could expire.
+pub(crate) async fn agree(
+    objects: &Objects,
+    writer: &str,
+    wanted_ms: i64,
+    has_indexes: bool,
+) -> Result<i64> {
+    let listed = objects.list_folder(FOLDER).await?;
+    let (endings, mut keeps): (Vec<_>, Vec<_>) =
+        listed.into_iter().filter_map(Entry::parse).partition(|it| it.ending_since.is_some());
+    // Skua 0.3.0 has recorded no time, so its master may have wanted any.
+    if keeps.is_empty() && has_indexes {
+        let name = format!("{FOR_EVER}.keep");
+        objects.put_empty(FOLDER, &name).await?;
+        keeps.push(Entry { name, keep_ms: FOR_EVER, ending_since: None });
+    }
+    let is_longer = |ms: i64| ms > wanted_ms && keeps.iter().any(|it| it.keep_ms == ms);
+    for ending in endings.iter().filter(|it| !is_longer(it.keep_ms)) {
+        objects.delete_in(FOLDER, &ending.name).await?;
+    }
+    if keeps.iter().all(|it| it.keep_ms != wanted_ms) {
+        objects.put_empty(FOLDER, &format!("{wanted_ms}.keep")).await?;
+    }
+    let (mut longest_ms, now) = (wanted_ms, objects.host.now());
+    for Entry { name, keep_ms, .. } in keeps.iter().filter(|it| it.keep_ms != wanted_ms) {
+        let own = endings.iter().filter(|it| it.keep_ms == *keep_ms);
+        let has_ended = match own.filter_map(|it| it.ending_since).max() {
+            _ if *keep_ms < wanted_ms => true,
+            // Both clocks must agree, so that one wrong clock cannot end the grace period.
+            Some(since) => {
+                now.since(since) > GRACE_MS && objects.probe(writer).await?.since(since) > GRACE_MS
+            }
+            None => {
+                objects.put_empty(FOLDER, &format!("{keep_ms}-{}.ending", now.0)).await?;
+                tracing::warn!(
+                    from = in_hours(*keep_ms),
+                    to = in_hours(wanted_ms),
+                    "the time to keep messages has become shorter. The object store deletes by the new \
+                     time only after {} hours. If that is a mistake, undo it or restore before then",
+                    in_hours(GRACE_MS)
+                );
+                false
+            }
+        };
+        if has_ended {
+            objects.delete_in(FOLDER, name).await?;
+        } else {
+            longest_ms = longest_ms.max(*keep_ms);
+        }
+    }
+    Ok(longest_ms)
+}
+
+fn in_hours(ms: i64) -> String {
+    if ms == FOR_EVER { "for ever".to_owned() } else { (ms / 3_600_000).to_string() }
+}
