@@ -15,6 +15,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use skua_protocol::body::{ConsumerOffsets as File, DataVersion};
+use skua_protocol::names::split_topic_and_group;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, by_name, json};
 use skua_store::is_lmq;
@@ -190,14 +191,14 @@ impl ConsumerOffsets {
     pub fn load(&self, file: &ConfigFile) -> Result<bool, LoadError> {
         let Some(file) = file.load(json::from_trusted::<File>)? else { return Ok(false) };
         for (key, offset) in file.lmq_offset_table {
-            if let Some((topic, group)) = key.split_once(SEPARATOR) {
+            if let Some((topic, group)) = split_topic_and_group(&key) {
                 self.with_mut(group, topic, |progress| {
                     progress.marks_mut(0).committed = Some(offset);
                 });
             }
         }
         for (key, offsets) in file.offset_table {
-            let Some((topic, group)) = key.split_once(SEPARATOR) else {
+            let Some((topic, group)) = split_topic_and_group(&key) else {
                 tracing::warn!(key, "consumer offsets without topic and group are dropped");
                 continue;
             };

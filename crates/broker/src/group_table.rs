@@ -17,6 +17,10 @@ use crate::swap_map::SwapMap;
 use crate::table_change::{CONFIGS_MAX, Change, Forbidden, Journal, LoggedTable};
 use crate::topic_table::attributes::{self, AttributeError, OF_GROUPS};
 
+/// The most bytes of the name of a light queue's group. Such a group exists without being created, but
+/// its offsets must fit into a record of the log.
+const LIGHT_NAME_LEN_MAX: usize = 1024;
+
 /// Most groups that one heartbeat may create.
 const GROUPS_MADE_MAX: usize = 100;
 
@@ -97,7 +101,7 @@ impl GroupTable {
     }
 
     pub fn is_light(&self, group: &str) -> bool {
-        self.light.load(Ordering::Relaxed) && is_lmq(group)
+        self.light.load(Ordering::Relaxed) && is_lmq(group) && group.len() <= LIGHT_NAME_LEN_MAX
     }
 
     pub fn get(&self, group: &str) -> Option<Arc<SubscriptionGroupConfig>> {

@@ -9,6 +9,7 @@ use skua_protocol::body::{
     TopicQueueMappingDetail,
 };
 use skua_protocol::json;
+use skua_protocol::names::split_topic_and_group;
 
 /// The newest format of records that this release reads. It writes the format that
 /// [`Tables::format`](crate::tables::Tables::format) returns. A field that older releases may ignore
@@ -221,7 +222,8 @@ impl OffsetChanges {
         for topic in next.removed_topics {
             // `A` follows `@` in the order of characters.
             let keys = self.offset_table.range(format!("{topic}@")..format!("{topic}A"));
-            for key in keys.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            let is_own = |key: &&String| split_topic_and_group(key).is_some_and(|it| it.0 == topic);
+            for key in keys.map(|(key, _)| key).filter(is_own).cloned().collect::<Vec<_>>() {
                 self.offset_table.remove(&key);
             }
         }
@@ -254,7 +256,7 @@ impl OffsetChanges {
 }
 
 fn index_key(keys_by_group: &mut BTreeMap<String, BTreeSet<String>>, key: &str) {
-    if let Some((_, group)) = key.split_once('@') {
+    if let Some((_, group)) = split_topic_and_group(key) {
         keys_by_group.entry(group.to_owned()).or_default().insert(key.to_owned());
     }
 }

@@ -19,7 +19,7 @@ use skua_protocol::body::{
 use skua_protocol::names::{AUTO_CREATE_TOPIC, MESSAGE_TYPE};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueCount, QueueId, TooManyQueues, json};
-use skua_store::is_lmq;
+use skua_store::{can_have_queues, is_lmq};
 use smol_str::SmolStr;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
@@ -29,6 +29,11 @@ use crate::table_change::{CONFIGS_MAX, Change, Journal, LoggedTable};
 use attributes::{AttributeError, Attributes};
 
 pub use system::SystemTopicOptions;
+
+/// Light queues exist without being created, so this is the only check of their names.
+fn can_be_light_queue(topic: &str) -> bool {
+    is_lmq(topic) && can_have_queues(topic)
+}
 
 /// `topic_sys_flag`: the topic belongs to a unit.
 pub const SYS_FLAG_UNIT: i32 = 1;
@@ -162,7 +167,7 @@ impl TopicTable {
     pub fn get(&self, topic: &str) -> Option<Arc<Topic>> {
         match &self.light {
             // Java: `LmqTopicConfigManager`.
-            Some(stats) if is_lmq(topic) => {
+            Some(stats) if can_be_light_queue(topic) => {
                 let config = TopicConfig::new(topic, 1, PERM_READ | PERM_WRITE);
                 Some(Arc::new(Topic {
                     config,
@@ -176,7 +181,7 @@ impl TopicTable {
     }
 
     pub fn contains(&self, topic: &str) -> bool {
-        (self.light.is_some() && is_lmq(topic)) || self.topics.contains(topic)
+        (self.light.is_some() && can_be_light_queue(topic)) || self.topics.contains(topic)
     }
 
     pub fn count(&self) -> usize {

@@ -69,6 +69,16 @@ pub const RETRY_PREFIX: &str = "%RETRY%";
 pub const DLQ_PREFIX: &str = "%DLQ%";
 /// Light queues: topics with one queue, which need no entry in the topic table.
 pub const LMQ_PREFIX: &str = "%LMQ%";
+
+/// Splits the key `TOPIC@GROUP` of a table. Light queues and their groups can have `@` in their names.
+pub fn split_topic_and_group(key: &str) -> Option<(&str, &str)> {
+    if !key.starts_with(LMQ_PREFIX) {
+        return key.split_once('@');
+    }
+    let mut separators = key.match_indices('@').map(|(at, _)| (&key[..at], &key[at + 1..]));
+    separators.find(|(_, group)| group.starts_with(LMQ_PREFIX) || !group.contains('@'))
+}
+
 /// The light queue of a lite topic is named `%LMQ%$PARENT$LITE` (Java: `LiteUtil`).
 pub const LITE_PREFIX: &str = "%LMQ%$";
 pub const SYSTEM_TOPIC_PREFIX: &str = "rmq_sys_";

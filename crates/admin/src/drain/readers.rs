@@ -7,6 +7,7 @@ use skua_protocol::body::{
     ConsumeType, ConsumerConnection, ConsumerOffsets, ConsumerRunningInfo, ConsumerStatus,
     MessageModel, MessageQueue, TopicConfig, TopicOffset, TopicStats,
 };
+use skua_protocol::names::split_topic_and_group;
 use skua_protocol::names::{self, LITE_PREFIX, LMQ_PREFIX, MESSAGE_TYPE};
 use skua_protocol::request::{
     GetAllConsumerOffset, GetConsumerConnectionList, GetConsumerRunningInfo, GetMaxOffset,
@@ -48,7 +49,7 @@ pub async fn committed(servers: Servers<'_>, addr: &str) -> Result<OffsetTable, 
     let light = all.lmq_offset_table.into_iter().map(|(key, offset)| (key, [(0, offset)].into()));
     let mut table = OffsetTable::new();
     for (key, offsets) in all.offset_table.into_iter().chain(light) {
-        if let Some((topic, group)) = key.split_once('@') {
+        if let Some((topic, group)) = split_topic_and_group(&key) {
             table.entry(topic.to_owned()).or_default().insert(group.to_owned(), offsets);
         }
     }

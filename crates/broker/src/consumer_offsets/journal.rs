@@ -6,11 +6,15 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use skua_protocol::PhysicalOffset;
+use skua_protocol::names::split_topic_and_group;
 use skua_protocol::sync::lock;
 
 use super::{ConsumerOffsets, GroupOffsets, LocalCommit, SEPARATOR};
 use crate::group_queue::GroupQueue;
 use crate::table_change::{CONFIGS_MAX, Change, LoggedTable, OFFSETS_MAX, OffsetChanges};
+
+/// A record gets no further offset after so many bytes of names.
+const NAMES_LEN_MAX: usize = 64 << 10;
 
 /// The changes since the last [`LoggedTable::take_changes`]. Has no values,
 /// because only the newest value counts.
@@ -129,7 +133,7 @@ impl LoggedTable for ConsumerOffsets {
     }
 
     fn note_entry(&self, name: &str) {
-        let Some((topic, group)) = name.split_once(SEPARATOR) else { return };
+        let Some((topic, group)) = split_topic_and_group(name) else { return };
         for (queue, _) in self.committed_queues(group, topic) {
             // Also if the offset is marked already, because its commit may not have noted it yet.
             self.journal.push(GroupQueue { topic, group, queue });
@@ -150,7 +154,14 @@ impl LoggedTable for ConsumerOffsets {
             let (removed_topics, removed_groups) = (some(topics), some(groups));
             // Offsets wait for the removals, because a later removal would drop them.
             let most = if topics.is_empty() && groups.is_empty() { OFFSETS_MAX } else { 0 };
-            (Vec::from_iter(keys.drain(..keys.len().min(most))), removed_topics, removed_groups)
+            let mut len = 0;
+            let fitting = keys.iter().take(most).take_while(|key| {
+                let has_room = len < NAMES_LEN_MAX;
+                len += key.topic.len() + key.group.len();
+                has_room
+            });
+            let count = fitting.count();
+            (Vec::from_iter(keys.drain(..count)), removed_topics, removed_groups)
         };
         let mut taken = OffsetChanges { removed_topics, removed_groups, ..Default::default() };
         for GroupQueue { topic, group, queue } in keys {
@@ -181,7 +192,7 @@ impl LoggedTable for ConsumerOffsets {
             changes.groups.extend(taken.removed_groups);
         }
         for (key, queues) in taken.offset_table {
-            let Some((topic, group)) = key.split_once(SEPARATOR) else { continue };
+            let Some((topic, group)) = split_topic_and_group(&key) else { continue };
             let set_back = taken.set_back.get(&key);
             for queue in queues.into_keys() {
                 let is_back = set_back.is_some_and(|queues| queues.contains(&queue));
@@ -207,7 +218,7 @@ impl LoggedTable for ConsumerOffsets {
         changes.removed_topics.iter().for_each(|topic| self.drop_topic(topic));
         changes.removed_groups.iter().for_each(|group| self.drop_group(group));
         for (key, queues) in changes.offset_table {
-            let Some((topic, group)) = key.split_once(SEPARATOR) else { continue };
+            let Some((topic, group)) = split_topic_and_group(&key) else { continue };
             let set_back = changes.set_back.get(&key);
             self.with_mut(group, topic, |progress| {
                 for (queue, offset) in queues {

@@ -4,9 +4,10 @@ use std::sync::atomic::Ordering;
 
 use skua_protocol::body::ConsumerOffsets as File;
 use skua_protocol::names::SYSTEM_GROUP_PREFIX;
+use skua_protocol::names::split_topic_and_group;
 use skua_protocol::sync::lock;
 
-use super::{ConsumerOffsets, LocalCommit, SEPARATOR};
+use super::{ConsumerOffsets, LocalCommit};
 
 impl ConsumerOffsets {
     /// This broker is a slave. From now on commits are marked until the master has them.
@@ -89,7 +90,7 @@ impl ConsumerOffsets {
     /// entries (`SlaveSynchronize.syncConsumerOffset`).
     pub fn copy_from_master(&self, file: File) {
         for (key, offsets) in file.offset_table {
-            let Some((topic, group)) = key.split_once(SEPARATOR) else { continue };
+            let Some((topic, group)) = split_topic_and_group(&key) else { continue };
             self.with_mut(group, topic, |progress| {
                 for (queue, offset) in offsets {
                     let marks = progress.marks_mut(queue);

@@ -10,6 +10,7 @@ use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
 use skua_protocol::body::DataVersion;
+use skua_protocol::names::split_topic_and_group;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, json};
 
@@ -139,7 +140,7 @@ impl Table {
         match info {
             Some(info) => {
                 self.infos.entry(key.to_owned()).or_default().insert(queue, info);
-                if let Some((topic, group)) = key.split_once(SEPARATOR) {
+                if let Some((topic, group)) = split_topic_and_group(key) {
                     self.plan(GroupQueue { topic, group, queue });
                 }
             }
@@ -240,7 +241,7 @@ impl Orders {
         let keys: Vec<Key> = table
             .infos
             .iter()
-            .filter_map(|(key, queues)| Some((key.split_once(SEPARATOR)?, queues)))
+            .filter_map(|(key, queues)| Some((split_topic_and_group(key)?, queues)))
             .flat_map(|((topic, group), queues)| {
                 queues.keys().map(|&queue| GroupQueue {
                     topic: topic.to_owned(),
@@ -407,7 +408,7 @@ impl Orders {
         self.in_parts(|table, range| {
             table.retain(range, |key, _, info| {
                 now.since(Millis(info.last_popped)) <= FORGOTTEN_AFTER_MS
-                    && key.split_once(SEPARATOR).is_some_and(|(topic, group)| lives(topic, group))
+                    && split_topic_and_group(key).is_some_and(|(topic, group)| lives(topic, group))
             });
         });
     }
@@ -439,7 +440,7 @@ impl Orders {
         let mut gone = 0;
         // A copy, because `end_of` may wait for the disk.
         for (key, queues) in self.snapshot().table {
-            let Some((topic, group)) = key.split_once(SEPARATOR) else { continue };
+            let Some((topic, group)) = split_topic_and_group(&key) else { continue };
             for (queue, info) in queues {
                 if let Some(last) = info.queue_offsets().max()
                     && last >= end_of(topic, queue)?

@@ -60,6 +60,38 @@ fn each_way_to_consume_leaves_an_offset_that_outlives_a_restart() {
 }
 
 #[test]
+fn names_with_an_at_sign_keep_their_offsets_in_a_restart() {
+    let places = ["%LMQ%device", "%LMQ%ann@home", "g"]
+        .map(|group| format!("consumerGroup={group} topic=%LMQ%to%ann@example.com% queueId=0"));
+    let test = TestBroker::with(CONF);
+    test.beat(&test.peer, "g", Vec::new());
+    for place in &places {
+        let commit = format!("{place} commitOffset=0");
+        assert_eq!(ask(&test, Code::UpdateConsumerOffset, &commit, "").code, 0);
+    }
+    let test = test.restart();
+    send_three(&test, "T", "INNER_MULTI_DISPATCH", "%LMQ%to%ann@example.com%");
+    for place in &places {
+        let offset = ask(&test, Code::QueryConsumerOffset, place, "");
+        assert_eq!(offset.fields.get("offset"), Some("0"), "{place}");
+    }
+}
+
+#[test]
+fn a_long_name_does_not_reach_the_log() {
+    let (test, long) = (TestBroker::with(CONF), format!("%LMQ%{}", "x".repeat(2000)));
+    let before = (test.store.appended(), test.broker.tables.offsets.text_len());
+    for (code, fields) in [
+        (Code::UpdateConsumerOffset, format!("consumerGroup=%LMQ%device topic={long}")),
+        (Code::UpdateConsumerOffset, format!("consumerGroup={long} topic={QUEUE}")),
+        (Code::DeleteTopicInBroker, format!("topic={long}")),
+    ] {
+        assert_ne!(ask(&test, code, &format!("{fields} queueId=0 commitOffset=0"), "").code, 0);
+    }
+    assert_eq!((test.store.appended(), test.broker.tables.offsets.text_len()), before);
+}
+
+#[test]
 fn a_pull_without_a_commit_stores_nothing() {
     let test = TestBroker::with(CONF);
     let before = test.broker.tables.offsets.text_len();

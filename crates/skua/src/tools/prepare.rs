@@ -20,6 +20,7 @@ use skua_node::{host_and_port, with_causes};
 use skua_protocol::body::{
     AclInfo, ConsumerOffsets, SubscriptionGroupTable, TopicConfigSerializeWrapper, UserInfo,
 };
+use skua_protocol::names::split_topic_and_group;
 use skua_protocol::request::{
     AuthListAcl, AuthListUser, GetAllConsumerOffset, GetAllSubscriptionGroupConfig,
     GetAllTopicConfig, PopRollback, Request, UpdateBrokerConfig,
@@ -350,7 +351,8 @@ impl Source {
         if prepared.rebuilds_queues() {
             // Light queues are not in the table of topics.
             let read = offsets.offset_table.keys().chain(offsets.lmq_offset_table.keys());
-            let light = read.filter_map(|key| Some(key.split_once('@')?.0)).filter(|it| is_lmq(it));
+            let light =
+                read.filter_map(|key| Some(split_topic_and_group(key)?.0)).filter(|it| is_lmq(it));
             let names = topics.topic_config_table.keys().map(String::as_str).chain(light);
             prepared.queue_ends = self.queue_ends(names.collect()).await?;
             // A slave gets a topic later than its messages, and `v2` forgets topics at a restart.
