@@ -102,10 +102,12 @@ fn modules_do_not_import_each_other_in_a_circle() {
 }
 
 #[test]
-fn the_files_that_the_architecture_page_names_exist() {
-    let page = fs::read_to_string(Path::new(ROOT).join("ARCHITECTURE.md")).expect("the page");
-    for path in page.split('`').filter(|text| text.starts_with("crates/")) {
-        assert!(Path::new(ROOT).join(path).exists(), "ARCHITECTURE.md names {path}");
+fn the_files_that_the_pages_for_developers_name_exist() {
+    for name in ["ARCHITECTURE.md", "CONTRIBUTING.md"] {
+        let page = fs::read_to_string(Path::new(ROOT).join(name)).expect("the page");
+        for path in page.split('`').filter(|text| text.starts_with("crates/")) {
+            assert!(Path::new(ROOT).join(path).exists(), "{name} names {path}");
+        }
     }
 }
 
