@@ -30,6 +30,11 @@ fn send_three(test: &TestBroker, topic: &str, property: &str, value: &str) {
     }
 }
 
+/// Reads the table, because a query can also answer 0 for a group without an offset.
+fn stored_offset(test: &TestBroker, group: &str, topic: &str) -> Option<i64> {
+    test.broker.tables.offsets.committed(GroupQueue { topic, group, queue: 0 })
+}
+
 fn count(answer: &Command) -> usize {
     Message::decode_all(&answer.body).expect("records").len()
 }
@@ -51,6 +56,7 @@ fn each_way_to_consume_leaves_an_offset_that_outlives_a_restart() {
             assert!(!test.store.is_queue_loaded(QUEUE, QueueId(0)), "{code:?} uses memory");
 
             let test = test.restart();
+            assert_eq!(stored_offset(&test, group, QUEUE), Some(0), "{group} {code:?}: {first:?}");
             send_three(&test, "T", "INNER_MULTI_DISPATCH", QUEUE);
             let offset = ask(&test, Code::QueryConsumerOffset, &place, "");
             assert_eq!(offset.fields.get("offset"), Some("0"), "{group} {code:?}: {first:?}");
@@ -61,20 +67,15 @@ fn each_way_to_consume_leaves_an_offset_that_outlives_a_restart() {
 
 #[test]
 fn names_with_an_at_sign_keep_their_offsets_in_a_restart() {
-    let places = ["%LMQ%device", "%LMQ%ann@home", "g"]
-        .map(|group| format!("consumerGroup={group} topic=%LMQ%to%ann@example.com% queueId=0"));
+    let (groups, topic) = (["%LMQ%device", "%LMQ%ann@home", "g"], "%LMQ%to%ann@example.com%");
     let test = TestBroker::with(CONF);
     test.beat(&test.peer, "g", Vec::new());
-    for place in &places {
-        let commit = format!("{place} commitOffset=0");
+    for group in groups {
+        let commit = format!("consumerGroup={group} topic={topic} queueId=0 commitOffset=0");
         assert_eq!(ask(&test, Code::UpdateConsumerOffset, &commit, "").code, 0);
     }
     let test = test.restart();
-    send_three(&test, "T", "INNER_MULTI_DISPATCH", "%LMQ%to%ann@example.com%");
-    for place in &places {
-        let offset = ask(&test, Code::QueryConsumerOffset, place, "");
-        assert_eq!(offset.fields.get("offset"), Some("0"), "{place}");
-    }
+    assert_eq!(groups.map(|group| stored_offset(&test, group, topic)), [Some(0); 3]);
 }
 
 #[test]
