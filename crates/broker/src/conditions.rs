@@ -19,23 +19,19 @@ const LISTED_MAX: usize = 16;
 /// An ordered consumer has locked its queues after this time, if `queueStuckMillis` gives no time.
 const LOCKS_WITHIN_MS: i64 = 60_000;
 
-#[derive(Clone, Copy)]
-pub struct Conditions<'a>(pub &'a Broker);
-
-impl Conditions<'_> {
+impl Broker {
     /// Why the broker cannot do its work now. Empty if it can.
-    pub fn why_not_ready(self) -> Vec<String> {
-        let (Self(broker), mut reasons) = (self, Vec::new());
-        reasons.extend(broker.store.failure().map(|failure| failure.to_string()));
-        reasons
-            .extend(broker.store.disk_use().full.map(|it| format!("messages are refused: {it}")));
-        if let Some(link) = broker.link_to_master()
+    pub fn why_not_ready(&self) -> Vec<String> {
+        let mut reasons = Vec::new();
+        reasons.extend(self.store.failure().map(|failure| failure.to_string()));
+        reasons.extend(self.store.disk_use().full.map(|it| format!("messages are refused: {it}")));
+        if let Some(link) = self.link_to_master()
             && let (true, Some(error)) = (link.diverged, link.error)
         {
             reasons.push(format!("replication stands still: {error}"));
         }
-        reasons.extend(broker.tables.unknown_format().map(|it| it.to_string()));
-        if broker.lacks_lease() {
+        reasons.extend(self.tables.unknown_format().map(|it| it.to_string()));
+        if self.lacks_lease() {
             reasons.push("messages are refused: no controller answers".to_owned());
         }
         reasons
@@ -43,9 +39,9 @@ impl Conditions<'_> {
 
     /// The age of the oldest record that is not flushed. A slave does not know it, because its records
     /// have the times of its master. Reads the disk.
-    pub(crate) fn unflushed_ms(self, now: Millis) -> Option<i64> {
-        let (store, first) = (&self.0.store, self.0.store.flushed_offset());
-        if !self.0.is_master() || first >= store.appended() {
+    pub(crate) fn unflushed_ms(&self, now: Millis) -> Option<i64> {
+        let (store, first) = (&self.store, self.store.flushed_offset());
+        if !self.is_master() || first >= store.appended() {
             return None;
         }
         let bytes = store.record_at(first, None).ok()??.for_broker();
@@ -53,71 +49,71 @@ impl Conditions<'_> {
     }
 
     /// Why this slave does not follow its master. A Raft group has its own status.
-    pub fn not_following(self) -> Option<String> {
-        let link = self.0.link_to_master().filter(|link| !link.connected)?;
+    pub fn not_following(&self) -> Option<String> {
+        let link = self.link_to_master().filter(|link| !link.connected)?;
         let cause = link.error.unwrap_or_else(|| match link.master_ha {
             Some(address) => format!("the master at {address} has not answered yet"),
             None => "the address of the master is not known yet".to_owned(),
         });
-        (self.0.replica_set.quorum != Quorum::Majority).then_some(cause)
+        (self.replica_set.quorum != Quorum::Majority).then_some(cause)
     }
 
     /// The state of the object store, if the broker has one.
-    pub fn tiered(self) -> Option<TieredState> {
-        self.0.tiered.as_ref().map(|tiered| tiered.state())
+    pub fn tiered_state(&self) -> Option<TieredState> {
+        self.tiered.as_ref().map(|tiered| tiered.state())
     }
 
     /// The slaves that must be in sync, so that a send gets `SEND_OK`.
-    pub fn slaves_needed(self) -> usize {
-        if self.0.is_master() { self.0.durability().slaves_needed() } else { 0 }
+    pub fn slaves_needed(&self) -> usize {
+        if self.is_master() { self.durability().slaves_needed() } else { 0 }
     }
 
     /// The number of clients at this broker's own gRPC port. They know no other broker.
-    pub fn grpc_clients(self) -> usize {
-        let port = self.0.settings().broker.grpc_server_port;
-        let producers = self.0.producers.all().into_iter().flat_map(|(_, group)| group.all());
-        let consumers = self.0.consumers.all().into_iter().flat_map(|group| group.members.all());
+    pub fn grpc_clients(&self) -> usize {
+        let port = self.settings().broker.grpc_server_port;
+        let producers = self.producers.all().into_iter().flat_map(|(_, group)| group.all());
+        let consumers = self.consumers.all().into_iter().flat_map(|group| group.members.all());
         let own =
             producers.chain(consumers).filter(|it| i32::from(it.peer.local_addr().port()) == port);
         own.map(|member| member.client_id.clone()).collect::<std::collections::BTreeSet<_>>().len()
     }
 
     /// The number of users whose rules have no effect, because authorization is off.
-    pub fn rules_not_enforced(self) -> usize {
-        let is_enforced = self.0.settings().auth.authorization_enabled;
-        if is_enforced { 0 } else { self.0.acl_table().load().count_with_rules() }
+    pub fn rules_not_enforced(&self) -> usize {
+        let is_enforced = self.settings().auth.authorization_enabled;
+        if is_enforced { 0 } else { self.acl_table().load().count_with_rules() }
     }
 
     /// Gives `visit` the facts of each connected group, without its dead letters.
-    pub fn visit_connected(self, now: Millis, mut visit: impl FnMut(&GroupSums)) {
-        for group in self.0.consumers.all() {
+    pub fn visit_connected_groups(&self, now: Millis, mut visit: impl FnMut(&GroupSums)) {
+        for group in self.consumers.all() {
             let mut sums = GroupSums { group: group.name.to_string(), ..GroupSums::default() };
-            self.add_consumers(&group, &mut sums, now);
+            self.add_consumer_conditions(&group, &mut sums, now);
             visit(&sums);
         }
     }
 
     /// Gives `visit` each group that has a dead letter topic.
-    pub fn visit_dead_letters(self, mut visit: impl FnMut(&str, DeadLetters)) {
-        for topic in self.0.tables.topics.after(Some(names::DLQ_PREFIX)) {
+    pub fn visit_dead_letters(&self, mut visit: impl FnMut(&str, DeadLetters)) {
+        for topic in self.tables.topics.after(Some(names::DLQ_PREFIX)) {
             let Some(group) = topic.name.strip_prefix(names::DLQ_PREFIX) else { return };
             visit(group, self.dead_letters(&topic));
         }
     }
 
     /// Adds the facts about the consumers and the dead letters of a group.
-    pub(crate) fn add_to(self, sums: &mut GroupSums, now: Millis) {
-        if let Some(group) = self.0.consumers.get(&sums.group) {
-            self.add_consumers(&group, sums, now);
+    pub(crate) fn add_group_conditions(&self, sums: &mut GroupSums, now: Millis) {
+        if let Some(group) = self.consumers.get(&sums.group) {
+            self.add_consumer_conditions(&group, sums, now);
         }
-        if self.0.is_master() {
-            let topic = self.0.tables.topics.get(&names::dlq_topic(&sums.group));
+        if self.is_master() {
+            let topic = self.tables.topics.get(&names::dlq_topic(&sums.group));
             sums.dead_letters = topic.map(|topic| self.dead_letters(&topic));
         }
     }
 
-    fn add_consumers(self, group: &ConsumerGroup, sums: &mut GroupSums, now: Millis) {
-        let (Self(broker), name) = (self, &*group.name);
+    fn add_consumer_conditions(&self, group: &ConsumerGroup, sums: &mut GroupSums, now: Millis) {
+        let name = &*group.name;
         (sums.mixed, sums.pops) = (group.members.is_mixed(), group.members.has_popping());
         sums.connected_millis = group.members.first().map(|first| now.since(first.joined));
         sums.chooses_queues = group.pulls_itself();
@@ -126,20 +122,19 @@ impl Conditions<'_> {
             sums.popping_clients = popping.map(|member| member.client_id.to_string()).collect();
         }
         sums.subscriptions = group.members.differing_subscriptions();
-        if !broker.is_master() {
+        if !self.is_master() {
             return;
         }
-        let (limit_ms, at) =
-            (broker.settings().broker.queue_stuck_millis, broker.clock.monotonic(now));
+        let (limit_ms, at) = (self.settings().broker.queue_stuck_millis, self.clock.monotonic(now));
         if limit_ms > 0 {
-            sums.stuck = broker.stuck_queues.of_group(&broker.tables, name, limit_ms, at);
+            sums.stuck = self.stuck_queues.of_group(&self.tables, name, limit_ms, at);
         }
         sums.stuck_count = sums.stuck.len();
         sums.stuck.truncate(LISTED_MAX);
         for stuck in &mut sums.stuck {
-            let (broker_name, topic) = (broker.identity.name.clone(), stuck.topic.clone());
+            let (broker_name, topic) = (self.identity.name.clone(), stuck.topic.clone());
             let queue = MessageQueue { broker_name, queue_id: stuck.queue_id, topic };
-            stuck.client = broker.tables.locks.holder_of(name, &queue, at);
+            stuck.client = self.tables.locks.holder_of(name, &queue, at);
         }
         sums.in_order = self.consumes_in_order(group, now);
         if sums.in_order == Some(false) {
@@ -148,7 +143,7 @@ impl Conditions<'_> {
                 !names::is_of_group(&topic.name)
                     && (topic.config.order || kind.is_some_and(|kind| kind == "FIFO"))
             };
-            let topics = group.subscriptions.keys().filter_map(|it| broker.tables.topics.get(it));
+            let topics = group.subscriptions.keys().filter_map(|it| self.tables.topics.get(it));
             let ordered = topics.filter(|topic| is_ordered(topic)).take(LISTED_MAX);
             sums.unordered_topics = ordered.map(|topic| topic.name.to_string()).collect();
         }
@@ -156,35 +151,35 @@ impl Conditions<'_> {
 
     /// gRPC consumers obey the group's setting. Other consumers decide themselves, and only their
     /// locks show it.
-    fn consumes_in_order(self, group: &ConsumerGroup, now: Millis) -> Option<bool> {
-        let (Self(broker), name) = (self, &*group.name);
+    fn consumes_in_order(&self, group: &ConsumerGroup, now: Millis) -> Option<bool> {
+        let name = &*group.name;
         if group.members.is_mixed() || group.message_model == MessageModel::Broadcasting {
             return None;
         }
         if group.members.has_popping() {
-            return Some(broker.tables.groups.get(name)?.consume_message_orderly);
+            return Some(self.tables.groups.get(name)?.consume_message_orderly);
         }
-        if broker.tables.locks.any_live(name, broker.clock.monotonic(now)) {
+        if self.tables.locks.any_live(name, self.clock.monotonic(now)) {
             return Some(true);
         }
-        let limit_ms = broker.settings().broker.queue_stuck_millis;
+        let limit_ms = self.settings().broker.queue_stuck_millis;
         let limit_ms = if limit_ms > 0 { limit_ms } else { LOCKS_WITHIN_MS };
         let has_had_time = now.since(group.members.first()?.joined) >= limit_ms;
         // A consumer that an operator has set to pop takes no locks, with or without order.
         let topics = || group.subscriptions.keys();
-        let may_pop = topics().any(|topic| broker.tables.modes.get(topic, name).is_some());
+        let may_pop = topics().any(|topic| self.tables.modes.get(topic, name).is_some());
         let has_read = topics()
-            .filter_map(|topic| broker.tables.topics.get(topic))
+            .filter_map(|topic| self.tables.topics.get(topic))
             .any(|topic| topic.stats.find_group(name).is_some());
         (group.consume_type == ConsumeType::Passively && has_had_time && has_read && !may_pop)
             .then_some(false)
     }
 
     /// Brokers write dead letters only to the first queue of the topic.
-    pub(crate) fn dead_letters(self, topic: &Topic) -> DeadLetters {
-        let (store, queue) = (&self.0.store, QueueId(0));
+    pub(crate) fn dead_letters(&self, topic: &Topic) -> DeadLetters {
+        let (store, queue) = (&self.store, QueueId(0));
         let end = store.ends_for_sums(&topic.name, [queue].into_iter()).next().unwrap_or(0) as i64;
-        let start = (Messages::from(self.0).start_for_sums(&topic.name, queue) as i64).min(end);
+        let start = (Messages::from(self).start_for_sums(&topic.name, queue) as i64).min(end);
         // A mark after the end is from other messages, for example from a copied configuration.
         let handled = topic.number(HANDLED_OFFSET).filter(|offset| *offset <= end).unwrap_or(0);
         DeadLetters {

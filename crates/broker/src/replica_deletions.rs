@@ -6,18 +6,16 @@ use std::sync::atomic::Ordering;
 use crate::broker::Broker;
 use crate::deleted_topics::RecentDeletions;
 
-pub struct ReplicaDeletions<'a>(pub &'a Broker);
-
-impl ReplicaDeletions<'_> {
+impl Broker {
     /// Whether this broker is master, and knows of no successor.
     #[inline]
     pub fn leads(&self) -> bool {
-        self.0.is_master() && !self.0.lacks_lease()
+        self.is_master() && !self.lacks_lease()
     }
 
     /// Like [`leads`](Self::leads), but a Raft leader asks its group. May wait without a limit.
     pub async fn confirm_lead(&self) -> bool {
-        let Broker { store, replica_set, .. } = self.0;
+        let Broker { store, replica_set, .. } = self;
         let is_confirmed = match store.epoch() {
             _ if replica_set.quorum != crate::Quorum::Majority => true,
             Some(epoch) => store.confirm_leadership(epoch).await.is_ok(),
@@ -27,34 +25,34 @@ impl ReplicaDeletions<'_> {
     }
 
     /// The deletions in this broker's log. `None` unless this broker is the master.
-    pub fn to_announce(&self) -> Option<RecentDeletions> {
-        self.0.is_master().then(|| self.0.tables.deleted_topics.recent_from(self.founded()))
+    pub fn deletions_to_announce(&self) -> Option<RecentDeletions> {
+        self.is_master().then(|| self.tables.deleted_topics.recent_from(self.founded()))
     }
 
     /// The log before this physical offset was written by another server, and may have no tables.
     fn founded(&self) -> u64 {
-        self.0.tables.founded.load(Ordering::SeqCst)
+        self.tables.founded.load(Ordering::SeqCst)
     }
 
     /// Notes what the master has announced.
-    pub fn note_announced(&self, announced: RecentDeletions) {
-        let known_before = if self.0.slave().follows_java() {
+    pub fn note_announced_deletions(&self, announced: RecentDeletions) {
+        let known_before = if self.slave().follows_java() {
             // RocketMQ announces nothing, so the deletions are from an earlier master.
             u64::MAX
         } else {
-            self.founded().max(self.0.store.min_physical_offset().0)
+            self.founded().max(self.store.min_physical_offset().0)
         };
-        self.0.tables.deleted_topics.note_announced(announced, known_before);
+        self.tables.deleted_topics.note_announced(announced, known_before);
     }
 
     /// The topics whose announced deletion this broker lacks, as a text for operators.
-    pub fn missed(&self) -> Option<String> {
-        self.0.tables.deleted_topics.missed_names()
+    pub fn missed_deletions(&self) -> Option<String> {
+        self.tables.deleted_topics.missed_names()
     }
 
     /// Whether the master has deleted the topic in a record that this broker does not have.
     #[inline]
     pub(crate) fn lacks_deletion_of(&self, topic: &str) -> bool {
-        !self.leads() && self.0.tables.deleted_topics.is_missed(topic)
+        !self.leads() && self.tables.deleted_topics.is_missed(topic)
     }
 }

@@ -6,18 +6,16 @@ use skua_protocol::service::BoxFuture;
 use crate::broker::Broker;
 use crate::role::{Role, Takeover};
 
-pub struct TakeoverState<'a>(pub &'a Broker);
-
-impl TakeoverState<'_> {
+impl Broker {
     /// Whether this slave is connected to a master of RocketMQ.
-    pub fn follows_java(&self) -> bool {
-        self.0.slave().follows_java() && self.0.slave().sees_master()
+    pub fn is_connected_to_java_master(&self) -> bool {
+        self.slave().follows_java() && self.slave().sees_master()
     }
 
     /// Sets the phase of a slave's takeover, or ends it. The result ends when the name servers know.
-    pub fn set(&self, phase: Option<Takeover>) -> BoxFuture<()> {
+    pub fn set_takeover(&self, phase: Option<Takeover>) -> BoxFuture<()> {
         let mut changes_routes = false;
-        self.0.role.publish(|next| {
+        self.role.publish(|next| {
             let phase = phase.filter(|_| matches!(next.role, Role::Slave(_)));
             let is_master_in_routes =
                 |phase: Option<Takeover>| phase.map(|it| it != Takeover::Reverting);
@@ -25,7 +23,7 @@ impl TakeoverState<'_> {
             next.takeover = phase;
         });
         if changes_routes {
-            self.0.scheduler().register_all()
+            self.scheduler().register_all()
         } else {
             Box::pin(std::future::ready(()))
         }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skua_broker::{Broker, RecentDeletions, ReplicaDeletions};
+use skua_broker::{Broker, RecentDeletions};
 use skua_store::Store;
 
 use crate::name_server_entry::NameServerEntry;
@@ -43,7 +43,6 @@ impl DeletionNotices {
     /// Records the master's deletions at one name server. Each registration does this after a deletion,
     /// so the name server has the deletion before the creation of a new topic is answered.
     pub async fn announce(&self, namesrv: &str, mut own: RecentDeletions) {
-        let deletions = ReplicaDeletions(&self.broker);
         let Some(old) = self.entry.value_at(namesrv).await else { return };
         // A refilled broker does not know the oldest deletions, so those stay. All others that it lacks
         // were lost with an earlier master, or belong to another installation.
@@ -53,20 +52,19 @@ impl DeletionNotices {
             return;
         }
         // A master that was replaced must not remove the deletions of its successor.
-        if self.runtime.timeout(CONFIRM, deletions.confirm_lead()).await.unwrap_or(false) {
+        if self.runtime.timeout(CONFIRM, self.broker.confirm_lead()).await.unwrap_or(false) {
             self.entry.put(namesrv, &new).await;
         }
     }
 
     /// Reads what the master has announced.
     pub async fn ask(&self) {
-        let deletions = ReplicaDeletions(&self.broker);
         let mut announced = RecentDeletions::default();
-        if !deletions.leads() {
+        if !self.broker.leads() {
             let values = self.entry.read().await.values;
             values.iter().for_each(|value| announced.merge(value, u64::MAX));
         }
-        deletions.note_announced(announced);
+        self.broker.note_announced_deletions(announced);
     }
 
     /// Asks again and again. Never ends.
@@ -75,7 +73,7 @@ impl DeletionNotices {
         loop {
             self.runtime.sleep(PERIOD).await;
             self.ask().await;
-            let missed = ReplicaDeletions(&self.broker).missed();
+            let missed = self.broker.missed_deletions();
             // A healthy replica can hear of a deletion a moment before its record arrives.
             if std::mem::replace(&mut last, missed.clone()) != missed || missed == logged {
                 continue;

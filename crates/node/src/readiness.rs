@@ -5,8 +5,6 @@
 
 use std::sync::Arc;
 
-use skua_broker::Conditions;
-
 use crate::elector::raft::Control;
 use crate::registration::RegisteredAt;
 use crate::role::RoleChanger;
@@ -21,7 +19,7 @@ pub struct Readiness {
 impl Readiness {
     /// Empty if the broker is ready.
     pub fn why_not_ready(&self) -> Vec<String> {
-        let mut reasons = Conditions(&self.role.broker).why_not_ready();
+        let mut reasons = self.role.broker.why_not_ready();
         if !self.role.has_been_ready() {
             reasons.push(skua_protocol::names::CATCHES_UP.to_owned());
         }
@@ -34,12 +32,11 @@ impl Readiness {
     /// Faults of other servers.
     pub fn warnings(&self) -> Vec<String> {
         let broker = &self.role.broker;
-        let conditions = Conditions(broker);
-        let cause = conditions.not_following();
+        let cause = broker.not_following();
         let mut warnings =
             Vec::from_iter(cause.map(|it| format!("this slave does not follow: {it}")));
         let in_sync = broker.slaves().0.iter().filter(|slave| slave.in_sync).count();
-        let needed = conditions.slaves_needed();
+        let needed = broker.slaves_needed();
         if in_sync < needed {
             warnings.push(format!(
                 "sends do not get SEND_OK: slaves in sync: {in_sync}, needed: {needed}"

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
-use skua_broker::{Broker, RecentDeletions, Registration, ReplicaDeletions};
+use skua_broker::{Broker, RecentDeletions, Registration};
 use skua_protocol::json;
 use skua_protocol::request::{
     GetKvConfig, QueryDataVersion, QueryDataVersionResponse, RegisterBrokerResponse,
@@ -287,7 +287,7 @@ async fn rounds(parts: Parts, mut links: Links, period: Duration, force: bool) {
             own_addresses.resolve(&parts, addrs.map(ToString::to_string).collect(), timed);
         }
         // After the topics, so that no new topic is registered without the deletion of its old one.
-        let before = std::mem::replace(&mut announced, ReplicaDeletions(broker).to_announce());
+        let before = std::mem::replace(&mut announced, broker.deletions_to_announce());
         let deletions = announced.clone().filter(|_| timed || missed || announced != before);
         if registration.is_none() && deletions.is_none() {
             // An earlier registration that is still on its way may contain the change.

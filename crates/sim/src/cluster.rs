@@ -248,7 +248,7 @@ impl Cluster {
     pub fn is_copied(&self) -> bool {
         self.has_one_log()
             && self.agree_on(|running| running.queue_ends())
-            && self.agree_on(|running| skua_broker::ReplicaDeletions(&running.broker).missed())
+            && self.agree_on(|running| running.broker.missed_deletions())
     }
 
     /// The first broker that thinks it is master.

@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use skua_broker::Conditions;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, RequestCode as Code, ResponseCode};
 use skua_store::Store;
@@ -167,7 +166,7 @@ fn master(cluster: &Cluster) -> Option<Rc<Machine>> {
 
 /// The offset up to which a master says that its log is copied.
 fn copied(running: &Running) -> Option<u64> {
-    let behind = Conditions(&running.broker).tiered()?.behind_bytes?;
+    let behind = running.broker.tiered_state()?.behind_bytes?;
     Some(running.store.dispatched().0 - behind)
         .filter(|copied| *copied > running.store.min_physical_offset().0)
 }
@@ -250,7 +249,7 @@ fn check(cluster: &Rc<Cluster>, moments: &[Moment]) -> bool {
     let running = master.running().expect("it runs");
     let (end, limit) = (running.store.dispatched().0, world.now().plus(LIMIT_MS));
     while copied(&running) < Some(end) && end > 0 {
-        let state = Conditions(&running.broker).tiered();
+        let state = running.broker.tiered_state();
         assert!(world.now() < limit, "the log is not copied up to {end}: {state:?}");
         world.run_until(world.now().plus(100), || false);
     }

@@ -13,7 +13,6 @@ use super::{send_back, to_client};
 use crate::broker::Broker;
 use crate::broker::stuck::{Head, Heads};
 use crate::client::sender;
-use crate::conditions::Conditions;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::pop::resume::Mark;
@@ -139,7 +138,7 @@ pub fn mark(call: &Call<'_>, request: Command) -> Answer {
     let name = names::dlq_topic(&group);
     let topic = broker.tables.topics.get(&name);
     let topic = topic.ok_or_else(|| RequestError::NoTopicToCommit(names::shown(&name)))?;
-    let letters = Conditions(broker).dead_letters(&topic);
+    let letters = broker.dead_letters(&topic);
     for (name, value) in [("offset", offset), ("resent", resent)] {
         if !(0..=letters.end).contains(&value) {
             let accepted = "a number from 0 to the end of the dead letter queue";

@@ -62,7 +62,6 @@ use crate::broker::Broker;
 use crate::broker::denied::is_send;
 use crate::broker::timed::note_outage;
 use crate::error::RequestError;
-use crate::replica_deletions::ReplicaDeletions;
 use crate::replica_set::Quorum;
 use crate::role::Role;
 use crate::tables::{SET_BACK_AT, TABLES_AT};
@@ -181,7 +180,7 @@ fn asks_deleted_queue(broker: &Broker, row: &Row, request: &Command) -> bool {
     let reads =
         row.queue.filter(|it| !matches!(it.about, About::Send | About::Pull | About::Commit));
     let topic = reads.and_then(|queue| request.fields.get(queue.topic));
-    topic.is_some_and(|topic| ReplicaDeletions(broker).lacks_deletion_of(topic))
+    topic.is_some_and(|topic| broker.lacks_deletion_of(topic))
 }
 
 /// Whether a follower is asked for an offset of a queue that may belong to a deleted topic.

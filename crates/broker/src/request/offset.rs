@@ -23,7 +23,6 @@ use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::lite;
 use crate::pop::resume::Mark;
-use crate::replica_deletions::ReplicaDeletions;
 use crate::replica_set::Quorum;
 
 /// A group's offset. For a group without one, [`starts`] finds the start, or the client decides.
@@ -53,7 +52,7 @@ pub fn known_here(broker: &Broker, request: &Command) -> Command {
         let QueryConsumerOffset { consumer_group, topic, queue_id, .. } = header;
         let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
         match broker.tables.offsets.committed(key) {
-            Some(offset) if offset >= 0 && !ReplicaDeletions(broker).lacks_deletion_of(&topic) => {
+            Some(offset) if offset >= 0 && !broker.lacks_deletion_of(&topic) => {
                 Ok(Command::success().with_header(&QueryConsumerOffsetResponse { offset }))
             }
             _ => Err(RequestError::NoMaster),

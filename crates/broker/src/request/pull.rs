@@ -34,7 +34,6 @@ use crate::filter::{Filter, SubscriptionLength};
 use crate::group_queue::GroupQueue;
 use crate::long_poll::{LongPoll, PollOwner, PullPosition, Woken};
 use crate::oneshot::oneshot;
-use crate::replica_deletions::ReplicaDeletions;
 use crate::replica_set::Quorum;
 use crate::runtime::TimedWork;
 use crate::stats::Traffic;
@@ -111,8 +110,7 @@ fn start(
         return refuse(&RequestError::LimitedPull(exceeded));
     }
     let is_long = !may_block && is_long(broker, &pull);
-    if broker.slave().has_old_queues() || ReplicaDeletions(broker).lacks_deletion_of(&header.topic)
-    {
+    if broker.slave().has_old_queues() || broker.lacks_deletion_of(&header.topic) {
         return nothing_yet(broker, &pull, OLD_QUEUES_MS, now);
     }
     if may_block {

@@ -10,7 +10,6 @@ use skua_store::{Store, UncheckedRecord};
 
 use super::call::{Answer, Call};
 use crate::broker::expiry::Expiry;
-use crate::conditions::Conditions;
 use crate::role::Role;
 use crate::stats::SendFailure;
 
@@ -102,23 +101,22 @@ pub fn info(call: &Call<'_>, request: Command) -> Answer {
     if percent >= 50 {
         put("consumerOffsetTablePercent", percent.to_string());
     }
-    let conditions = Conditions(broker);
     if request.fields.get(names::GRPC_CLIENTS).is_some() {
-        put(names::GRPC_CLIENTS, conditions.grpc_clients().to_string());
+        put(names::GRPC_CLIENTS, broker.grpc_clients().to_string());
     }
     let positive = |count: usize| (count > 0).then(|| count.to_string());
-    let causes = conditions.why_not_ready();
+    let causes = broker.why_not_ready();
     let failed = counters.failed_sends.recent(broker.clock.monotonic(now));
     for (name, value) in [
         (names::NOT_READY, (!causes.is_empty()).then(|| json::to_string(&causes))),
         (names::FAILED_SENDS, (!failed.is_empty()).then(|| json::to_string(&failed))),
-        (names::UNFLUSHED_MILLIS, conditions.unflushed_ms(now).map(|ms| ms.to_string())),
+        (names::UNFLUSHED_MILLIS, broker.unflushed_ms(now).map(|ms| ms.to_string())),
         (names::SKUA_VERSION, Some(env!("CARGO_PKG_VERSION").to_owned())),
         (names::CLOCK_MILLIS, Some(now.0.to_string())),
-        (names::NOT_FOLLOWING, conditions.not_following()),
-        (names::SLAVES_NEEDED, positive(conditions.slaves_needed())),
+        (names::NOT_FOLLOWING, broker.not_following()),
+        (names::SLAVES_NEEDED, positive(broker.slaves_needed())),
         (names::CERTIFICATE_END, broker.runtime.certificate_end().map(|end| end.0.to_string())),
-        (names::RULES_NOT_ENFORCED, positive(conditions.rules_not_enforced())),
+        (names::RULES_NOT_ENFORCED, positive(broker.rules_not_enforced())),
     ] {
         value.into_iter().for_each(|value| put(name, value));
     }

@@ -15,7 +15,6 @@ use super::stats::keep_subscribed;
 use crate::broker::Broker;
 use crate::broker::expiry::Expiry;
 use crate::broker::messages::Messages;
-use crate::conditions::Conditions;
 use crate::filter_misses;
 use crate::group_queue::GroupQueue;
 use crate::topic_table::{Topic, queue_id};
@@ -83,7 +82,7 @@ fn of_group(broker: &Broker, config: &SubscriptionGroupConfig, now: Millis) -> (
     // Settings can have 64 KiB.
     let config_len = sums.config.as_ref().map_or(0, |config| json::to_vec(config).len());
     let mut items = members.len() + config_len / 256;
-    Conditions(broker).add_to(&mut sums, now);
+    broker.add_group_conditions(&mut sums, now);
     let of_sets = sums.subscriptions.iter().map(|set| set.clients.len() + set.filters.len());
     items += of_sets.sum::<usize>() + sums.stuck.len();
     if let Some(connected) = broker.consumers.get(group).filter(|_| broker.is_master()) {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use skua_broker::{JavaTables, MasterCalls, Role, Takeover, TakeoverState};
+use skua_broker::{JavaTables, MasterCalls, Role, Takeover};
 use skua_config::{BrokerRole, Properties};
 use skua_protocol::body::{ClusterInfo, KvTable};
 use skua_protocol::names::MASTER_ID;
@@ -76,7 +76,7 @@ impl JavaTakeover<'_> {
             Ok(prepared) => self.take_role(&prepared).await.map(|end| (prepared, end)),
             Err(cause) => Err(HandoverError::NothingDone(cause)),
         };
-        let (master, state) = (&self.master, TakeoverState(&self.role.broker));
+        let master = &self.master;
         match moved {
             Ok((prepared, end)) => {
                 let waited_millis = self.runtime.elapsed(prepared.held_since).as_millis() as i64;
@@ -94,7 +94,7 @@ impl JavaTakeover<'_> {
                 })
             }
             Err(HandoverError::Unknown(cause)) => {
-                state.set(None).await;
+                self.role.broker.set_takeover(None).await;
                 self.role.follow(self.id).await;
                 Err(format!(
                     "{cause}. Both brokers may be slaves now. Stop {master}. Then set brokerRole and \
@@ -106,11 +106,10 @@ impl JavaTakeover<'_> {
 
     /// Goes on forwarding until the master has registered again, so that routes never lack a master.
     async fn give_routes_back(&self, refresh: Duration) {
-        let state = TakeoverState(&self.role.broker);
         if self.role.broker.leadership().takeover.is_none() {
             return;
         }
-        state.set(Some(Takeover::Reverting)).await;
+        self.role.broker.set_takeover(Some(Takeover::Reverting)).await;
         let own = self.role.broker.unregistration().broker_addr;
         let has_left = || async {
             // A name server that does not answer may still name this broker.
@@ -126,7 +125,7 @@ impl JavaTakeover<'_> {
             }
         };
         let _ = self.runtime.timeout(REGISTERS, replaced).await;
-        state.set(None).await;
+        self.role.broker.set_takeover(None).await;
         // A broker that stops must forward until clients have these routes.
         if *self.stops.borrow() {
             self.runtime.sleep(refresh).await;
@@ -149,7 +148,7 @@ impl JavaTakeover<'_> {
         let (runtime, broker) = (self.runtime, &self.role.broker);
         self.repeat(catch_up, AGAIN, || self.check_near()).await?;
         broker.forward_to_master();
-        TakeoverState(broker).set(Some(Takeover::Forwarding)).await;
+        broker.set_takeover(Some(Takeover::Forwarding)).await;
         self.slaves_in_routes().await?;
         tracing::info!(
             master = self.master,
@@ -170,11 +169,11 @@ impl JavaTakeover<'_> {
             let flushed = runtime.spawn_blocking(move |_| store.flush_now()).await;
             flushed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
             let held_since = runtime.instant();
-            drop(TakeoverState(broker).set(Some(Takeover::Holding)));
+            drop(broker.set_takeover(Some(Takeover::Holding)));
             let copied = runtime.timeout(COPY, self.copy_tables(has_buffer)).await;
             let slow = |_| format!("the master's tables were not copied in {COPY:?}");
             if let Err(cause) = copied.map_err(slow).flatten() {
-                drop(TakeoverState(broker).set(Some(Takeover::Forwarding)));
+                drop(broker.set_takeover(Some(Takeover::Forwarding)));
                 return Err(cause);
             }
             Ok(Prepared { held_since, other_slaves, kind })
@@ -203,7 +202,7 @@ impl JavaTakeover<'_> {
     async fn check_near(&self) -> Result<(), String> {
         let end = self.tables().check_log().await.map_err(|error| error.to_string())?.0;
         let held = self.store.appended().0;
-        if !TakeoverState(&self.role.broker).follows_java() {
+        if !self.role.broker.is_connected_to_java_master() {
             return Err("this slave does not follow a master of RocketMQ".to_owned());
         }
         if held.saturating_add(NEAR) < end {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use skua_acl::Authorizer;
-use skua_broker::{Broker, BrokerMetrics, Conditions, HandedOut, Lag, Sent, TopicMetric};
+use skua_broker::{Broker, BrokerMetrics, HandedOut, Lag, Sent, TopicMetric};
 use skua_namesrv::Namesrv;
 use skua_node::{Control, Readiness, RegisteredAt};
 use skua_protocol::sync::lock;
@@ -259,12 +259,12 @@ impl WatchedBroker {
     /// Only a master reports the faults of groups, so that each fault counts once.
     fn of_conditions(&self) -> [Family; 5] {
         let node @ [cluster, node_type, node_id] = self.node();
-        let (conditions, is_master) = (Conditions(&self.broker), self.broker.is_master());
+        let is_master = self.broker.is_master();
         let mut stuck = Family::of(metric::STUCK_QUEUES);
         let mut faults = Family::of(metric::GROUP_FAULTS);
         let mut dead_letters = Family::of(metric::NEW_DEAD_LETTERS);
         if is_master {
-            conditions.visit_connected(clock::now(), |of| {
+            self.broker.visit_connected_groups(clock::now(), |of| {
                 let group = ("consumer_group", of.group.as_str());
                 if of.stuck_count > 0 {
                     stuck.add([cluster, node_type, node_id, group], of.stuck_count);
@@ -278,7 +278,7 @@ impl WatchedBroker {
                     faults.add([cluster, node_type, node_id, group, ("fault", fault)], 1_u32);
                 }
             });
-            conditions.visit_dead_letters(|group, of| {
+            self.broker.visit_dead_letters(|group, of| {
                 if of.new > 0 {
                     dead_letters
                         .add([cluster, node_type, node_id, ("consumer_group", group)], of.new);
@@ -288,7 +288,7 @@ impl WatchedBroker {
         let role = Family::of(metric::BROKER_IS_MASTER)
             .with([cluster, node_type, node_id, ("address", &self.address)], u32::from(is_master));
         let rules = Family::of(metric::ACCESS_RULES_NOT_ENFORCED)
-            .with(node, conditions.rules_not_enforced());
+            .with(node, self.broker.rules_not_enforced());
         [role, stuck, faults, dead_letters, rules]
     }
 
@@ -544,8 +544,7 @@ impl WatchedBroker {
         vec![
             Family::of(metric::REPLICATION_SLAVES).with(node, slaves.len()),
             Family::of(metric::REPLICATION_SLAVES_IN_SYNC).with(node, in_sync),
-            Family::of(metric::REPLICATION_SLAVES_NEEDED)
-                .with(node, Conditions(&self.broker).slaves_needed()),
+            Family::of(metric::REPLICATION_SLAVES_NEEDED).with(node, self.broker.slaves_needed()),
             Family::of(metric::REPLICATION_DIVERGED).with(node, diverged.len()),
             behind,
             lag,
@@ -586,7 +585,7 @@ impl WatchedBroker {
 
     /// Empty if the broker has no object store.
     fn of_object_store(&self) -> Vec<Family> {
-        let Some(state) = Conditions(&self.broker).tiered() else { return Vec::new() };
+        let Some(state) = self.broker.tiered_state() else { return Vec::new() };
         let node @ [cluster, node_type, node_id] = self.node();
         let (counts, seconds) = (state.requests, |ms: u64| ms as f64 / 1000.0);
         let labels = |operation| [cluster, node_type, node_id, ("operation", operation)];

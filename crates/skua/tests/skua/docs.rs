@@ -252,3 +252,13 @@ fn both_readmes_have_the_same_figures() {
 fn an_anchor_keeps_chinese_letters_and_drops_punctuation() {
     assert_eq!(anchor_of("## 从 RocketMQ 迁移，以及回退（可选）"), "从-rocketmq-迁移以及回退可选");
 }
+
+#[test]
+fn the_files_that_the_pages_for_developers_name_exist() {
+    for name in ["ARCHITECTURE.md", "CONTRIBUTING.md"] {
+        let page = fs::read_to_string(root().join(name)).expect("the page");
+        for path in page.split('`').filter(|text| text.starts_with("crates/")) {
+            assert!(root().join(path).exists(), "{name} names {path}");
+        }
+    }
+}

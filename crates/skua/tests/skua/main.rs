@@ -1,7 +1,6 @@
 //! The tests of this crate: the binary as a process, and the documents.
 
 mod apply;
-mod architecture;
 mod backup;
 mod command_line;
 mod common;

@@ -28,6 +28,7 @@ fn delete() -> Command {
 
 fn elect(at: &TestBroker, epoch: i64) {
     agree(&at.store);
+    #[allow(clippy::disallowed_methods, reason = "the test acts as the node")]
     if at.store.is_controlled() {
         at.broker.set_sync_state(2);
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use skua_broker::Conditions;
 use skua_protocol::body::TieredState;
 use skua_protocol::record::{FLAG_INNER_BATCH, Message};
 use skua_protocol::{Command, Millis, RequestCode as Code, ResponseCode};
@@ -24,7 +23,7 @@ fn keys(more: &str) -> String {
 }
 
 fn state(broker: &Server) -> TieredState {
-    Conditions(&broker.inside().broker).tiered().expect("it has an object store")
+    broker.inside().broker.tiered_state().expect("it has an object store")
 }
 
 fn log_start(broker: &Server) -> u64 {
