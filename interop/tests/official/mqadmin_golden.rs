@@ -114,8 +114,8 @@ fn both_tools_print_the_same_on_both_clusters() {
 
 fn page(rows: &[(&'static str, Vec<String>, bool)]) -> String {
     let mut page = String::from(
-        "# mqadmin: which command works with which server\n\n\
-         This page is for people who use RocketMQ's mqadmin with Skua, or Skua's mqadmin with RocketMQ. It shows which command works with which server. The test `mqadmin_golden` writes this page (`UPDATE=1 ./test official mqadmin_golden`).\n\n\
+        "# mqadmin compatibility\n\n\
+         This page is for people who use RocketMQ's mqadmin with Skua, or Skua's mqadmin with RocketMQ. It shows which command works with which server.\n\n\
          `code N` means that the server refused the request. `same` means that both tools printed the same, except for times, rates, ids and the order of hash tables.\n\n\
          | command line | Java tool, Java server | Skua tool, Java server | Java tool, Skua server | Skua tool, Skua server | output |\n|---|---|---|---|---|---|\n",
     );

@@ -10,7 +10,7 @@ use crate::options::{OWN, Syntax};
 const HEAD: &str = "\
 # mqadmin
 
-This page lists every command of `mqadmin` with its options and the fields of its JSON answer. The test `the_page_of_commands_is_up_to_date` writes it from the table of commands in `crates/admin/src/commands/`.
+This page lists every command of `mqadmin` with its options and the fields of its JSON answer.
 
 Names, options and printed columns are those of RocketMQ 5.5.0's `mqadmin`. All commands work with Java's name server and broker too. Every command has these options in addition:
 

@@ -214,9 +214,9 @@ fn a_failure_is_one_line_with_cause_and_address() {
 }
 
 const HEAD: &str = "\
-# How mqadmin fails
+# mqadmin errors and exit codes
 
-This page is for people who write scripts around mqadmin. It shows the message and the exit status of each failure. The test `a_failure_is_one_line_with_cause_and_address` writes this page (`UPDATE=1 cargo test -p skua-admin`).
+This page is for people who write scripts around mqadmin. It shows the message and the exit status of each failure.
 
 A failure is one line on standard error, with the cause and the address. The exit status is 1, or 2 if the command line is wrong. If an option is wrong, the usage of the command is on standard output, as with RocketMQ's mqadmin.
 
