@@ -208,7 +208,7 @@ function Members({ name }: { name: string }) {
                 row.trouble ? (
                     <span class="warn">{row.trouble}</span>
                 ) : row.isLeader ? (
-                    t("leads", "领导者")
+                    t("leads", "Leader")
                 ) : row.votes ? (
                     t("follows and votes", "跟随并参与投票")
                 ) : (

@@ -39,7 +39,7 @@ const ACTIONS: Record<string, [string, string]> = {
     "change configuration": ["changed the configuration of", "修改了配置"],
     "hand over master": ["moved the master of", "切换了主节点"],
     "take over master": ["took over as master of", "接管了主节点"],
-    "transfer leader": ["moved the leader of", "转移了领导者"],
+    "transfer leader": ["moved the leader of", "转移了 Leader"],
     "add member": ["added a member to", "添加了成员"],
     "remove member": ["removed a member from", "移除了成员"],
 };

@@ -206,7 +206,7 @@ catalogue! {
         ],
         advice: [
             "Start it again. If you have removed it permanently, let the name servers forget it.",
-            "请重新启动它。如果已永久移除，请让 NameServer 忘记它。",
+            "请重新启动它。如果已永久移除，请从 NameServer 中删除它的记录。",
         ],
         cure: "skua cluster forget {name} {n}",
         only_if: ["only if this broker never comes back", "仅当该 Broker 不再恢复时执行"],
@@ -222,7 +222,7 @@ catalogue! {
         ],
         advice: [
             "Start it again. If it never comes back, let the name servers forget it. Its message groups then move, and new messages can overtake old ones.",
-            "请重新启动它。如果它不再恢复，请让 NameServer 忘记它。之后消息组会迁移，新消息可能先于旧消息到达。",
+            "请重新启动它。如果它不再恢复，请从 NameServer 中删除它的记录。之后消息组会迁移，新消息可能先于旧消息到达。",
         ],
         cure: "skua cluster forget {name} {n}",
         only_if: ["only if this broker never comes back", "仅当该 Broker 不再恢复时执行"],
@@ -238,7 +238,7 @@ catalogue! {
         ],
         advice: [
             "Start it again. If you have removed it permanently, let the name servers forget it.",
-            "请重新启动它。如果已永久移除，请让 NameServer 忘记它。",
+            "请重新启动它。如果已永久移除，请从 NameServer 中删除它的记录。",
         ],
         cure: "skua cluster forget {name} --address {addr} {n}",
         only_if: ["only if this member never comes back", "仅当该成员不再恢复时执行"],
@@ -262,7 +262,7 @@ catalogue! {
         risk: ["Clients cannot send to {of}", "客户端无法向 {of} 发送消息"],
         why: [
             "Its Raft group has no leader, because it has no quorum.[ Members that answer: {running} of {voters}.]",
-            "其 Raft 组未达到多数派，因此没有领导者。[{voters} 个成员中有 {running} 个响应。]",
+            "其 Raft 组未达到多数派，因此没有 Leader。[{voters} 个成员中有 {running} 个响应。]",
         ],
         advice: [
             "Start members until more than half of them run, and check that they reach each other.",
@@ -323,8 +323,8 @@ catalogue! {
         hidden_by: &[Peer(&PERMISSION)],
     }
     DRAIN = "drain", Broker, [Note] {
-        label: ["broker is drained", "Broker 正在排空"],
-        risk: ["Clients leave {of} because of a drain", "客户端因排空而离开 {of}"],
+        label: ["broker is drained", "Broker 正在迁流下线"],
+        risk: ["Clients leave {of} because of a drain", "客户端因迁流而离开 {of}"],
         why: [
             "Somebody has run `skua cluster drain` for it.",
             "有人对它运行了 `skua cluster drain`。",
@@ -503,7 +503,7 @@ catalogue! {
         ],
         why: [
             "The leader does not hear {member} at {address}.",
-            "领导者收不到 {member}（{address}）的消息。",
+            "Leader 收不到 {member}（{address}）的消息。",
         ],
         advice: [
             "Start that member. If it runs, check that the other members reach its address.",
@@ -518,7 +518,7 @@ catalogue! {
         risk: ["{of} has one copy less of new messages", "{of} 的新消息少了一个副本"],
         why: [
             "The leader hears {member} at {address}, but its log has not grown for {time}.[ It is {bytes} behind.]",
-            "领导者能收到 {member}（{address}）的消息，但它的日志已有 {time}没有增长。[它落后 {bytes}。]",
+            "Leader 能收到 {member}（{address}）的消息，但它的日志已有 {time}没有增长。[它落后 {bytes}。]",
         ],
         advice: [
             "Check the disk of that member, and read its log.",
@@ -578,12 +578,12 @@ catalogue! {
 
     // Controllers
     CONTROLLER_NO_LEADER = "controller-no-leader", Controller, [Critical] {
-        label: ["controllers have no leader", "Controller 没有领导者"],
+        label: ["controllers have no leader", "Controller 没有 Leader"],
         risk: [
             "The controllers {of} cannot elect a master",
             "Controller {of} 无法选举主节点",
         ],
-        why: ["No leading controller answers.", "没有担任领导者的 Controller 响应。"],
+        why: ["No leading controller answers.", "没有担任 Leader 的 Controller 响应。"],
         advice: [
             "Start more than half of the controllers, and check that they reach each other.",
             "请启动超过半数的 Controller，并检查它们能否互相访问。",
@@ -1126,10 +1126,10 @@ catalogue! {
         help: "docs/start/grpc.md",
     }
     SUBSCRIPTIONS_DIFFER = "subscriptions-differ", Group, [Warning] {
-        label: ["subscriptions differ", "订阅不一致"],
+        label: ["subscriptions differ", "订阅关系不一致"],
         risk: [
             "The clients of {of} subscribe differently, so messages can reach none of them",
-            "{of} 的客户端订阅不一致，部分消息可能无人消费",
+            "{of} 的客户端订阅关系不一致，部分消息可能无人消费",
         ],
         why: [
             "Each client reads only some queues, and drops what its own filter does not match: {filters}.",
@@ -1329,7 +1329,7 @@ catalogue! {
         label: ["no consumer", "没有消费者"],
         risk: [
             "{of} falls behind: {lag|# message waits|# messages wait}",
-            "{of} 消费落后：{lag} 条消息在等待",
+            "{of} 消费堆积：{lag} 条消息在等待",
         ],
         why: [
             "{lag|# message has|# messages have} no reader, because no consumer is connected.",
@@ -1346,10 +1346,10 @@ catalogue! {
         hidden_by: &[Same(&GROUP_PAUSED), Same(&UNREAD_EXPIRES), Same(&UNREAD_DELETED)],
     }
     GROUP_LAGS = "group-lags", Group, [Warning] {
-        label: ["falls behind", "消费落后"],
+        label: ["falls behind", "消费堆积"],
         risk: [
             "{of} falls behind: {lag|# message waits|# messages wait}",
-            "{of} 消费落后：{lag} 条消息在等待",
+            "{of} 消费堆积：{lag} 条消息在等待",
         ],
         why: [
             "More than {limit|# message is|# messages are} not consumed yet[ by {consumers|# consumer|# consumers}].",
@@ -1491,7 +1491,7 @@ catalogue! {
         risk: ["{of} does not show a broker that is gone", "{of} 不会显示已离线的 Broker"],
         why: [
             "It has not listed its lost brokers. RocketMQ and Skua 0.2 forget them at once.",
-            "它没有列出已离线的 Broker。RocketMQ 和 Skua 0.2 会立即忘记它们。",
+            "它没有列出已离线的 Broker。RocketMQ 和 Skua 0.2 会立即删除它们的记录。",
         ],
         advice: ["Check that all your brokers are listed.", "请检查是否列出了所有 Broker。"],
         look: "skua cluster status {n}",

@@ -327,7 +327,7 @@ fn the_console_the_command_line_and_the_doctor_agree() {
     }
     let shown = &place.get("findings?kind=group&name=billing")[0];
     assert_eq!(shown["command"], format!("skua group delete billing -n '{}'", place.namesrv));
-    assert_eq!(shown["text"]["zh"]["risk"], "billing 消费落后：1 条消息在等待");
+    assert_eq!(shown["text"]["zh"]["risk"], "billing 消费堆积：1 条消息在等待");
     assert_eq!(
         place.get("overview")["nodes"][0]["version"],
         concat!("Skua ", env!("CARGO_PKG_VERSION"))
