@@ -628,7 +628,7 @@ catalogue! {
             "Give Skua's controllers the innerClientAuthenticationCredentials of the brokers.",
             "请为 Skua 的 Controller 配置与 Broker 相同的 innerClientAuthenticationCredentials。",
         ],
-        help: "docs/run/controller.md#keep-strangers-out",
+        help: "docs/run/controller.md#authentication-and-tls",
     }
     NO_ELECTABLE = "no-electable-replica", Broker, [Critical] {
         label: ["nobody can be elected", "没有可当选的副本"],
@@ -957,7 +957,7 @@ catalogue! {
             "Check the object store, the network and the broker's credentials. The broker tries again by itself.",
             "请检查对象存储、网络和该 Broker 的凭证。Broker 会自动重试。",
         ],
-        help: "docs/run/object-store.md#when-something-fails",
+        help: "docs/run/object-store.md#troubleshooting",
         hidden_by: &[Master],
     }
     OBJECT_STORE_BEHIND = "object-store-behind", Broker, [Warning, Critical] {
@@ -971,7 +971,7 @@ catalogue! {
             "Check whether the object store or the network is slower than the producers. The first copy of a large log needs time.",
             "请检查对象存储或网络是否慢于生产者。首次复制较大的 CommitLog 需要一些时间。",
         ],
-        help: "docs/run/object-store.md#when-something-fails",
+        help: "docs/run/object-store.md#troubleshooting",
         hidden_by: &[Same(&OBJECT_STORE_FAILS)],
     }
     OBJECT_STORE_DAMAGED = "object-store-damaged", Broker, [Critical] {
@@ -988,7 +988,7 @@ catalogue! {
             "List them with `skua backup verify -c broker.conf`. Put them back from the versions of the bucket, or from another copy. If the master still has their files, let it copy them again. Otherwise, reset the offsets of the groups to a later message.",
             "请用 `skua backup verify -c broker.conf` 列出这些对象，并从存储桶的历史版本或其他副本中恢复它们。如果主节点仍有对应的文件，请让它重新复制。否则请将消费组的位点重置到之后的消息。",
         ],
-        help: "docs/run/object-store.md#when-something-fails",
+        help: "docs/run/object-store.md#troubleshooting",
         hidden_by: &[Equal],
     }
     OBJECT_STORE_DIFFERS = "object-store-differs", Broker, [Warning] {
@@ -1005,7 +1005,7 @@ catalogue! {
             "Give all brokers of this name the URL that has their objects, and restart those that you change. `skua backup list -c broker.conf` shows the objects of a URL.",
             "请为所有同名 Broker 配置存有其对象的 URL，并重启改动过的 Broker。`skua backup list -c broker.conf` 会列出某个 URL 下的对象。",
         ],
-        help: "docs/run/object-store.md#when-something-fails",
+        help: "docs/run/object-store.md#troubleshooting",
     }
     OBJECT_STORE_SHARED = "object-store-other-writer", Broker, [Warning] {
         label: ["two masters write to one object store", "两个主节点写入同一对象存储"],
@@ -1021,7 +1021,7 @@ catalogue! {
             "Stop one of the masters. Then restart the other one. `skua backup list -c broker.conf` shows both logs.",
             "请停止其中一个主节点，然后重启另一个主节点。`skua backup list -c broker.conf` 会列出这两份数据。",
         ],
-        help: "docs/run/object-store.md#when-something-fails",
+        help: "docs/run/object-store.md#troubleshooting",
         hidden_by: &[Peer(&BROKER_DUPLICATE)],
     }
 

@@ -13,7 +13,7 @@
 {{- range $key, $value := $fixed -}}
 {{- $old := dig "data" $key $value $running -}}
 {{- if ne $old $value -}}
-{{- fail (printf "%s cannot change from %s to %s in a running cluster. Keep the old value, or see docs/run/kubernetes.md#values-that-cannot-change" $key $old $value) -}}
+{{- fail (printf "%s cannot change from %s to %s in a running cluster. Keep the old value, or see docs/run/kubernetes.md#immutable-values" $key $old $value) -}}
 {{- end -}}
 {{- end -}}
 {{- if and (gt (int .Values.groups) 1) (not .Values.proxy.enabled) -}}
