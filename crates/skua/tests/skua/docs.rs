@@ -79,6 +79,15 @@ fn every_page_is_listed_once() {
 }
 
 #[test]
+fn the_index_links_every_page() {
+    let read = |path: &str| fs::read_to_string(root().join(path)).expect(path);
+    let (index, summary) = (read("docs/README.md"), read("docs/SUMMARY.md"));
+    let linked: BTreeSet<_> = links(&index).chain(["README.md"]).collect();
+    let missing: Vec<_> = links(&summary).filter(|page| !linked.contains(page)).collect();
+    assert!(missing.is_empty(), "docs/README.md does not link {missing:?}");
+}
+
+#[test]
 fn every_link_and_every_path_of_a_page_has_a_target() {
     let (readme, docs) = (root().join("README.md"), root().join("docs"));
     let mut broken = Vec::new();
